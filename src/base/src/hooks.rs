@@ -42,7 +42,7 @@ fn simulator() -> Option<&'static dyn Simulator> {
     None
 }
 
-/// The server has loaded its data and created this pipeline.
+/// Tells the simulator that the server has loaded its data and created this pipeline.
 #[inline]
 pub fn started(pipeline: &dyn Any) {
     if let Some(simulator) = simulator() {
@@ -50,7 +50,7 @@ pub fn started(pipeline: &dyn Any) {
     }
 }
 
-/// The server is about to apply a transaction to a tree that is at the zxid `after`.
+/// Tells the simulator that the server is about to apply a transaction to a tree that is at the zxid `after`.
 #[inline]
 pub fn applies(after: Zxid, txn: &[u8]) {
     if let Some(simulator) = simulator() {
@@ -58,7 +58,7 @@ pub fn applies(after: Zxid, txn: &[u8]) {
     }
 }
 
-/// The server is about to exit the process.
+/// Tells the simulator that the server is about to exit the process.
 #[inline]
 pub fn exits(why: &dyn Display) {
     if let Some(simulator) = simulator() {
@@ -78,7 +78,7 @@ pub fn shares_process() -> bool {
     simulator().is_some_and(Simulator::shares_process)
 }
 
-/// The calling thread is about to take a lock, and another thread may run first.
+/// Lets the simulator run another thread first. Call before taking a lock.
 #[inline]
 pub fn may_preempt() {
     if let Some(simulator) = simulator() {
@@ -86,8 +86,8 @@ pub fn may_preempt() {
     }
 }
 
-/// The calling thread has done work with this estimated duration. Computation takes no simulated time by itself, so
-/// without these calls no time slice would ever end. Locks may be held.
+/// Charges the calling thread simulated time for work of this estimated duration. Computation takes no simulated time
+/// by itself, so without these calls no time slice would ever end. Locks may be held.
 #[inline]
 pub fn charge(time: Duration) {
     if let Some(simulator) = simulator() {
@@ -95,7 +95,7 @@ pub fn charge(time: Duration) {
     }
 }
 
-/// The server has taken a rare branch. The simulator counts these by name, to show what its seeds cover.
+/// Reports that the server has taken a rare branch. The simulator counts these by name, to show what its seeds cover.
 #[inline]
 pub fn reached(name: &'static str) {
     if let Some(simulator) = simulator() {

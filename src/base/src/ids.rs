@@ -106,7 +106,8 @@ impl AtomicZxid {
         Zxid(self.0.fetch_max(zxid.0, order))
     }
 
-    /// Calls `change` again if another thread has stored a zxid meanwhile.
+    /// Atomically replaces the zxid with the result of `change`. Calls `change` again if another thread has stored a
+    /// zxid meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Zxid) -> Zxid) {
         let change = |bits| Some(change(Zxid(bits)).0);
         let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
@@ -151,7 +152,8 @@ impl SessionId {
         (self.0 >> 56) as u8
     }
 
-    /// Kazoo and Java's AdminServer show decimal ids, which are negative or too long to be taken for hexadecimal.
+    /// Parses a session id as hexadecimal, with or without `0x`, or else as decimal. Kazoo and Java's AdminServer show
+    /// decimal ids, which are negative or too long to be taken for hexadecimal.
     pub fn parse(text: &str) -> Option<SessionId> {
         let hex = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16);
         let id = hex.map(|bits| bits as i64).or_else(|_| text.parse());

@@ -117,7 +117,8 @@ impl MemoryBudget {
 #[derive(Clone, Debug)]
 pub struct Account(Arc<Counters>);
 
-/// Aligned to a cache line, so that a busy account does not slow down the readers of another.
+/// The usage and the limits of one account. Aligned to a cache line, so that a busy account does not slow down the
+/// readers of another.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Counters {

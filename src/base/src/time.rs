@@ -63,7 +63,8 @@ impl WallTime {
         self.0 / 1000
     }
 
-    /// Negative if `earlier` is later: the clock was set back, or is another machine's.
+    /// The milliseconds since `earlier`. Negative if `earlier` is later: the clock was set back, or is another
+    /// machine's.
     #[inline]
     pub fn millis_since(self, earlier: WallTime) -> i64 {
         self.0.saturating_sub(earlier.0)
@@ -103,7 +104,7 @@ impl<C> Sub<Duration> for Time<C> {
 impl<C> Sub for Time<C> {
     type Output = Duration;
 
-    /// Zero if `earlier` is later, as for an [`Instant`].
+    /// The time since `earlier`. Zero if `earlier` is later, as for an [`Instant`].
     #[inline]
     fn sub(self, earlier: Self) -> Duration {
         millis(self.0.saturating_sub(earlier.0))
@@ -157,7 +158,8 @@ impl<C> AtomicTime<C> {
         exchanged.is_ok()
     }
 
-    /// Calls `change` again if another thread has stored a time meanwhile.
+    /// Atomically replaces the time with the result of `change`. Calls `change` again if another thread has stored a
+    /// time meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Time<C>) -> Time<C>) {
         let change = |count| Some(change(Time::from_millis(count)).0);
         let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
@@ -207,7 +209,7 @@ impl<C> Clock<C> {
         Time::ZERO + (instant - self.0)
     }
 
-    /// When the clock reads `time`. The start, for an earlier time.
+    /// The instant at which the clock reads `time`. A time before zero gives the clock's start.
     pub fn instant(self, time: Time<C>) -> Instant {
         self.0 + (time - Time::ZERO)
     }

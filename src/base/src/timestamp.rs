@@ -30,7 +30,7 @@ impl WallTime {
         self.in_zone(TimeZone::UTC, format)
     }
 
-    /// A time beyond the year 9999 is shown as a number.
+    /// Formats the time in `zone`. A time beyond the year 9999 is shown as a number.
     fn in_zone(self, zone: TimeZone, format: &str) -> String {
         match Timestamp::from_millisecond(self.as_millis()) {
             Ok(time) => time.to_zoned_datetime(zone).strftime(format).to_string(),

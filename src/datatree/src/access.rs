@@ -9,7 +9,7 @@ use std::ops::Deref;
 use crate::auth::{Acl, AclEntry, Id, Providers, perm, scheme};
 use crate::tree::{Tree, path};
 
-/// Bounds the work of a check. A tree with more distinct ACLs needs the super user.
+/// Limit on the distinct ACLs that one check visits. A tree with more needs the super user.
 const CHECKED_ACLS_MAX: usize = 1000;
 /// Limit on the total size of one client's user names.
 const USERS_BYTES_MAX: usize = 1 << 10;
@@ -30,7 +30,7 @@ pub enum Right {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forbidden {
-    /// By the ACL of the root, or of the configuration.
+    /// The ACL of the root, or of the configuration, does not grant the right.
     NoAdministrator,
     ProtectedZnodes,
 }
@@ -47,7 +47,8 @@ pub struct User<'a> {
 }
 
 impl User<'_> {
-    /// If `tree` is a lock guard, the lock is released before the ACLs of all znodes are checked.
+    /// Checks that the user has `right`. If `tree` is a lock guard, the lock is released before the ACLs of all znodes
+    /// are checked.
     pub fn authorize(self, right: Right, tree: impl Deref<Target = Tree>) -> Result<(), Forbidden> {
         if self.passes_every_acl() {
             return Ok(());
@@ -98,7 +99,8 @@ impl User<'_> {
         self.has(perm::READ, list) && visible.as_deref() == Some(list)
     }
 
-    /// Checks each permission separately, because a check of several passes with any one of them (CVE-2025-58457).
+    /// Whether the ACL grants the user all of `perms`. Checks each permission separately, because a check of several
+    /// passes with any one of them (CVE-2025-58457).
     fn has(self, perms: i32, list: &Acl) -> bool {
         let mut bits = (0..perm::ALL.count_ones()).map(|bit| perms & (1 << bit));
         bits.all(|bit| bit == 0 || self.providers.check(list, bit, self.ids))

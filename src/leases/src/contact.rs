@@ -1,6 +1,9 @@
-//! **Contact** is a time C with this promise: a quorum knows every session that this member touched before C, and no later
-//! leader had begun by C. A packet that merely arrives proves nothing: the packet may have waited in a socket, and the
-//! other direction may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
+//! Tracks a member's last contact with the quorum, from which its leases run.
+//!
+//! **Contact** is a time C with this promise: a quorum knows every session that this member touched before C, and no
+//! later leader had begun by C. A packet that merely arrives proves nothing: the packet may have waited in a socket,
+//! and the other direction may be cut. Therefore C is always the time at which this member *sent* its half of a round
+//! trip.
 //!
 //! - Leader: when it sent the last ping that a quorum has answered.
 //! - Learner: when it sent the last ping response that arrived before its leader's contact. A LEASE names that response.

@@ -1,6 +1,7 @@
-//! **No lock has two holders**: touches, reports, leases and expiry, as one state machine without clock, locks or I/O.
-//! "Sessions and leases" in `zab/PROTOCOL.md` has the rules and the argument. The server, the model and both simulators
-//! run this code. Java has only the touches.
+//! Decides when sessions expire in an ensemble, and how long a member without contact to a quorum may still respond, so
+//! that **no lock has two holders**. Touches (signs of life from a client), reports, leases and expiry are one state
+//! machine without clock, locks or I/O. "Sessions and leases" in `zab/PROTOCOL.md` has the rules and the argument. The
+//! server, the model and both simulators run this code. Java has only the touches.
 //!
 //! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two questions:
 //!

@@ -1,4 +1,5 @@
-//! The way of a touch: in a report to the leader, perhaps through an observer master, and from there to all followers.
+//! Spreads touches, the signs of life of sessions: in a report to the leader, perhaps through an observer master, and
+//! from there to all followers.
 //!
 //! A report also proves that its member has heard no other client. So a report must never arrive without its touches.
 

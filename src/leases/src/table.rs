@@ -1,4 +1,5 @@
-//! The times of each session. They are outside the machine, so that the server's threads can store a touch without a lock.
+//! The machine's interface to the session table, which holds when each client was heard. Those times are outside the
+//! machine, so that the server's threads can store a touch without a lock.
 
 use std::time::Duration;
 

@@ -99,8 +99,9 @@ pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr
     }
 }
 
-/// The descriptor number alone is not enough: files also get the lowest free numbers, so they may occupy the start of
-/// the reserve. Counting sockets takes a system call per descriptor, and is done only near the limit.
+/// Whether the socket with this descriptor leaves too few descriptors for files. The descriptor number alone is not
+/// enough: files also get the lowest free numbers, so they may occupy the start of the reserve. Counting sockets takes
+/// a system call per descriptor, and is done only near the limit.
 fn is_one_too_many(number: u64, limit: u64) -> bool {
     let reserve = reserve(limit);
     let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));

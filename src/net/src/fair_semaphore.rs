@@ -37,7 +37,7 @@ pub struct WaitQueue {
 /// Counts as a waiter in the source's queue until dropped.
 struct Waiter<'a>(&'a FairSemaphore, IpAddr);
 
-/// Released on drop.
+/// The right to run one piece of work. Released on drop.
 pub enum Permit {
     Shared { _permit: OwnedSemaphorePermit },
     Spare(Arc<Mutex<Vec<IpAddr>>>, Arc<WaitQueues>, IpAddr),

@@ -21,7 +21,7 @@ const SPARE_STEPS_MAX: usize = 8;
 
 /// Runs the steps of handshakes. A step goes as far as the socket allows, and never waits for the peer.
 pub static OF_CLIENTS: LazyLock<FairSemaphore> = LazyLock::new(pool);
-/// For members and HTTP, which must not queue behind thousands of clients.
+/// Runs the handshake steps of members and HTTP, which must not queue behind thousands of clients.
 pub(super) static OF_OTHERS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 
 fn pool() -> FairSemaphore {

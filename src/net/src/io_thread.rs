@@ -16,8 +16,9 @@ use crate::park::{ParkPolicy, SPIN_TIME};
 /// Cap on the configured thread count.
 const ASKED_THREADS_MAX: usize = 64;
 
-/// Half of the cores. The rest are for the disk, for applying transactions, and for the kernel's network stack. The
-/// configuration may only raise the count: in Java that setting counts only selector threads.
+/// The number of I/O threads: half of the cores. The rest are for the disk, for applying transactions, and for the
+/// kernel's network stack. The configuration may only raise the count: in Java that setting counts only selector
+/// threads.
 pub fn count(min: usize) -> usize {
     let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
     half.max(min.min(ASKED_THREADS_MAX))

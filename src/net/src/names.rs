@@ -17,7 +17,7 @@ use tokio::sync::watch;
 /// longer to time out than a whole connection attempt may.
 const PATIENCE: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// Reconfigurations bring new names. At this limit, the name that was asked for longest ago is forgotten.
+/// Limit on cached names, because reconfigurations bring new ones. The least recently used name is evicted.
 const NAMES_MAX: usize = 1024;
 
 static NAMES: Names = Names::new();

@@ -21,7 +21,7 @@ const TLS_MAJOR: u8 = 3;
 /// Poll interval for a connection that has sent only one byte.
 const PEEK_AGAIN: Duration = Duration::from_millis(10);
 
-/// The default is plaintext only.
+/// The TLS settings for connections between members. The default is plaintext only.
 #[derive(Clone, Default)]
 pub struct PeerSecurity {
     /// The certificates, and the pool for checking those of others.
@@ -42,7 +42,8 @@ impl PeerSecurity {
         }
     }
 
-    /// `host` is the name or address that was used to connect.
+    /// Does the TLS handshake and the certificate checks on an outbound connection, if `sslQuorum` is set. `host` is
+    /// the name or address that was used to connect.
     pub async fn dialled(&self, tcp: TcpStream, host: &str) -> io::Result<PeerStream> {
         let Some((context, checks)) = self.tls.as_ref().filter(|_| self.dials) else {
             return Ok(PeerStream::plain(tcp));

@@ -31,8 +31,8 @@ struct Inner {
 struct Raw<'a>(&'a TcpStream);
 
 impl Raw<'_> {
-    /// `read` takes up to `room` bytes from the socket. A short read means that the socket is drained. Clearing tokio's
-    /// readiness then saves the next read a futile system call.
+    /// Reads once, and updates tokio's readiness. `read` takes up to `room` bytes from the socket. A short read means
+    /// that the socket is drained. Clearing tokio's readiness then saves the next read a futile system call.
     fn read_with(
         &self,
         room: usize,

@@ -43,8 +43,9 @@ impl Address for (String, u16) {
     }
 }
 
-/// TCP repeats a lost SYN only after a second or more, so short attempts run beside the first one, which is for long round
-/// trips. An attempt that is dropped before its SYN is answered never reaches the peer's `accept`.
+/// Opens a TCP connection, and repeats an unanswered SYN on a new socket. TCP repeats a lost SYN only after a second or
+/// more, so short attempts run beside the first one, which is for long round trips. An attempt that is dropped before
+/// its SYN is answered never reaches the peer's `accept`.
 async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let repeated = async {
         tokio::time::sleep(REPEAT_INTERVAL).await;
@@ -71,8 +72,8 @@ pub(crate) struct Tries<'a, A> {
 }
 
 impl<'a, A: Address> Tries<'a, A> {
-    /// `check` is how long the addresses are tried in parallel. `connect_timeout` is the connect timeout for a single
-    /// address.
+    /// Orders the addresses, starting with the first that connects within `check`. `connect_timeout` is the timeout for
+    /// each later attempt at a single address.
     pub(crate) async fn begin(
         addresses: &'a [A],
         check: Option<Duration>,

@@ -12,7 +12,7 @@ pub struct Unresolved {
     why: String,
 }
 
-/// A wildcard means dual-stack if the machine has IPv6.
+/// The socket address to bind. A wildcard means dual-stack if the machine has IPv6.
 pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
     let Some(host) = address.host.as_deref().filter(|_| !address.is_wildcard()) else {
         let v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port));

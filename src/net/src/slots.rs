@@ -52,7 +52,8 @@ impl ConnectionSlots {
         })
     }
 
-    /// Returns `None` if all slots are taken and none can be evicted, because no connection keeps this server waiting.
+    /// Takes a slot for a new connection, and evicts another connection if necessary. Returns `None` if all slots are
+    /// taken and none can be evicted, because no connection keeps this server waiting.
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {

@@ -97,7 +97,7 @@ impl Greeting {
         }))
     }
 
-    /// The message has to be sent in one write, because Java reads it with one call.
+    /// Appends the initial message, which has to be sent in one write, because Java reads it with one call.
     pub fn encode(&self, out: &mut BytesMut) {
         match self.version {
             GreetingVersion::Legacy => return out.put_i64(self.server_id.0),

@@ -228,7 +228,8 @@ fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("callers keep data below the jute limit")
 }
 
-/// Avoids `BytesMut::put_i32` and similar calls: they are not inlined, and every transaction takes several packets.
+/// Appends a packet's type, zxid and data length. Avoids `BytesMut::put_i32` and similar calls: they are not inlined,
+/// and every transaction takes several packets.
 fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: Zxid, length: i32) {
     out.extend_from_slice(&kind.0.to_be_bytes());
     out.extend_from_slice(&zxid.0.to_be_bytes());
@@ -240,7 +241,7 @@ fn put_ids(out: &mut BytesMut, ids: &[Id<'_>]) {
 }
 
 type Range = std::ops::Range<usize>;
-/// Scheme and id.
+/// The positions of an identity's scheme and id.
 type IdAt = (Option<Range>, Option<Range>);
 
 /// The positions of the parts of a complete packet.
@@ -275,7 +276,7 @@ impl LastIds {
     /// Longer encodings are not cached.
     const BYTES_MAX: usize = 1 << 10;
 
-    /// `bytes` must consist of complete identities.
+    /// Decodes the identities, or returns the cached ones. `bytes` must consist of complete identities.
     fn ids(&mut self, bytes: &[u8]) -> Arc<[Id<'static>]> {
         if self.bytes == bytes {
             return self.ids.clone();
@@ -413,8 +414,8 @@ pub const PROTOCOL_VERSION: i32 = 0x10000;
 impl LearnerInfo {
     pub const LEN: usize = 20;
 
-    /// Old learners send less: only their id, or their id and protocol version. A learner that sends no data is
-    /// anonymous.
+    /// Decodes the data of a learner's greeting. Old learners send less: only their id, or their id and protocol
+    /// version. A learner that sends no data is anonymous.
     pub fn decode(packet: &QuorumPacket) -> Result<Option<LearnerInfo>, PacketError> {
         let mut data = packet.data_or_empty();
         if data.is_empty() {

@@ -20,7 +20,7 @@ const FINALIZE_WAIT: Duration = Duration::from_millis(200);
 /// A learner that is missing more transactions than this gets a snapshot, which is faster.
 const HISTORY_SENT_MAX: u64 = 100_000;
 
-/// A successful election takes less time than this.
+/// The shortest time without a leader before read-only mode begins. A successful election takes less.
 const READ_ONLY_GRACE_MIN: Duration = Duration::from_secs(2);
 
 /// The driver's settings. The state machine has its own.

@@ -30,8 +30,8 @@ pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
     (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
 }
 
-/// The owner of an address can give it any reverse DNS name, so the name must resolve back to the address, as in
-/// `InetAddress.getHostName`. Blocks.
+/// Whether `name` resolves to `address`. The owner of an address can give it any reverse DNS name, so the name must
+/// resolve back to the address, as in `InetAddress.getHostName`. Blocks.
 fn resolves_to(name: &str, address: IpAddr) -> bool {
     let found = (name, 0).to_socket_addrs();
     found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))

@@ -14,7 +14,8 @@ use telemetry::alarms::{AlarmKind, Alarms};
 use crate::data_dir::SLOW_ROUND;
 use crate::tls::Certificates;
 
-/// An ordinary failover, or a follower's catching up, is over sooner and raises no alarm.
+/// How long a condition must last to raise its alarm. An ordinary failover, or a follower's catching up, is over
+/// sooner.
 const GRACE: Duration = Duration::from_secs(3);
 /// The disk is slow after this many slow fsyncs, or after one write that takes as long as these together.
 const SLOW_SYNCS_MIN: u32 = 3;
@@ -49,7 +50,7 @@ impl AlarmMonitor {
         }
     }
 
-    /// Call about once a second.
+    /// Raises or clears each polled alarm. Call about once a second.
     pub(crate) fn poll(
         &mut self,
         pipeline: &Pipeline,

@@ -11,9 +11,10 @@ use telemetry::events::Events;
 
 use crate::alarms::SLOW_DISK_MEMORY;
 
-/// A round of writes has two fsyncs.
+/// A round of writes, which has two fsyncs, is slow if it takes this long.
 pub(crate) const SLOW_ROUND: Duration = Duration::from_secs(3);
-/// This long after a commit, every member has tried to write to its own `dataDir`, and knows whether that is slow too.
+/// The shortest time after which the disk counts as hanging. This long after a commit, every member has tried to write
+/// to its own `dataDir`, and knows whether that is slow too.
 const HANG_MIN: Duration = Duration::from_secs(10);
 
 /// When the current round of writes began. `None` between rounds.
@@ -39,7 +40,7 @@ impl DataDirMonitor {
         }
     }
 
-    /// Call about once a second.
+    /// Judges whether the disk works, is slow or hangs. Call about once a second.
     pub(crate) fn poll(&mut self, applied: Zxid, events: &Events, now: Instant) -> DataDirHealth {
         let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
         let writing_since = *self.writing_since.lock();

@@ -2,8 +2,8 @@
 
 use base::hooks;
 
-/// Partly used huge pages waste tens of megabytes under load, which is more than a small budget leaves to the
-/// allocator.
+/// Turns transparent huge pages off if the memory budget is small. Partly used huge pages waste tens of megabytes under
+/// load, which is more than a small budget leaves to the allocator.
 pub(super) fn avoid_huge_pages_if_small(total_bytes: usize) {
     const SMALL_BYTES_MAX: usize = 512 << 20;
     if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
@@ -12,8 +12,8 @@ pub(super) fn avoid_huge_pages_if_small(total_bytes: usize) {
     }
 }
 
-/// Opening the store touches megabytes of code that is not needed afterwards. This drops all resident code pages. They
-/// are file-backed, and are faulted in again on demand.
+/// Drops all resident code pages, because opening the store touches megabytes of code that is not needed afterwards.
+/// The pages are file-backed, and are faulted in again on demand.
 pub(super) fn drop_start_code() {
     let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else {
         return;
@@ -27,7 +27,8 @@ pub(super) fn drop_start_code() {
     }
 }
 
-/// `start-end r-xp offset device inode path`
+/// The address range in a line of `/proc/self/maps`, if the line maps a file's code:
+/// `start-end r-xp offset device inode path`.
 fn code_of_a_file(line: &str) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;

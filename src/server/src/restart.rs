@@ -19,12 +19,13 @@ use storage::Locks;
 use storage::java::VERSION_DIR;
 use telemetry::process::exit;
 
-/// Reached only if the previous server ran in another PID namespace, or on Linux before 5.3.
+/// How long to wait for the previous server's process to exit. Reached only if the previous server ran in another PID
+/// namespace, or on Linux before 5.3.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
-/// Only for a server that has the process to itself.
+/// Starts the thread that restarts the process after damage. Only for a server that has the process to itself.
 pub(crate) fn enable() -> io::Result<()> {
     // Now, because the running program has no path once an upgrade has replaced the file.
     let program = std::env::current_exe();
@@ -48,7 +49,7 @@ pub(crate) fn enable() -> io::Result<()> {
     Ok(())
 }
 
-/// A server that was told to stop must not come back.
+/// Prevents any later restart, because a server that was told to stop must not come back.
 pub(crate) fn disable() {
     IS_STOPPING.store(true, Ordering::Relaxed);
 }
@@ -83,7 +84,7 @@ fn open_process(pid: i32) -> Option<OwnedFd> {
     (fd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
-/// Waits the whole timeout for an unknown process.
+/// Blocks until the process has exited, or until the timeout. Waits the whole timeout for an unknown process.
 fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
     let exit = process
         .as_ref()
@@ -94,7 +95,7 @@ fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
     );
 }
 
-/// Returns only on failure.
+/// Executes `program` in place of this process, with the same arguments. Returns only on failure.
 fn replace_process(program: &Path) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();

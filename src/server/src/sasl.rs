@@ -146,13 +146,13 @@ fn acceptor(
     Ok((service, acceptor))
 }
 
-/// Call before the process starts a thread.
+/// Makes the Kerberos library use the configured `krb5.conf`, if any. Call before the process starts a thread.
 pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), kerberos::Error> {
     let conf = config.conf_file.as_deref();
     conf.map_or(Ok(()), kerberos::select_config)
 }
 
-/// Loads the GSSAPI library.
+/// The configured default realm, or else that of `krb5.conf`. Loads the GSSAPI library.
 fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
     let in_file = select_krb5_conf(config)
         .and_then(|()| kerberos::default_realm())
@@ -160,7 +160,8 @@ fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
     Ok(config.default_realm.clone().or(in_file))
 }
 
-/// Both sections must exist, even if authentication is not required yet.
+/// Builds the authentication between members from the learner's and the server's JAAS section. Both sections must
+/// exist, even if authentication is not required yet.
 fn peer_auth(
     jaas: &Jaas,
     path: &Path,

@@ -43,7 +43,7 @@ pub(crate) fn catch(
     })
 }
 
-/// Takes none of the server's locks, so this also works when the server is stuck.
+/// Logs one line about each thread. Takes none of the server's locks, so this also works when the server is stuck.
 fn log_threads() {
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     let threads: Vec<_> = tasks

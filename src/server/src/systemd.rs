@@ -14,15 +14,16 @@ use base::threads::spawn_named;
 use sd_notify::{NotifyState, notify};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Loading a large tree takes longer than the unit's `TimeoutStartSec`, so each report asks for this much more time.
+/// How much more time each report asks for during startup. Loading a large tree takes longer than the unit's
+/// `TimeoutStartSec`.
 const EXTENSION_US: u32 = 90_000_000;
 
-/// The default does nothing, as outside systemd.
+/// A handle to the thread that reports to systemd. The default does nothing, as outside systemd.
 #[derive(Default)]
 pub(crate) struct Notifier(Option<(Sender<Arc<Status>>, JoinHandle<()>)>);
 
 impl Notifier {
-    /// Only for a server that has the process to itself.
+    /// Starts the reporting thread, if `NOTIFY_SOCKET` is set. Only for a server that has the process to itself.
     pub(crate) fn start() -> io::Result<Notifier> {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return Ok(Notifier::default());
@@ -50,7 +51,8 @@ impl Notifier {
     }
 }
 
-/// The channel carries one message, when the server is ready, and closes when the server stops.
+/// Sends the server's state to systemd until the server stops. The channel carries one message, when the server is
+/// ready, and closes when the server stops.
 fn report(channel: &Receiver<Arc<Status>>) -> io::Result<()> {
     let status = loop {
         notify(&[

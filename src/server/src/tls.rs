@@ -37,7 +37,7 @@ pub(crate) struct TlsContexts {
 pub(crate) struct Certificates(Vec<(&'static str, Arc<Context>)>);
 
 impl Certificates {
-    /// For SIGHUP. Blocks.
+    /// Reloads all key and trust stores, changed or not, for SIGHUP. Blocks.
     pub(crate) fn reload_all(&self) {
         if self.0.is_empty() {
             tracing::info!("SIGHUP: there are no certificates to reload");

@@ -146,8 +146,8 @@ impl Providers {
             || self.any_entry_matches(acl, perm, ids)
     }
 
-    /// Fast path: nearly every ACL is open to the world, and then the identities do not matter. The order of the checks
-    /// does not affect the result.
+    /// Whether every client has the permission. Fast path: nearly every ACL is open to the world, and then the
+    /// identities do not matter. The order of the checks does not affect the result.
     fn allows_everyone(&self, acl: &Acl, perm: i32) -> bool {
         self.skip_acl
             || acl.is_empty()
@@ -213,7 +213,7 @@ impl Providers {
         }
     }
 
-    /// `ip` entries are handled by [`address_matches`].
+    /// Whether one of `ids` matches the entry. `ip` entries are handled by [`address_matches`].
     fn entry_matches(&self, entry: &AclEntry, ids: &[Id]) -> bool {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;

@@ -1,4 +1,4 @@
-//! check: only inside a multi.
+//! check: fails unless a znode has the expected version. An operation of a multi.
 
 use proto::client::CheckVersionRequest;
 use proto::{ErrorCode, OpCode};

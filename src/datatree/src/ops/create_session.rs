@@ -1,4 +1,4 @@
-//! createSession: issued by the server on behalf of a connecting client.
+//! createSession: opens a global session. Issued by the server on behalf of a connecting client.
 
 use base::time::millis;
 use proto::txn::CreateSessionTxn;

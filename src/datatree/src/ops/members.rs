@@ -59,12 +59,12 @@ impl Members {
         id == self.id || self.synced.contains(&id)
     }
 
-    /// Call when a reconfig transaction is created.
+    /// Records the configuration of a reconfig transaction that was just created.
     pub fn propose(&mut self, next: Membership) {
         self.last_seen = next;
     }
 
-    /// Call when a configuration becomes active.
+    /// Records that a configuration has become active.
     pub fn commit(&mut self, committed: &Membership) {
         self.committed = self.committed.max(committed.version);
         if committed.version > self.last_seen.version {

@@ -97,7 +97,8 @@ pub struct LogRateLimit {
 }
 
 impl LogRateLimit {
-    /// Tolerates the wall clock going backwards.
+    /// Whether `pause` has passed since the last warning. If so, starts the next pause. Tolerates the wall clock going
+    /// backwards.
     fn is_due(&self, now: WallTime, pause: Duration) -> bool {
         let is_due = now.abs_diff(self.logged_at.load(Ordering::Relaxed)) >= pause;
         if is_due {
@@ -137,7 +138,7 @@ pub struct WorkMeter {
     times: Cell<usize>,
     /// The total weight of the ACLs that a read has checked, plus the number of identities for each check.
     entries: Cell<usize>,
-    /// Allocated only once a read has checked many ACL entries.
+    /// The cached results of ACL checks. Allocated only once a read has checked many ACL entries.
     checked: RefCell<Option<AclCheckCache>>,
 }
 

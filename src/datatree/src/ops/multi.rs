@@ -139,7 +139,7 @@ pub fn only_deletes(mut body: &[u8]) -> bool {
     false
 }
 
-/// `None` if the operation is not a read.
+/// Decodes one operation of a multiRead. `None` if the operation is not a read.
 fn read_request<'a>(
     op: OpCode,
     rest: &mut &'a [u8],
@@ -172,7 +172,8 @@ pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCod
     }
 }
 
-/// Validation stops at the first failing operation, and rolls back the multi's outstanding changes.
+/// Validates a multi, and appends its transaction. Validation stops at the first failing operation, and rolls back the
+/// multi's outstanding changes.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     requests: &[Request<'_>],
@@ -245,7 +246,7 @@ pub(super) fn put_part(
     Ok(())
 }
 
-/// Returns the number of sub-transactions appended.
+/// Validates one operation of a multi. Returns the number of sub-transactions appended.
 fn check_one(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
@@ -276,8 +277,8 @@ pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     })
 }
 
-/// A multi with a failed operation changes nothing. Every operation then returns an error result, with code 0 for those
-/// before the failure.
+/// Applies the sub-transactions in order. A multi with a failed operation changes nothing. Every operation then returns
+/// an error result, with code 0 for those before the failure.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],

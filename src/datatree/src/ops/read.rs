@@ -363,13 +363,14 @@ impl MultiReadLimits {
         self.ops_max == 0 || ops <= self.ops_max
     }
 
-    /// ClickHouse reads a block of 65,409 rows at once.
+    /// Whether an extended multiRead may have this many operations. ClickHouse reads a block of 65,409 rows at once.
     pub(super) fn allow_extended_ops(&self, ops: usize) -> bool {
         const TIMES: usize = 100;
         self.allow_ops(ops.div_ceil(TIMES))
     }
 
-    /// The limit grows with the tree's data size, so that a small tree cannot be amplified into a larger response.
+    /// Whether an extended multiRead may return this many bytes. The limit grows with the tree's data size, so that a
+    /// small tree cannot be amplified into a larger response.
     pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
         const TIMES: usize = 4;
         let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));

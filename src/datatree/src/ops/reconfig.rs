@@ -24,7 +24,7 @@ use crate::tree::path;
 /// The config znode's data version, which never changes.
 const VERSION: i32 = -1;
 
-/// The client gets only the code, so the log has the reason.
+/// Why a reconfig is refused: the code for the client, and the reason for the log.
 struct Refused(ErrorCode, String);
 
 impl From<ErrorCode> for Refused {

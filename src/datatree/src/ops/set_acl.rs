@@ -1,4 +1,4 @@
-//! setACL.
+//! setACL: replaces a znode's ACL.
 
 use proto::client::SetAclRequest;
 use proto::txn::SetAclTxn;

@@ -1,4 +1,4 @@
-//! setData.
+//! setData: replaces a znode's data.
 
 use proto::client::SetDataRequest;
 use proto::txn::SetDataTxn;

@@ -103,7 +103,8 @@ impl TreeLimit {
     }
 }
 
-/// Call once a request is validated. `record` is the transaction's record. For a multi, the net effect counts.
+/// Refuses a validated request if it grows the tree beyond the limit. `record` is the transaction's record. For a
+/// multi, the net effect counts.
 pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), ErrorCode> {
     let limit = &ctx.rules.tree_limit;
     if !ctx.pending.request_grows_tree() || limit.fits(ctx.tree, ctx.pending.tree_growth(ctx.tree))

@@ -111,7 +111,8 @@ pub(super) fn set(
     Ok(())
 }
 
-/// Exceeding the work limit gives the same error as too many watches, which closes the connection.
+/// Whether the client may read the znode, and so be notified. Exceeding the work limit gives the same error as too many
+/// watches, which closes the connection.
 fn may_notify(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
     ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
 }

@@ -29,7 +29,7 @@ pub const RESTORED_TIMEOUT: Duration = Duration::ZERO;
 #[derive(Default)]
 pub struct Session {
     pub id: SessionId,
-    /// As on the wire, which takes half the memory of an [`AtomicDuration`].
+    /// The timeout in milliseconds as on the wire, which takes half the memory of an [`AtomicDuration`].
     timeout_ms: AtomicI32,
     is_renegotiated: AtomicBool,
     expires_at: AtomicTime<time::Sessions>,
@@ -94,13 +94,13 @@ pub struct Origin {
     pub joined_at: Zxid,
 }
 
-/// The session has had one connection in this epoch.
+/// The value of `resumed_at` while the session has had only one connection in this epoch.
 const NOT_RESUMED: Zxid = Zxid(i64::MIN);
 /// In place of an [`Owner`]: no server may write in the session.
 const REVOKED: u64 = u64::MAX;
 
 impl Owner {
-    /// 0 means no owner yet.
+    /// Encodes the owner for an atomic, in which 0 means no owner yet.
     fn code(self) -> u64 {
         match self {
             Owner::Here => 1,
@@ -110,7 +110,7 @@ impl Owner {
 }
 
 impl Session {
-    /// Without the ephemerals, which only the tree knows.
+    /// Describes the session for the client log, without the ephemerals, which only the tree knows.
     pub fn record(&self, state: SessionState) -> SessionRecord {
         SessionRecord {
             state,
@@ -123,7 +123,7 @@ impl Session {
         *self.last_connection.lock() = Some(Box::new(entry));
     }
 
-    /// Call before the session's connection is closed.
+    /// Records the end of the session in the client log. Call before the session's connection is closed.
     pub fn log_end(&self, log: &ClientLog, record: SessionRecord, time: WallTime) {
         let last_connection = self.last_connection.lock().take();
         if record.state == SessionState::Expired
@@ -156,14 +156,15 @@ impl Session {
         !self.is_closing() && !self.is_revoked()
     }
 
-    /// The client has resumed the session at a learner, when the leader had prepared everything up to `prepared`.
+    /// Records that the client has resumed the session at a learner, when the leader had prepared everything up to
+    /// `prepared`.
     pub fn move_to(&self, link: LinkId, server_byte: Option<u8>, prepared: Zxid) {
         self.set_owner(Owner::Link(link));
         self.set_server_byte(server_byte);
         self.resumed_at.store(prepared, Ordering::Relaxed);
     }
 
-    /// The same at this server.
+    /// Records that the client has resumed the session at this server.
     pub fn move_here(&self, prepared: Zxid) {
         self.set_owner(Owner::Here);
         self.resumed_at.store(prepared, Ordering::Relaxed);
@@ -271,8 +272,9 @@ impl Session {
             .is_ok()
     }
 
-    /// Returns true for the first touch since the last report. `SeqCst` ensures that either this call returns true, or
-    /// the thread that clears the mark then reads `at`. A stale time could expire a live session.
+    /// Records a touch for the next report. Returns true for the first touch since the last report. `SeqCst` ensures
+    /// that either this call returns true, or the thread that clears the mark then reads `at`. A stale time could
+    /// expire a live session.
     pub fn mark_touched(&self, at: SessionTime) -> bool {
         self.touched_at.fetch_max(at, Ordering::SeqCst);
         !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
@@ -286,7 +288,7 @@ impl Session {
         self.touched.store(false, Ordering::SeqCst);
     }
 
-    /// Call when the session's connection closes with writes outstanding.
+    /// Records that the session's connection has closed with writes outstanding.
     pub fn mark_orphaned_writes(&self) {
         self.orphaned_writes.store(true, Ordering::Release);
     }
@@ -316,17 +318,18 @@ impl Session {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Returns true for the first caller only.
+    /// Marks the session as closing. Returns true for the first caller only.
     pub fn begin_closing(&self) -> bool {
         !self.closing.swap(true, Ordering::AcqRel)
     }
 
-    /// Call between two roles, if the closeSession was lost with the leader.
+    /// Clears the closing mark. Call between two roles, if the closeSession was lost with the leader.
     pub fn undo_closing(&self) {
         self.closing.store(false, Ordering::Release);
     }
 
-    /// Call between two roles, if the createSession of an upgrade was lost with the leader.
+    /// Makes the session local again. Call between two roles, if the createSession of an upgrade was lost with the
+    /// leader.
     pub fn undo_upgrade(&self) {
         if !self.has_ended_locally() {
             self.scope.store(Scope::Local as u8, Ordering::Release);
@@ -436,7 +439,7 @@ impl Sessions {
         session
     }
 
-    /// The same for a session with the timeout of its createSession. If the session has been resumed in the meantime,
+    /// Tracks a global session with the timeout of its createSession. If the session has been resumed in the meantime,
     /// it keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout: Duration, now: SessionTime) {
         let (session, _) = self.find_or_add(Scope::Global, id, timeout, now);

@@ -28,7 +28,7 @@ pub struct NodeDigest {
 }
 
 impl NodeDigest {
-    /// The root's path may be "" or "/".
+    /// Computes the CRC of path and data. The root's path may be "" or "/".
     pub fn of_body(path: &str, data: Option<&[u8]>) -> NodeDigest {
         let path = if path == "/" { "" } else { path };
         Self::of_pieces([path.as_bytes(), data.unwrap_or_default(), b""])
@@ -90,7 +90,7 @@ pub struct TreeDigest {
 }
 
 impl TreeDigest {
-    /// Call after a transaction is fully applied.
+    /// Adds the sum to the history, if this zxid is due. Call after a transaction is fully applied.
     pub(super) fn record(&mut self, zxid: Zxid) {
         if zxid.0 % RECORDED_EVERY == 0 {
             self.records.push_back((zxid, self.sum));
@@ -100,7 +100,8 @@ impl TreeDigest {
         }
     }
 
-    /// A digest of another version cannot be compared, and is treated as a match.
+    /// Whether the sum equals a transaction's digest. A digest of another version cannot be compared, and is treated as
+    /// a match.
     pub(super) fn agrees(&self, expected: TxnDigest) -> bool {
         expected.version != VERSION || expected.tree_digest as u64 == self.sum
     }

@@ -8,7 +8,7 @@ pub struct FirstNames {
     pub has_more: bool,
     bytes: usize,
     count_max: usize,
-    /// Needed because a single name may be as long as a request.
+    /// The page's size limit, because a single name may be as long as a request.
     bytes_max: usize,
 }
 

@@ -46,7 +46,8 @@ impl PathIndex {
         PathHash(self.seed.hash_one(path.as_ref()))
     }
 
-    /// `is_match` compares the exact path, because different paths may have the same hash.
+    /// Looks up a node by the hash of its path. `is_match` compares the exact path, because different paths may have
+    /// the same hash.
     pub(super) fn find(
         &self,
         hash: PathHash,
@@ -103,7 +104,7 @@ impl PathIndex {
     }
 }
 
-/// The upper 32 bits are the tag, the lower 32 bits the node id.
+/// One slot of a table. The upper 32 bits are the tag, the lower 32 bits the node id.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry(u64);
 

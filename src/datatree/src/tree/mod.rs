@@ -187,7 +187,7 @@ impl Tree {
             .find(self.index.hash(path), |id| self.has_path(id, path))
     }
 
-    /// The node must not be the root.
+    /// Whether the node has this path. The node must not be the root.
     #[inline]
     fn has_path(&self, id: NodeId, path: &[u8]) -> bool {
         let node = self.slab.get(id);
@@ -420,7 +420,8 @@ impl Tree {
         self.digest.as_ref().map(|d| d.sum)
     }
 
-    /// Call after a transaction is fully applied. `expected` is the digest carried by the transaction, if any.
+    /// Advances the tree to `zxid`, updates its memory charge, and checks its digest. Call after a transaction is fully
+    /// applied. `expected` is the digest carried by the transaction, if any.
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
         self.update_charge();
@@ -507,7 +508,7 @@ impl Tree {
         Ok(id)
     }
 
-    /// The node must have no children.
+    /// Deletes a node, which must have no children.
     pub fn delete(&mut self, id: NodeId, zxid: Zxid) {
         assert_ne!(id, NodeId::ROOT, "the root is never deleted");
         assert_eq!(
@@ -656,7 +657,8 @@ impl Tree {
         self.changes.sessions.insert(session);
     }
 
-    /// The cversion only increases: replaying a create over a newer tree must not lower it.
+    /// Updates a parent's cversion and pzxid for a create. The cversion only increases: replaying a create over a newer
+    /// tree must not lower it.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         self.mark(parent);
         let dir = self.dir_mut(parent);

@@ -45,7 +45,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// `extended` is `extendedTypesEnabled`: without it a TTL mark is read as an ordinary session id.
+    /// Decodes a stored owner. `extended` is `extendedTypesEnabled`: without it a TTL mark is read as an ordinary
+    /// session id.
     pub fn of(owner: i64, extended: bool) -> Kind {
         match owner {
             0 => Kind::Persistent,
@@ -100,7 +101,8 @@ pub struct Node {
 /// State of a node that has or had children.
 #[derive(Debug)]
 pub(crate) struct Dir {
-    /// No trailing slash. The root's path is empty, so `path + "/" + name` works for every child.
+    /// The node's path, without a trailing slash. The root's path is empty, so `path + "/" + name` works for every
+    /// child.
     pub path: Box<str>,
     pub(super) first: NodeId,
     pub count: u32,
@@ -148,8 +150,8 @@ const CHANGED: [u8; 2] = [8, 16];
 /// The node is included in the tree's digest.
 const COUNTS: u8 = 32;
 
-/// Atomic because a checkpoint updates flags under the read lock. Only one thread does so, and all other updates hold
-/// the write lock.
+/// The flag bits of a node. Atomic because a checkpoint updates flags under the read lock. Only one thread does so, and
+/// all other updates hold the write lock.
 #[derive(Debug)]
 struct Flags(AtomicU8);
 

@@ -58,7 +58,8 @@ fn is_plain(path: &str) -> bool {
         .all(|(before, bytes)| are_plain(before, bytes))
 }
 
-/// Java represents characters above U+FFFF as surrogate pairs and rejects those, so they are rejected here too.
+/// Whether a path may contain this character. Java represents characters above U+FFFF as surrogate pairs and rejects
+/// those, so they are rejected here too.
 fn is_allowed(c: char) -> bool {
     !matches!(c as u32, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..=0xffff | 0x1_0000..)
 }

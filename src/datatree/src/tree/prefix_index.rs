@@ -33,7 +33,7 @@ impl<T, S: Default> Default for PrefixIndex<T, S> {
 const ROOT: u64 = 0;
 
 impl<T, S: BuildHasher> PrefixIndex<T, S> {
-    /// `path` must start with a slash: the first character is not hashed.
+    /// Adds or replaces the value of a path. `path` must start with a slash: the first character is not hashed.
     pub(crate) fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
         let is_match = |top: &PrefixEntry<T>| *top.path == *path;

@@ -56,7 +56,7 @@ pub struct SortedRestore {
 }
 
 impl SortedRestore {
-    /// Fails like [`Tree::restore_node`].
+    /// Adds the next stored node to the tree. Fails like [`Tree::restore_node`].
     pub fn node(
         &mut self,
         tree: &mut Tree,
@@ -113,7 +113,7 @@ impl Tree {
         self.sessions.insert(session, timeout.millis_i32());
     }
 
-    /// Parents must be restored before their children.
+    /// Adds a stored node to the tree. Parents must be restored before their children.
     pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), InvalidNode> {
         let id = self.restore_unindexed(path, stored, Tree::find)?;
         if id != NodeId::ROOT {
@@ -206,7 +206,8 @@ impl Tree {
         self.exact_from
     }
 
-    /// Call after restoring the last node, before replaying the log.
+    /// Completes the loading of a tree at `zxid`: frees unused ACLs, and marks everything clean. Call after restoring
+    /// the last node, before replaying the log.
     pub fn restored(&mut self, zxid: Zxid) {
         self.acls.restored();
         self.forget_changes();

@@ -19,7 +19,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Fails with the status that refuses the request.
+    /// Validates and decodes the head of `request`. Fails with the status that refuses the request.
     pub fn of<B>(request: &hyper::Request<B>) -> Result<Head, StatusCode> {
         let headers = request.headers();
         // Hyper only checks that the last encoding is `chunked`.
@@ -68,7 +68,8 @@ impl Head {
     }
 }
 
-/// A value that is not UTF-8 is read as Latin-1: browsers also send the cookies of other programs on the same host.
+/// Decodes a header's value. A value that is not UTF-8 is read as Latin-1: browsers also send the cookies of other
+/// programs on the same host.
 fn text(value: &HeaderValue) -> String {
     let bytes = value.as_bytes();
     let latin1 = |_| bytes.iter().copied().map(char::from).collect();

@@ -34,7 +34,8 @@ use crate::listener::{self, ACCEPT_RETRY, BACKLOG};
 use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
-/// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.
+/// Limit on the connections of one port. At the limit, a new connection evicts one that is silent, between two
+/// requests, or between two reads of a body.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes always get through. A
 /// request does not count while waiting for its body.
@@ -43,7 +44,7 @@ const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const SPARE_PERMITS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
-/// The same limit as Jetty's. Also limits the trailers of a request.
+/// Size limit for a request's head and for its trailers. Jetty has the same limit for the head.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 /// The unit of sending, the limit on each of hyper's buffers, and how much input hyper can get without yielding. The last
 /// three pieces of a response share one idle timeout, so larger pieces would cut off slow readers.
@@ -69,7 +70,7 @@ pub enum Transport {
 
 /// An HTTP request handler.
 pub trait Site: Send + Sync {
-    /// Any part of the body that the handler does not read is discarded.
+    /// Handles one request. Any part of the body that the handler does not read is discarded.
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a>;
 
     /// Whether the request is trivial, and so exempt from the concurrency limit.
@@ -327,7 +328,8 @@ async fn forward(mut stream: PeerStream, mut pipe: DuplexStream) -> io::Result<u
     tokio::io::copy(&mut stream, &mut pipe).await
 }
 
-/// Hyper has no timeouts here. Whenever hyper waits for the client, this side waits for hyper in its slot.
+/// One HTTP connection. This type enforces the timeouts, because hyper has none here: whenever hyper waits for the
+/// client, the connection waits for hyper in its slot.
 struct Connection<'a> {
     port: &'a HttpPort,
     stream: PeerStream,

@@ -157,7 +157,8 @@ impl MemberHosts {
         }
     }
 
-    /// A proposed configuration counts too, because its new members may be needed to commit it.
+    /// Replaces the hosts with those of these configurations. A proposed configuration counts too, because its new
+    /// members may be needed to commit it.
     pub fn set(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let configs = std::iter::once(committed).chain(last_seen);
         let lines: Vec<Vec<String>> = configs
@@ -185,7 +186,8 @@ impl MemberHosts {
         }
     }
 
-    /// A principal without a host is never a member (CVE-2023-44981). May block.
+    /// Whether the principal's host is that of a member. A principal without a host is never a member (CVE-2023-44981).
+    /// May block.
     fn authorizes(&self, principal: &Principal) -> bool {
         let Some(instance) = principal.instance() else {
             return false;

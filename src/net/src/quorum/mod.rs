@@ -54,9 +54,9 @@ const GREETING_BYTES_MAX: usize = 4096;
 /// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A
 /// chunk in progress holds a thread and memory, even after its link has closed.
 const CONCURRENT_CHUNKS_MAX: usize = 8;
-/// A newly elected leader may not be listening yet. Java retries four times, after the configured delay. Here shorter
-/// delays come first, because both servers usually decide at the same time. Together they are longer than the 200 ms
-/// that a Java server waits after its last message before deciding.
+/// How often a learner dials again after the configured delay, as in Java: a newly elected leader may not be listening
+/// yet. Here shorter delays come first, because both servers usually decide at the same time. Together they are longer
+/// than the 200 ms that a Java server waits after its last message before deciding.
 const DIAL_PAUSES: usize = 4;
 const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 
@@ -124,7 +124,7 @@ impl Link {
         let _ = self.server.set(server);
     }
 
-    /// No urgent packet overtakes what is queued now.
+    /// Keeps urgent packets behind everything that is queued now.
     pub fn pin_queued(&self) {
         self.queue.lock().pin_all();
     }
@@ -217,7 +217,7 @@ impl Link {
         packets
     }
 
-    /// The clock is read only when packets have to wait.
+    /// Timestamps the last batch, if queueing times are recorded. The clock is read only when packets have to wait.
     fn start_wait_timer(&self, queue: &mut SendQueue) {
         if self.waits.get().is_some() {
             queue.start_wait_timer();

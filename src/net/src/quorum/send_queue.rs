@@ -125,8 +125,9 @@ impl SendQueue {
         self.set_bytes(self.bytes + added);
     }
 
-    /// A queue's share is half of what is free in the account. One stalled learner thus takes a third of the account,
-    /// two take a quarter each, and memory always remains for the other learners and for stubs.
+    /// Whether `added` more bytes would exceed this queue's share. A queue's share is half of what is free in the
+    /// account. One stalled learner thus takes a third of the account, two take a quarter each, and memory always
+    /// remains for the other learners and for stubs.
     fn exceeds_share(&self, added: usize) -> bool {
         let bytes = self.bytes + added;
         let account = self.charge.account();

@@ -16,32 +16,36 @@ use crate::ErrorCode;
 pub struct AdminCommand(pub i32);
 
 impl AdminCommand {
-    /// [`TopRequest`] and [`TopResponse`].
+    /// Lists connections and hot paths: [`TopRequest`] and [`TopResponse`].
     pub const TOP: AdminCommand = AdminCommand(1);
-    /// [`LogLevelRequest`] and [`LogLevelResponse`].
+    /// Reads or changes the log level: [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
-    /// The records of [`crate::additions::drain`].
+    /// Drains a member, or ends the drain, with the records of [`crate::additions::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
     pub const BACKUP: AdminCommand = AdminCommand(4);
-    /// No body. The response is the text of zoo.cfg, without secrets.
+    /// Reads the settings. No body. The response is the text of zoo.cfg, without secrets.
     pub const SETTINGS: AdminCommand = AdminCommand(5);
-    /// `admin::sessions::Request`. The response is JSON.
+    /// Looks up sessions. The body is the request of `admin::sessions`, and the response is JSON.
     pub const SESSION: AdminCommand = AdminCommand(6);
-    /// A path, and a vector of sessions whose connections to describe too. The response is a `LockReport` in JSON.
+    /// Describes a lock. The body is a path, and a vector of sessions whose connections to describe too. The response
+    /// is a `LockReport` in JSON.
     pub const LOCK: AdminCommand = AdminCommand(7);
-    /// The earliest time of interest, in Unix milliseconds. The response is a `SlowReport` in JSON.
+    /// Reads the slow log. The body is the earliest time of interest, in Unix milliseconds. The response is a
+    /// `SlowReport` in JSON.
     pub const SLOW: AdminCommand = AdminCommand(8);
-    /// [`crate::additions::drain::RebalanceRequest`], and its response.
+    /// Closes a member's surplus connections: [`crate::additions::drain::RebalanceRequest`], and its response.
     pub const REBALANCE: AdminCommand = AdminCommand(9);
-    /// The name of an order, and the offset of a page. The response ranks the member's clients, in JSON.
+    /// Ranks the member's clients. The body is the name of an order and the offset of a page, and the response is JSON.
     pub const CLIENTS: AdminCommand = AdminCommand(11);
-    /// No body. The response is a list of `telemetry::events::Record` in JSON.
+    /// Lists the member's events. No body. The response is a list of `telemetry::events::Record` in JSON.
     pub const EVENTS: AdminCommand = AdminCommand(12);
-    /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
+    /// Revokes the session in the body. The response is its timeout in milliseconds, or -1 if the leader knows no such
+    /// session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
-    /// A session. The response is whether this member had its connection, or has ended it as a local session.
+    /// Disconnects the session in the body. The response is whether this member had its connection, or has ended it as
+    /// a local session.
     pub const DISCONNECT_SESSION: AdminCommand = AdminCommand(21);
-    /// A revoked session. The response is empty.
+    /// Closes the revoked session in the body. The response is empty.
     pub const CLOSE_SESSION: AdminCommand = AdminCommand(22);
 }
 
@@ -108,7 +112,7 @@ pub fn read_response(mut response: &[u8]) -> Result<Vec<u8>, AdminError> {
 /// Asks for one page of a server's connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopRequest {
-    /// Zero, or `next` of the previous page.
+    /// Where the page starts: zero, or `next` of the previous page.
     pub from: i64,
     /// The period over which the rates of paths are averaged.
     pub window_ms: i64,
@@ -117,7 +121,7 @@ pub struct TopRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopResponse {
     pub connections: Vec<TopConnection>,
-    /// Zero on the last page.
+    /// Where the next page starts. Zero on the last page.
     pub next: i64,
     /// Only on the first page.
     pub paths: Vec<TopPath>,
@@ -136,7 +140,7 @@ pub struct TopConnection {
     pub ephemerals: i64,
 }
 
-/// The rates are per minute, because jute has no fractions here.
+/// The request rates of one path. They are per minute, because jute has no fractions here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopPath {
     pub path: String,
@@ -146,9 +150,9 @@ pub struct TopPath {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLevelRequest {
-    /// Empty: only asks for the level.
+    /// The level to set. If empty, the request only reads the level.
     pub level: String,
-    /// Zero returns to the configured level.
+    /// How long the level applies. Zero returns to the configured level.
     pub for_ms: i64,
 }
 

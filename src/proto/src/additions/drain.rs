@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// of a new session. No secret: draining is not access control.
 pub const TOOL_PASSWORD: &[u8; 16] = b"ferrokeeper-tool";
 
-/// The tool sets the pace by repeating the request, so the server needs no timer.
+/// Starts, continues or ends the draining of a member. The tool sets the pace by repeating the request, so the server
+/// needs no timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainRequest {
     pub is_drained: bool,
@@ -14,7 +15,7 @@ pub struct DrainRequest {
     pub close_max: i32,
 }
 
-/// Counts connections, apart from those of tools.
+/// The progress of a drain. Counts connections, apart from those of tools.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainResponse {
     pub closed: i32,
@@ -35,7 +36,7 @@ pub struct RebalanceRequest {
     pub moves_owners: bool,
 }
 
-/// Counts connections, apart from those of tools.
+/// The result of rebalancing one member. Counts connections, apart from those of tools.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebalanceResponse {
     pub closed: i32,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::{PacketKind, QuorumPacket};
 
-/// The member responds at once. The client repeats the request with `begins` unset, until the response shows a refusal
-/// or a new epoch.
+/// A client's request to hand leadership over. The member responds at once. The client repeats the request with
+/// `begins` unset, until the response shows a refusal or a new epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOverRequest {
     pub begins: bool,
@@ -31,12 +31,12 @@ pub struct HandOverResponse {
 /// The data of a HANDOVER packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverMessage {
-    /// Towards the leader. The ticket identifies the requester.
+    /// Asks the leader to hand over. The ticket identifies the requester.
     Request {
         to: Option<ServerId>,
         ticket: i64,
     },
-    /// Back towards the requester.
+    /// Tells the requester why there is no hand-over.
     Refused {
         why: Refusal,
         ticket: i64,

@@ -17,7 +17,7 @@ use crate::membership::address::listen_address;
 use crate::quorum::QuorumPacket;
 use crate::{Id, Text};
 
-/// A DNS name and a port.
+/// Length limit for a client address in a trailer: a DNS name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
 /// A random number that distinguishes one ensemble's history from all others.
@@ -94,7 +94,7 @@ pub struct Trailer {
     pub takes_early_commits: bool,
     /// In a greeting: the sender takes leases.
     pub lessee: Option<Lessee>,
-    /// In notifications. Only for tools: `zab` does not look at this.
+    /// In notifications: where the sender listens for clients. Only for tools: `zab` does not look at this.
     pub clients: ClientAddresses,
 }
 

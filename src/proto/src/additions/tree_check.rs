@@ -12,7 +12,7 @@ pub enum TreeCheck {
     Request,
     /// From a learner: that digest.
     Response(u64),
-    /// To a learner.
+    /// To a learner: the outcome.
     Tally(Tally),
 }
 

@@ -23,10 +23,10 @@ pub struct Limits {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// -8
+    /// The response is BadArguments (-8).
     #[error("{0}")]
     BadArguments(String),
-    /// -5: Java does not expect such a request, and reports a marshalling error.
+    /// The response is MarshallingError (-5), because Java does not expect such a request.
     #[error("{0}")]
     Unreadable(String),
 }
@@ -194,8 +194,8 @@ fn of_server(error: ServerLineError) -> ChangeError {
 /// Addresses in use, with the server that uses each.
 type Taken = BTreeSet<(String, ServerId)>;
 
-/// No two servers may share an address. Names are not resolved, so they are only compared as text. Loopback and
-/// wildcard addresses are not compared.
+/// Adds a server's addresses to `taken`, or fails if another server has one of them. Names are not resolved, so they
+/// are only compared as text. Loopback and wildcard addresses are not compared.
 fn take_addresses(line: &ServerLine, taken: &mut Taken) -> Result<(), ChangeError> {
     let own = addresses(line);
     for (address, id) in &own {

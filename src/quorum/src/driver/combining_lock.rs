@@ -8,7 +8,7 @@ use base::locks::{Mutex, Rank};
 use base::time_slice::TimeSlice;
 
 pub(crate) struct CombiningLock<T> {
-    /// Locked by the combining thread, and empty otherwise.
+    /// The work that is being run. Locked by the combining thread, and empty otherwise.
     doing: Mutex<VecDeque<T>>,
 }
 
@@ -21,8 +21,8 @@ impl<T> Default for CombiningLock<T> {
 }
 
 impl<T> CombiningLock<T> {
-    /// `swap` exchanges an empty queue for the queue of new work. Returns true if the time limit was reached. Work may
-    /// then remain, and another thread must continue.
+    /// Runs the queued work, unless another thread is already doing so. `swap` exchanges an empty queue for the queue
+    /// of new work. Returns true if the time limit was reached. Work may then remain, and another thread must continue.
     pub(crate) fn run(
         &self,
         swap: impl Fn(&mut VecDeque<T>),

@@ -1,4 +1,5 @@
-//! Lets a part feed inputs to the driver when its work completes later.
+//! The handle through which the member's other modules pass an input to the driver, when a task or a disk write
+//! completes.
 
 use std::sync::{Arc, Weak};
 
@@ -17,12 +18,12 @@ impl DriverHandle {
         DriverHandle(member, Handle::current())
     }
 
-    /// Takes the core lock.
+    /// Steps the state machine with `input` now. Takes the core lock.
     pub(crate) fn input(&self, input: Input) {
         self.member().input(input);
     }
 
-    /// Takes no lock, and does not wait.
+    /// Steps the state machine with `input` on a new task. Takes no lock, and does not wait.
     pub(crate) fn input_later(&self, input: Input) {
         let member = self.member();
         self.spawn(async move { member.input(input) });

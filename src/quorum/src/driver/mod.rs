@@ -52,7 +52,7 @@ pub(crate) struct Core {
     pub extensions: Extensions,
     pub monitor: Monitor,
     order: ZxidOrder,
-    /// Empty between steps, and kept for its allocation.
+    /// The buffer for a step's outputs. Empty between steps, and kept for its allocation.
     outputs: Vec<Output>,
     /// Pays for [`Peer::proposal_bytes`] from the account of the links.
     proposals_charge: Reservation,
@@ -129,7 +129,7 @@ impl QuorumPeer {
         self.step_with(now, core, input, |core, output| self.execute(core, output));
     }
 
-    /// Every input goes through here.
+    /// Steps the state machine with one input, and passes each output to `execute`. Every input goes through here.
     fn step_with(
         &self,
         now: PeerTime,

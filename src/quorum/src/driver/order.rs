@@ -24,7 +24,7 @@ impl ZxidOrder {
         }
     }
 
-    /// Call before the output is executed.
+    /// Asserts that the output keeps the order, and advances the positions. Call before the output is executed.
     pub(super) fn check(&mut self, output: &Output) {
         match output {
             Output::Persist(Write::Append(txns)) => {
@@ -50,7 +50,7 @@ impl ZxidOrder {
         }
     }
 
-    /// Call before the state machine learns that the log is durable up to `zxid`.
+    /// Asserts and records that the log is durable up to `zxid`. Call before the state machine learns that.
     pub(super) fn durable(&mut self, zxid: Zxid) {
         let is_valid = self.durable < zxid && zxid <= self.appended;
         assert!(is_valid, "log durable up to {zxid} at {self:?}");

@@ -1,4 +1,5 @@
-//! The course of a role, in order: the role begins, the member dials or listens, learners join, and clients are served.
+//! Executes the steps of a role, in this order: the role begins, the member dials or listens, learners join, and
+//! clients are served.
 //!
 //! A function that takes the core runs within a step. The others are the deferred halves, which change the pipeline's
 //! role once all earlier transactions are applied.
@@ -127,7 +128,7 @@ impl QuorumPeer {
         }
     }
 
-    /// Call when the role or the configuration changes.
+    /// Opens or moves the port for learners, if the role has one. Call when the role or the configuration changes.
     fn listen(&self, core: &mut Core) {
         if let Some(learners) = core.role.learners() {
             let events = Arc::new(Inbound(self.feed.member()));
@@ -185,7 +186,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Call when a learner gets UPTODATE. A learner that returns within the epoch resends its requests.
+    /// Records that a learner gets UPTODATE. Drops the backlog of its previous link, because a learner that returns
+    /// within the epoch resends its requests.
     pub(super) fn learner_joined(&self, core: &mut Core, link: LinkId) {
         let Some((server, _)) = learner_on(&core.peer, link) else {
             return;
@@ -323,9 +325,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Without a leader the commit point is unknown, so this applies only what was recorded as committed, possibly
-    /// before a restart. A log that has come without such a record is applied completely, as in Java. If a leader then
-    /// lacks its end, the member takes a snapshot.
+    /// Starts read-only mode, if the member is still looking. Without a leader the commit point is unknown, so this
+    /// applies only what was recorded as committed, possibly before a restart. A log that has come without such a
+    /// record is applied completely, as in Java. If a leader then lacks its end, the member takes a snapshot.
     pub(crate) fn begin_read_only(&self) {
         let committed = self
             .records
@@ -364,7 +366,7 @@ impl QuorumPeer {
         self.log_serving("a read-only server, as there is no leader");
     }
 
-    /// Foreign data is not served read-only either.
+    /// Updates the alarm about this server's own data, and ends read-only mode if that data is foreign.
     pub(super) fn check_exclusion(&self, core: &mut Core) {
         if core.monitor.report_exclusion(&core.peer)
             && self.pipeline.role() == pipeline::Role::ReadOnly

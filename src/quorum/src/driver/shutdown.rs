@@ -18,8 +18,8 @@ const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 /// How often a stopping leader checks whether it may go on.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// A leaving member processes only log completions, local or from followers. New work is refused: if others sent faster
-/// than the disk writes, the log would never drain.
+/// Whether a leaving member still processes this input: only log completions, local or from followers. New work is
+/// refused: if others sent faster than the disk writes, the log would never drain.
 pub(crate) fn still_counts(input: &Input) -> bool {
     match input {
         Input::Persisted(_) => true,
@@ -65,7 +65,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Skips closed links, because the state machine is not notified of them while this member is leaving.
+    /// The followers that a stopping leader still waits for. Skips closed links, because the state machine is not
+    /// notified of them while this member is leaving.
     fn followers_behind(&self, core: &Core) -> Vec<ServerId> {
         let learners = core.peer.learners().into_iter();
         learners

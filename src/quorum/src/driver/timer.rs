@@ -18,7 +18,7 @@ use crate::role::Role;
 use crate::status::tree_check::alarm_text;
 
 impl QuorumPeer {
-    /// The thread ends when the member leaves.
+    /// Starts the timer thread, which ends when the member leaves.
     pub(crate) fn start_timer(&self) {
         let member = self.feed.member();
         let run = move || {
@@ -29,7 +29,7 @@ impl QuorumPeer {
         base::threads::spawn_named("quorum-timer", run).expect("cannot spawn a thread at startup");
     }
 
-    /// Returns false if the member is leaving.
+    /// Blocks until the state machine's next deadline. Returns false if the member is leaving.
     fn await_deadline(&self) -> bool {
         let mut core = self.core.lock();
         while !self.leaving.load(Ordering::Relaxed) {
@@ -68,12 +68,13 @@ impl QuorumPeer {
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 
-    /// Called while this server is the leader and rejects writes because the disk is full.
+    /// Tells the state machine that this leader rejects writes because its disk is full.
     pub fn is_out_of_space(&self) {
         self.input(Input::OutOfSpace);
     }
 
-    /// Called once a second: `zab` takes a longer gap for a pause, which does not count against the disk.
+    /// Tells the state machine the health of `dataDir`, and whether the log's backlog is full. Called once a second:
+    /// `zab` takes a longer gap for a pause, which does not count against the disk.
     pub fn report_disks(&self, data_dir: DataDirHealth) {
         let mut core = self.core.lock();
         self.step(&mut core, Input::DataDir(data_dir));
@@ -104,7 +105,8 @@ impl QuorumPeer {
         self.finish_with(guard, QuorumPeer::run_deferred_later);
     }
 
-    /// Called periodically.
+    /// Lets the state machine compare the members' trees, and updates the alarm about differing trees. Called
+    /// periodically.
     pub fn compare_trees(&self) {
         let may_repair = self.sync.may_repair();
         self.input(Input::CompareTrees { may_repair });

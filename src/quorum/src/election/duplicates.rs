@@ -12,9 +12,11 @@ use proto::election::{Notification, PeerState};
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 use zab::{Peer, Status};
 
-/// A new election connection repeats the last notification, however old. So a few notifications prove nothing.
+/// How many notifications it takes to prove a duplicate. A few prove nothing, because a new election connection repeats
+/// the last notification, however old.
 const NOTIFICATIONS_MIN: u32 = 5;
-/// By default, a looking member sends a notification at least once a minute.
+/// A suspicion and its alarm end after this long without a notification. By default, a looking member sends a
+/// notification at least once a minute.
 const QUIET: Duration = Duration::from_secs(150);
 
 /// Identifies an unbroken connection to a member: the epoch, and for a learner also the link.
@@ -42,7 +44,7 @@ impl Duplicates {
         }
     }
 
-    /// Call for each notification.
+    /// Raises the alarm if this notification proves that two processes use the sender's id. Call for each notification.
     pub(crate) fn check(
         &mut self,
         peer: &Peer,

@@ -20,7 +20,8 @@ use proto::election::Notification;
 use crate::JoinError;
 use crate::settings::{Settings, election_config};
 
-/// Servers that are about to join send notifications too, under any id.
+/// Limit on the servers whose client addresses are remembered. Servers that are about to join send notifications too,
+/// under any id.
 const SERVERS_MAX: usize = 256;
 
 pub(crate) struct ElectionPort {

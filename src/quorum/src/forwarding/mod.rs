@@ -105,7 +105,7 @@ impl Forwarding {
         })
     }
 
-    /// Call when a learner starts to serve.
+    /// Routes requests to the link `upstream`. Call when a learner starts to serve.
     pub(crate) fn start(&self, status: Status, upstream: LinkId) {
         *self.route.write() = match (self.links.get(upstream), status) {
             (None, _) => Route::Local,
@@ -114,7 +114,7 @@ impl Forwarding {
         };
     }
 
-    /// Call when a role has ended.
+    /// Stops forwarding, and drops the learners' backlogs. Call when a role has ended.
     pub(crate) fn stop(&self) {
         *self.route.write() = Route::Local;
         self.backlogs.lock().clear();
@@ -176,8 +176,8 @@ impl Forwarding {
         }
     }
 
-    /// Returns the number of packets handled if the learner's writes exhausted their time slice, or `None` if all were
-    /// handled.
+    /// Processes a link's packets, or relays them to the leader if this follower serves their sender. Returns the
+    /// number of packets handled if the learner's writes exhausted their time slice, or `None` if all were handled.
     fn handle(
         &self,
         link: &Link,

@@ -70,7 +70,7 @@ impl Links {
         .await;
     }
 
-    /// Retries until successful or aborted, because an unreachable leader is useless.
+    /// Binds the port for learners. Retries until successful or aborted, because an unreachable leader is useless.
     async fn listener(&self, host: &str, port: u16) -> TcpListener {
         let on_all = self.settings.listen_on_all_addresses;
         for attempt in 1_u64.. {

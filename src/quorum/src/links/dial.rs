@@ -33,7 +33,7 @@ const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(crate) enum Destination {
     Leader(Addresses),
-    /// Best first.
+    /// The voters that an observer tries, in order.
     Followers(Vec<Addresses>),
 }
 
@@ -56,7 +56,8 @@ impl Links {
         Some(Destination::Followers(followers.collect()))
     }
 
-    /// Adds jitter, because many observers may have lost the same leader at once.
+    /// How long to wait before dialling. Observers wait a random time, because many may have lost the same leader at
+    /// once.
     pub(crate) fn dial_delay(&self, peer: &Peer) -> Duration {
         if peer.is_observer() {
             random_delay(self.settings.observer_reconnect_max)
@@ -133,8 +134,9 @@ impl Links {
         self.masters.lock().order.first().copied()
     }
 
-    /// Called on NEWLEADER. A leader that gives up now may have needed other observers too, so a visiting observer
-    /// returns to the leader immediately. Observers that tried the followers in between could miss each other forever.
+    /// Makes the next attempt of a visiting observer go to the leader again. Called on NEWLEADER: a leader that gives
+    /// up now may have needed other observers too. Observers that tried the followers in between could miss each other
+    /// forever.
     pub(crate) fn leader_waits_for_quorum(&self) {
         let mut masters = self.masters.lock();
         masters.visits_next = masters.visits_leader;

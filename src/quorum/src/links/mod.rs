@@ -55,7 +55,7 @@ impl Links {
         self.open.lock().get(&id).cloned()
     }
 
-    /// In the order of their ids.
+    /// The open links, in the order of their ids.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         self.open.lock().values().cloned().collect()
     }
@@ -87,7 +87,7 @@ impl Links {
 /// The hosts and ports of one member.
 type Addresses = Vec<(String, u16)>;
 
-/// Without `port`, the member's quorum ports.
+/// The member's hosts, each with `port`, or else with its quorum port.
 fn addresses(member: &ServerLine, port: Option<u16>) -> Addresses {
     let address = |at: &PeerAddress| (at.host.clone(), port.unwrap_or(at.quorum_port));
     member.addresses.iter().map(address).collect()

@@ -30,9 +30,9 @@ pub(super) struct ConfigFiles {
 }
 
 impl ConfigFiles {
-    /// Returns `None` if reconfiguration is disabled. Backs up a zoo.cfg that still lists the members, because the file
-    /// will be rewritten. Also probes whether zoo.cfg can be replaced; if not, new configurations are written under
-    /// dataDir.
+    /// Prepares the configuration files at startup. Returns `None` if reconfiguration is disabled. Backs up a zoo.cfg
+    /// that still lists the members, because the file will be rewritten. Also probes whether zoo.cfg can be replaced;
+    /// if not, new configurations are written under dataDir.
     pub(crate) fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
         if !config.reconfig_enabled {
             return Ok(None);

@@ -4,7 +4,7 @@ use base::locks::{Mutex, Rank};
 use storage::Epochs;
 
 pub(crate) struct SharedEpochs {
-    /// Held during file I/O.
+    /// The copy that writes the files. Locked during file I/O.
     writer: Mutex<Epochs>,
     /// A copy as of the last complete write. A leaf lock.
     written: Mutex<Epochs>,
@@ -22,7 +22,7 @@ impl SharedEpochs {
         read(&self.written.lock())
     }
 
-    /// Blocks for as long as `dataDir` hangs.
+    /// Runs `write` on the files, and then publishes the new values to readers. Blocks for as long as `dataDir` hangs.
     pub(crate) fn write<T>(&self, write: impl FnOnce(&mut Epochs) -> T) -> T {
         let mut epochs = self.writer.lock();
         let result = write(&mut epochs);

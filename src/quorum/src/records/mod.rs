@@ -135,7 +135,8 @@ impl Records {
         }
     }
 
-    /// Called at startup, after each notification, and whenever the member record is written.
+    /// Raises or clears the alarm `lost_data`. Called at startup, after each notification, and whenever the member
+    /// record is written.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
         let has_lost_data = peer.record().has_lost_data;
         if has_lost_data {

@@ -17,7 +17,8 @@ use zab::identity::Exclusion;
 
 use super::Records;
 
-/// Bounds the time for which a notification or a status query waits for the log.
+/// Limit on the transactions that are read to tell whether the ensemble is unused. Bounds the time for which a
+/// notification or a status query waits for the log.
 const TAIL_TXNS_MAX: usize = 10_000;
 
 /// What a member tells about its history, as `key=value` lines in the response to a status query.
@@ -51,7 +52,7 @@ impl fmt::Display for HistoryReport {
 }
 
 impl HistoryReport {
-    /// `None` if the response to a status query has no valid report.
+    /// Parses the report in the response to a status query. `None` if there is no valid report.
     pub fn find(response: &str) -> Option<HistoryReport> {
         let is_pair = |line: &&str| line.contains('=') && !line.contains(' ');
         let lines: Vec<&str> = response.lines().filter(is_pair).collect();
@@ -120,7 +121,8 @@ impl Records {
     }
 }
 
-/// In an unused tree, a session has no ephemeral znodes to delete. A resumed session logs a multi that only checks.
+/// Whether the transaction leaves every znode of an unused tree unchanged. In such a tree, a session has no ephemeral
+/// znodes to delete. A resumed session logs a multi that only checks.
 fn changes_no_znode(mut txn: &[u8]) -> bool {
     let only_checks = |multi: MultiTxn<'_>| {
         let mut parts = multi.txns.iter();

@@ -17,7 +17,7 @@ use crate::JoinError;
 use crate::jitter::fresh_identity;
 
 impl Records {
-    /// Also returns what the state machine starts from.
+    /// Reads the member's records. Also returns the durable state from which the state machine starts.
     pub(crate) fn open(
         config: &Config,
         id: ServerId,
@@ -134,7 +134,7 @@ pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
         .map_err(|e| JoinError::Ensemble(format!("removing {}: {e}", marker.display())))
 }
 
-/// Call before a standalone server takes writes.
+/// Notes the start of a standalone run in the member record. Call before a standalone server takes writes.
 pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
     let last = stores.log.last_zxid();
@@ -153,7 +153,8 @@ pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     }
 }
 
-/// Call before a member reads its record.
+/// Ends a standalone run in the member record: data that the run has changed gets a new identity. Call before a member
+/// reads its record.
 fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
     let record = identity::start_as_member(before, stores.log.last_zxid());

@@ -26,14 +26,14 @@ type Learner = (ServerId, Support);
 pub(crate) struct Served {
     reach: Reach,
     others_have_ttl: bool,
-    /// Only a leader knows this.
+    /// Whether some member's support is unknown. Only set on a leader.
     has_unknown_members: bool,
     /// On a leader: the lowest tree limit of the connected voters.
     tree_bytes_max: Option<usize>,
 }
 
 impl Served {
-    /// Makes this what clients get.
+    /// Copies these values to the pipeline's rules, where they take effect for clients.
     pub(crate) fn publish(self, pipeline: &Pipeline) {
         let extensions = &pipeline.rules().extensions;
         extensions.set_others_have_ttl(self.others_have_ttl);
@@ -73,7 +73,8 @@ impl Extensions {
         }
     }
 
-    /// Held clients go on reading, so they keep the extensions until [`Extensions::serve`].
+    /// Forgets what members have announced in the role. Held clients go on reading, so they keep the extensions until
+    /// [`Extensions::serve`].
     pub(crate) fn role_ended(&mut self) {
         self.links.clear();
         self.observers.clear();
@@ -82,7 +83,7 @@ impl Extensions {
         self.pipeline.set_forwarding_window(None);
     }
 
-    /// Call when this member starts to serve.
+    /// Recomputes the ensemble's support, and has it published to clients. Call when this member starts to serve.
     pub(crate) fn serve(&mut self, peer: &Peer, outbox: &mut Outbox) {
         self.update(peer, outbox);
         outbox.defer(Deferred::Extensions(self.served));

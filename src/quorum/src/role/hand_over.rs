@@ -11,7 +11,7 @@ use zab::Input;
 
 use crate::driver::DriverHandle;
 
-/// Clients ask every few milliseconds, and few clients have the right.
+/// How many refusals are kept. A few suffice: clients poll every few milliseconds, and few may request a hand-over.
 const REFUSALS_MAX: usize = 16;
 
 #[derive(Clone)]

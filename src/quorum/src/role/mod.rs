@@ -20,7 +20,8 @@ use crate::links::LearnerPort;
 use crate::settings::Settings;
 use crate::status::Acks;
 
-/// Replaced at each [`zab::Output::Became`]. A role's tasks end with the role.
+/// The driver's state that exists in one role only. Replaced at each [`zab::Output::Became`]. A role's tasks end with
+/// the role.
 pub(crate) enum Role {
     Looking {
         /// Starts read-only mode if no leader is found in time.

@@ -18,11 +18,12 @@ use zab::Peer;
 use crate::driver::{Deferred, Outbox};
 use crate::settings::Settings;
 
-/// Keeps a packet within the default `jute.maxbuffer`, whatever this member's own setting is.
+/// Size limit for a packet that lists sessions. Keeps a packet within the default `jute.maxbuffer`, whatever this
+/// member's own setting is.
 const PACKET_BYTES_MAX: usize = 1 << 20;
 /// Upper bound on the size of a SESSIONS packet without entries.
 const HEADER_BYTES: usize = 64;
-/// A touch with its age.
+/// The size of the largest entry of such a packet: a touch with its age.
 const ENTRY_BYTES_MAX: usize = 16;
 
 pub(crate) struct Sessions {
@@ -51,12 +52,13 @@ impl Sessions {
         }
     }
 
-    /// The session clock and the clock of ZAB have the same zero, so this and [`Self::step`] convert between them.
+    /// The last contact with a quorum, on the clock of ZAB. The session clock has the same zero, so this and
+    /// [`Self::step`] convert between them.
     pub(crate) fn contact(&self) -> Option<PeerTime> {
         self.contact.map(|at| PeerTime::from_millis(at.as_millis()))
     }
 
-    /// Returns the touches of an [`Input::Report`].
+    /// Steps the lease machine, and sends its packets. Returns the touches of an [`Input::Report`].
     pub(crate) fn step(
         &mut self,
         now: PeerTime,
@@ -104,14 +106,14 @@ impl Sessions {
         report
     }
 
-    /// Call before the core lock is released.
+    /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is released.
     pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
             self.pipeline.context.gate.set_quorum_contact(self.contact);
         }
     }
 
-    /// Heartbeats for a learner that takes leases overtake the proposals on the link.
+    /// Queues a packet on a link. Heartbeats for a learner that takes leases overtake the proposals on the link.
     pub(crate) fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
         let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
         let is_urgent = heartbeats.contains(&packet.kind)

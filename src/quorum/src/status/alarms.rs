@@ -11,14 +11,15 @@ use zab::identity::{self, Exclusion};
 
 use super::Monitor;
 
-/// By default a LOOKING server repeats its notification at least once a minute.
+/// How long the alarm about a foreign member lasts unless it is raised again. By default a LOOKING server repeats its
+/// notification at least once a minute.
 const FOREIGN_MEMBER_LIFETIME: Duration = Duration::from_secs(180);
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
     best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
     member has a directory `ferrokeeper/quarantine`, the writes may be there";
 
-/// Long enough for somebody to notice after a night.
+/// How long the alarm about lost writes lasts: long enough for somebody to notice after a night.
 const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
 impl Monitor {
@@ -30,7 +31,8 @@ impl Monitor {
         }
     }
 
-    /// The text takes no side: either server may be the one with the wrong data.
+    /// Raises the alarm that `server` has the data of another ensemble. The text takes no side: either server may be
+    /// the one with the wrong data.
     pub(crate) fn report_foreign(&self, peer: &Peer, server: ServerId, other: Identity) {
         let (Some(own), None) = (peer.record().identity, peer.exclusion()) else {
             return;
@@ -58,7 +60,7 @@ impl Monitor {
         true
     }
 
-    /// Called when this member starts to serve.
+    /// Raises an alarm if committed writes may have been lost. Called when this member starts to serve.
     pub(crate) fn report_lost_writes(&self, peer: &Peer) {
         if peer.may_have_lost_writes() {
             reached("all voters present");

@@ -41,7 +41,8 @@ impl Recorder {
         }
     }
 
-    /// A role in which this server never served is only logged, so that futile attempts do not flood the record.
+    /// Records why a role has ended. A role in which this server never served is only logged, so that futile attempts
+    /// do not flood the record.
     pub(crate) fn role_ended(&mut self, end: RoleEnd) {
         let served = self.serving.take();
         let was_just_paused = self.was_just_paused();
@@ -111,7 +112,7 @@ impl Recorder {
         self.absent.remove(&server);
     }
 
-    /// Only members are remembered, because an observer may choose any id.
+    /// Remembers when contact with `server` ended. Only members are remembered, because an observer may choose any id.
     fn note_absence(&mut self, server: ServerId) {
         if self.committed.servers.contains_key(&server) {
             self.absent.entry(server).or_insert_with(Instant::now);

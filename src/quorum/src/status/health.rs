@@ -35,7 +35,7 @@ const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has ye
                             still serves clients: stop it, or run `ferrokeeper ensemble add`";
 
 impl QuorumPeer {
-    /// `None` while the member serves as part of a quorum.
+    /// Why the member is not serving. `None` while the member serves as part of a quorum.
     pub fn outage(&self) -> Option<Outage> {
         if self.core.lock().peer.serving().is_some() {
             return None;

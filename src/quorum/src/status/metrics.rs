@@ -137,7 +137,7 @@ impl<'a> Ages<'a> {
         self.count += 1;
     }
 
-    /// Ignores negative ages, which come from clock skew.
+    /// Records the batched ages. Ignores negative ages, which come from clock skew.
     fn flush(&mut self) {
         let count = std::mem::take(&mut self.count);
         if count > 0 && self.ms >= 0 {

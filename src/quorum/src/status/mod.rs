@@ -110,7 +110,7 @@ impl QuorumPeer {
         servers.values().map(view).collect()
     }
 
-    /// For status queries and relayed requests.
+    /// The election port, through which other members can be queried.
     pub fn election_net(&self) -> &ElectionNet {
         &self.election.net
     }

@@ -56,7 +56,7 @@ impl Mode {
 pub struct Position {
     /// `None` while looking. A member has its role before it serves.
     pub role: Option<Role>,
-    /// Also false while the member withholds a tree that is wrong.
+    /// Whether the member serves clients. Also false while the member withholds a tree that is wrong.
     pub is_serving: bool,
     pub leader: Option<ServerId>,
     /// `None` until the member serves.
@@ -80,7 +80,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// For example `leading - broadcast`.
+    /// The role and the phase of ZAB as text, for example `leading - broadcast`.
     pub fn peer_state(&self) -> String {
         let state = match self.role {
             Some(Role::Leader) => "leading",

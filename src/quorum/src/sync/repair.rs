@@ -1,4 +1,5 @@
-//! A member's part in a self-repair: the counter and the alarm, and which data a snapshot must not delete.
+//! Counts a member's self-repairs, raises their alarm, and decides whether the data that a snapshot replaces goes into
+//! the quarantine.
 //!
 //! A snapshot usually replaces a prefix of the leader's history, which is worthless. To recognise the exceptions, a
 //! Ferrokeeper leader puts the last zxid of each epoch in its log into the SNAP packet, whose data Java ignores.
@@ -17,7 +18,8 @@ use crate::records::Records;
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 impl Synchroniser {
-    /// Replacing a wrong tree is a repair, which keeps the old data as evidence. Returns the reason.
+    /// Records a repair if the tree that is replaced was wrong, and returns the reason. A repair keeps the old data as
+    /// evidence.
     pub(super) fn record_divergence(
         &self,
         verdict: TreeVerdict,

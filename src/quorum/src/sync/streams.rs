@@ -142,7 +142,8 @@ fn put_filled(
     )))
 }
 
-/// The checkpoint thread withdraws a damaged part of the log, so the learner will get a snapshot instead.
+/// Converts a failed read of the log into the link's error. The checkpoint thread withdraws a damaged part of the log,
+/// so the learner will get a snapshot instead.
 fn read_failed(error: StorageError) -> io::Error {
     io::Error::other(error.damage().unwrap_or_else(|| error.to_string()))
 }

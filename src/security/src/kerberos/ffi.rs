@@ -28,7 +28,7 @@ const MINOR_CODE: c_int = 2;
 const KERBEROS_MECHANISM: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
 /// 1.2.840.113554.1.2.2.1
 const PRINCIPAL_NAME_TYPE: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
-/// Messages quote names from a stranger's token.
+/// Length limit for the library's error messages, which quote names from a stranger's token.
 const MESSAGE_CHARS_MAX: usize = 500;
 
 type Handle = *mut c_void;
@@ -108,7 +108,7 @@ fn api() -> Result<&'static Api, Error> {
     API.as_ref().map_err(Error::clone)
 }
 
-/// Fails if the variable must change while the process has several threads.
+/// Sets `KRB5_CONFIG` to `path`. Fails if the variable must change while the process has several threads.
 pub(super) fn set_config_variable(path: &Path) -> Result<(), Error> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
         return Ok(());
@@ -197,7 +197,7 @@ impl Context {
         })
     }
 
-    /// Also rejects a token that is repeated or out of sequence.
+    /// Verifies a wrapped token, and returns its message. Also rejects a token that is repeated or out of sequence.
     pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         let input = Input::new(token);
@@ -272,8 +272,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// The credentials are for Kerberos alone, so an acceptor rejects the tokens of SPNEGO and other mechanisms.
-    /// `store` names the keytab and the caches.
+    /// Acquires credentials. They are for Kerberos alone, so an acceptor rejects the tokens of SPNEGO and other
+    /// mechanisms. `store` names the keytab and the caches.
     pub(crate) fn acquire(
         usage: Usage,
         name: Option<&Name>,
@@ -454,7 +454,8 @@ impl Api {
         Err(Error::failed(action, why))
     }
 
-    /// Must run on the thread of the failed call, where the library keeps the details.
+    /// The library's message for a status code. Must run on the thread of the failed call, where the library keeps the
+    /// details.
     fn describe(&self, status: u32, kind: c_int) -> String {
         let (_, bytes) = self.with_output(|output| {
             // SAFETY: the pointers are valid for the results, and null selects the default mechanism.

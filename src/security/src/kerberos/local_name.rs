@@ -128,7 +128,8 @@ impl LocalNames {
         })
     }
 
-    /// Also returns `None` if the first matching rule yields a name with a host or realm; later rules are not tried.
+    /// Maps a principal to an id by the first matching rule. `None` if no rule matches, or if that rule yields a name
+    /// with a host or realm; later rules are not tried.
     fn map(&self, client: &Principal) -> Option<String> {
         let is_local = client.realm() == self.default_realm;
         let short_name = self.rules.iter().find_map(|rule| match rule {
@@ -209,8 +210,9 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
     Ok(rules)
 }
 
-/// In a format, all digits after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`:
-/// `\` escapes the next character, and `$n` consumes further digits only while they form a valid group number.
+/// Parses a rule's format or replacement into literals and `$n` references. In a format, all digits after a `$` belong
+/// to the number. A replacement follows Java's `Matcher.appendReplacement`: `\` escapes the next character, and `$n`
+/// consumes further digits only while they form a valid group number.
 fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, RuleError> {
     let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);

@@ -23,7 +23,7 @@ use ffi::{Credentials, Name, Profile, Usage};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use principal::Principal;
 
-/// Contains no key material.
+/// Why a Kerberos operation failed. Contains no key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
@@ -152,7 +152,8 @@ impl Initiator {
         };
         match &self.source {
             Source::Keytab { path, principal } => {
-                /// A login empties the ticket cache, so concurrent logins could remove each other's tickets.
+                /// Serialises logins. A login empties the ticket cache, so concurrent logins could remove each other's
+                /// tickets.
                 static LOGIN: Mutex<()> = Mutex::new(());
                 let cache = memory_cache(principal, service, &host)?;
                 let with_keytab = |keytab: &CStr| {
@@ -186,7 +187,8 @@ impl Initiator {
     }
 }
 
-/// Each target has its own cache, so that a login or a rejection leaves the tickets for other targets alone.
+/// The name of the in-memory ticket cache for one target. Each target has its own cache, so that a login or a rejection
+/// leaves the tickets for other targets alone.
 fn memory_cache(principal: &str, service: &str, host: &str) -> Result<CString, Error> {
     let host = host.to_ascii_lowercase();
     c_string(format!("MEMORY:{principal} {service}/{host}"))

@@ -32,8 +32,9 @@ impl Principal {
         }
     }
 
-    /// The library escapes a `/` or `@` inside a component with a backslash, and such a name could collide with another
-    /// principal. Control characters could forge log lines. Like Java's `KerberosName`, allows at most two components.
+    /// Whether all parts are non-empty and free of special characters. The library escapes a `/` or `@` inside a
+    /// component with a backslash, and such a name could collide with another principal. Control characters could forge
+    /// log lines. Like Java's `KerberosName`, allows at most two components.
     fn is_well_formed(&self) -> bool {
         let is_plain = |part: &String| {
             !part.is_empty() && !part.contains(|c: char| "/@\\".contains(c) || c.is_control())

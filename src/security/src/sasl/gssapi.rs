@@ -121,7 +121,7 @@ impl Server {
     }
 }
 
-/// Always asks for mutual authentication.
+/// The client side of one exchange. Always asks for mutual authentication.
 #[derive(Debug)]
 pub struct Client {
     context: Context,

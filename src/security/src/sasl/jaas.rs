@@ -84,7 +84,8 @@ impl Module {
         self.file("keyTab").filter(|_| self.is_on("useKeyTab"))
     }
 
-    /// In the JDK, `*` means any principal in the keytab, but with `*` ZooKeeper expects DIGEST-MD5 in the section.
+    /// The option `principal`, unless it is `*`. In the JDK, `*` means any principal in the keytab, but with `*`
+    /// ZooKeeper expects DIGEST-MD5 in the section.
     fn principal(&self) -> Option<String> {
         self.option("principal").filter(|name| name != "*")
     }
@@ -193,8 +194,8 @@ impl Section {
         }))
     }
 
-    /// If a section allows both, the keytab is preferred to the ticket cache, because a keytab does not expire. The
-    /// principal is the same.
+    /// The section's credentials: a password, a keytab or a ticket cache. The keytab is preferred to the ticket cache,
+    /// because a keytab does not expire. The principal is the same.
     pub fn credentials(&self) -> Result<Credentials, SectionError> {
         let Some(kerberos) = self.kerberos()? else {
             return self.login().map(Credentials::Password);

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use aws_lc_sys as sys;
 use rustls::{CertificateError, OtherError};
 
-/// As in the JDK's default `jdk.certpath.disabledAlgorithms`. AWS-LC itself refuses MD5 and small curves.
+/// The smallest accepted key size, as in the JDK's default `jdk.certpath.disabledAlgorithms`. AWS-LC itself refuses MD5
+/// and small curves.
 const RSA_AND_DSA_BITS_MIN: c_int = 1024;
 
 /// A parsed certificate.
@@ -46,7 +47,8 @@ pub enum Error {
 const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 
 impl X509 {
-    /// Also returns `None` if an extension is invalid, because such a certificate cannot be part of a chain.
+    /// Parses a certificate. Also returns `None` if an extension is invalid, because such a certificate cannot be part
+    /// of a chain.
     pub(crate) fn parse(der: &[u8]) -> Option<X509> {
         X509::new(decode(der, sys::d2i_X509, sys::X509_free)?, der)
     }
@@ -95,7 +97,8 @@ impl X509 {
         unsafe { sys::X509_get_version(self.raw.get()) == 0 }
     }
 
-    /// Compares only the names, ignoring case and string types.
+    /// Whether this certificate's issuer is the subject of `issuer`. Compares only the names, ignoring case and string
+    /// types.
     pub(crate) fn names_as_issuer(&self, issuer: &X509) -> bool {
         // SAFETY: both certificates are alive, and own their names.
         unsafe {
@@ -118,7 +121,7 @@ impl X509 {
 }
 
 impl Crl {
-    /// Also returns `None` if the CRL has no nextUpdate, which Java requires.
+    /// Parses a CRL. Also returns `None` if the CRL has no nextUpdate, which Java requires.
     pub(crate) fn parse(der: &[u8]) -> Option<Crl> {
         let raw = decode(der, sys::d2i_X509_CRL, sys::X509_CRL_free)?;
         let mut this_update = 0;
@@ -348,7 +351,7 @@ unsafe impl Send for Owned<sys::X509_CRL> {}
 unsafe impl Sync for Owned<sys::X509_CRL> {}
 
 impl<T> Owned<T> {
-    /// The caller passes null, or an object that it owns and that `free` frees.
+    /// Takes ownership of `raw`. The caller passes null, or an object that it owns and that `free` frees.
     unsafe fn new(raw: *mut T, free: Free<T>) -> Option<Owned<T>> {
         NonNull::new(raw).map(|raw| Owned(raw, free))
     }

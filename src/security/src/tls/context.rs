@@ -298,7 +298,7 @@ fn new_trust(
     Ok(Arc::new(trust))
 }
 
-/// Java reads some certificates that AWS-LC does not. `refused` says what fails as a result.
+/// Warns about each certificate that AWS-LC cannot parse, although Java may. `refused` says what fails as a result.
 fn warn_if_malformed(store: &TlsStore, certificates: &[CertificateDer<'_>], refused: &str) {
     let malformed = certificates.iter().filter(|der| X509::parse(der).is_none());
     for subject in malformed.filter_map(|der| names::subject_of(der).ok()) {

@@ -20,7 +20,8 @@ const PROTECTOR: [u8; 12] = [
     0x06, 0x0a, 0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01,
 ];
 
-/// With an empty password the digest is not checked, and only certificates, which are not secret, can be read.
+/// Reads the keys and certificates of a store. With an empty password the digest is not checked, and only certificates,
+/// which are not secret, can be read.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     // Java hashes the two bytes of each UTF-16 unit.
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -101,7 +102,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor stream, digest } }
+/// Decrypts a private key: SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor stream, digest } }
 fn reveal(hidden: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     let mut info = Reader::new(hidden).enter(SEQUENCE)?;
     if !info.take(SEQUENCE)?.contents.starts_with(&PROTECTOR) {

@@ -51,14 +51,14 @@ fn rfc2253(Attribute { kind, value }: &Attribute<'_>) -> String {
     }
 }
 
-/// `None` if Java does not read the value as a string. Java 17 decodes every string type as UTF-8, even BMPString and
-/// T61String, and existing ACLs contain the result.
+/// The text of an attribute's value. `None` if Java does not read the value as a string. Java 17 decodes every string
+/// type as UTF-8, even BMPString and T61String, and existing ACLs contain the result.
 fn string_of(value: &Element<'_>) -> Option<String> {
     let is_string = matches!(value.tag, UTF8 | PRINTABLE | T61 | IA5 | GENERAL | BMP);
     is_string.then(|| String::from_utf8_lossy(value.contents).into_owned())
 }
 
-/// Blanks are escaped only at the two ends.
+/// Escapes an attribute's value for RFC 2253. Blanks are escaped only at the two ends.
 fn escaped(value: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
     let start = value.len() - value.trim_start_matches(BLANKS).len();
@@ -126,7 +126,7 @@ fn printed(name: &GeneralName<'_>) -> String {
     }
 }
 
-/// A `*` matches only within one label.
+/// Whether a host name matches a name in a certificate, ignoring case. A `*` matches only within one label.
 fn matches(host: &str, pattern: &str) -> bool {
     let host = host.to_lowercase();
     let pattern = pattern.to_lowercase();

@@ -77,14 +77,14 @@ fn list(bytes: &[u8]) -> Option<Reader<'_>> {
     only(bytes, SEQUENCE).map(|list| Reader::new(list.contents))
 }
 
-/// SEQUENCE { type, `[0]` value }
+/// Returns the type and the value of SEQUENCE { type, `[0]` value }
 fn content(info: Element<'_>) -> Option<(&[u8], Reader<'_>)> {
     let mut info = list(info.whole)?;
     let kind = pkcs(info.take(OBJECT_IDENTIFIER)?.contents);
     Some((kind, info.enter(field(0))?))
 }
 
-/// SEQUENCE { version, SEQUENCE { type, algorithm, `[0]` bytes } }
+/// Returns the algorithm and the ciphertext of SEQUENCE { version, SEQUENCE { type, algorithm, `[0]` bytes } }
 fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
     let mut data = content.enter(SEQUENCE)?;
     data.number()?;
@@ -144,7 +144,7 @@ impl<'a> Secret<'a> {
         })
     }
 
-    /// RFC 7292, appendix B.2.
+    /// Derives key material from the password, as in RFC 7292, appendix B.2.
     fn derive<D: Digest + BlockSizeUser>(&self, purpose: u8, bytes: usize) -> Vec<u8> {
         let block = D::block_size();
         let fill = |text: &'_ [u8]| {
@@ -232,7 +232,8 @@ struct BagAttributes {
 }
 
 impl BagAttributes {
-    /// A bag may end with a SET, which has a SEQUENCE { type, SET of values } for each attribute.
+    /// Reads a bag's attributes. A bag may end with a SET, which has a SEQUENCE { type, SET of values } for each
+    /// attribute.
     fn parse(bag: Element<'_>) -> Option<BagAttributes> {
         let mut attrs = BagAttributes::default();
         let mut bag = list(bag.whole)?;
@@ -260,7 +261,7 @@ impl BagAttributes {
 }
 
 impl Found {
-    /// SEQUENCE { type, `[0]` value, SET of attributes }
+    /// Adds the key or the certificate in a bag: SEQUENCE { type, `[0]` value, SET of attributes }
     fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Reason> {
         let (kind, mut value) = content(bag).ok_or(DAMAGED)?;
         let attrs = BagAttributes::parse(bag).ok_or(DAMAGED)?;

@@ -169,8 +169,9 @@ impl CrlCache {
         })
     }
 
-    /// `began` is when the chain check started. Each fetch gets the full `TIMEOUT`, because other chains share the
-    /// result: a fetch that was cut short would keep an old CRL in use.
+    /// The CRL of one distribution point, from the cache or newly fetched. `began` is when the chain check started.
+    /// Each fetch gets the full `TIMEOUT`, because other chains share the result: a fetch that was cut short would keep
+    /// an old CRL in use.
     fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
         let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);

@@ -20,7 +20,7 @@ use super::der::{BIT_STRING, Reader, SEQUENCE};
 use super::x509::Certificate;
 use super::{constraints, names};
 
-/// As in Java. A longer chain is rejected immediately.
+/// Limit on the length of a peer's chain, as in Java.
 const CERTIFICATES_MAX: usize = 10;
 /// Size limit for the CA names sent to clients. Above the limit none are sent, and clients choose a certificate without
 /// them.

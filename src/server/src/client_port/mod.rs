@@ -76,7 +76,8 @@ impl quorum::Listeners for ClientPorts {
         self.addresses().map(|address| Some(address?.port))
     }
 
-    /// A line without client ports changes nothing, as in ZooKeeper 3.9.
+    /// Moves both ports to the addresses of this server's line. A line without client ports changes nothing, as in
+    /// ZooKeeper 3.9.
     fn follow(&self, own: &ServerLine) {
         if !own.has_client_ports() {
             return;

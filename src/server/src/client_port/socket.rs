@@ -28,7 +28,8 @@ const SEND_RETRY: Duration = Duration::from_millis(100);
 /// The half that a connection's task holds.
 pub(crate) struct Socket {
     fd: AsyncFd<Arc<Raw>>,
-    /// Set only while the send buffer is full. Most connections never need this.
+    /// The wait for the socket to become writable. Set only while the send buffer is full. Most connections never need
+    /// this.
     room: Option<Writable>,
     tls: Option<Arc<Session>>,
 }
@@ -66,7 +67,8 @@ pub(crate) fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>
 }
 
 impl Socket {
-    /// `raw` must be non-blocking. Call this on the thread that will serve the socket.
+    /// Registers the socket with this thread's reactor. `raw` must be non-blocking. Call this on the thread that will
+    /// serve the socket.
     pub(crate) fn new(raw: Raw) -> io::Result<Socket> {
         Ok(Socket {
             fd: watch(raw, Interest::READABLE)?,
@@ -142,7 +144,7 @@ impl Socket {
         self.tls.as_deref()
     }
 
-    /// Returns 0 at EOF.
+    /// Reads into `buf`, and decrypts if the socket has TLS. Returns 0 at EOF.
     pub(crate) fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -276,7 +278,7 @@ impl Write for Metered<'_> {
     }
 }
 
-/// `MSG_MORE` puts the FIN into the same segment as the last bytes.
+/// The flags for `send`. On the `last` write, `MSG_MORE` puts the FIN into the same segment as the last bytes.
 fn send_flags(last: bool) -> libc::c_int {
     libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
 }

@@ -1,4 +1,4 @@
-//! The simulated counterpart of the driver in `server`. Feeds inputs to the core and executes the core's outputs in
+//! The simulated counterpart of the driver in `quorum`. Feeds inputs to the core and executes the core's outputs in
 //! order, on the simulated disk and network. Makes no protocol decisions.
 
 mod election_port;

@@ -1,4 +1,5 @@
-//! What becomes of sessions while links and disks misbehave, and no process dies. One disturbance follows another.
+//! Checks which sessions and connections end while links and disks misbehave, and no process dies. One disturbance
+//! follows another.
 //!
 //! - A dead session ends within twice its timeout of service, through rejoins and elections.
 //! - No living client loses its session.

@@ -1,4 +1,4 @@
-//! Voters that have lost their data: their votes do not count, unless nothing better can come.
+//! Decides when the vote of a voter that has lost its data counts in an election. Normally it does not.
 //!
 //! Such a voter may have acknowledged what only an absent voter still has. So the others need a quorum among
 //! themselves, with the two exceptions in [`Counting`]. Only the winning candidate decides on an exception. Its

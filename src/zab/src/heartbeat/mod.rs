@@ -1,4 +1,5 @@
-//! Quick failure detection, which [`leases`] make safe. Java has neither, and waits for `syncLimit`.
+//! Detects a failed leader quickly, by frequent pings. [`leases`] make that safe for sessions. Java has neither, and
+//! waits for `syncLimit`.
 //!
 //! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
 //! before UPTODATE and before each of these pings. Beside a Java leader or learner, all members keep `syncLimit`.

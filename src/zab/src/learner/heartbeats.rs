@@ -1,4 +1,4 @@
-//! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
+//! Decides when a learner watches its leader for silence with the [`Monitor`]. See [`crate::heartbeat`].
 
 use base::ids::LinkId;
 use base::time::PeerTime;

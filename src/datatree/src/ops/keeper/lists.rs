@@ -139,7 +139,8 @@ pub(crate) fn with_stats_and_data(
     Ok(())
 }
 
-/// The whole request fails if the client may not read one of the children.
+/// Appends the names of the children that pass `filter` and the parent's stat, and returns those children. The whole
+/// request fails if the client may not read one of the children.
 fn list<'t>(
     ctx: &mut ReadContext<'t>,
     path: &str,

@@ -19,8 +19,8 @@ pub(super) use writes::{Request, check};
 
 use super::Rules;
 
-/// ClickHouse reads a whole block of rows or a whole queue in one multiRead, and cannot split the request. So a
-/// multiRead may exceed `jute.maxbuffer`. It is never forwarded or logged.
+/// Size limit for a multiRead request, unless `jute.maxbuffer` is larger. ClickHouse reads a whole block of rows or a
+/// whole queue in one multiRead, and cannot split the request. A multiRead is never forwarded or logged.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Whether clients can use the extensions.

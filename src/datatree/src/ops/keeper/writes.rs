@@ -23,7 +23,7 @@ pub(crate) enum Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// `None` for other operations.
+    /// Decodes an extended write or check. `None` for other operations.
     pub(crate) fn read(
         op: OpCode,
         rest: &mut &'a [u8],

@@ -68,7 +68,7 @@ impl WatcherSet {
             .map_or(Modes::default(), |block| block.modes)
     }
 
-    /// `before` must be the watcher's current modes.
+    /// Sets a watcher's modes to `after`. `before` must be the watcher's current modes.
     pub(super) fn change(&mut self, number: u32, before: Modes, after: Modes) {
         for modes in [before, after] {
             if !modes.is_empty() {

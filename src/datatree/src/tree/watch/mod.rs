@@ -111,7 +111,8 @@ fn unshared_bytes(path: &str, modes: Modes) -> usize {
     exact + usize::from(is_prefix(path, modes)) * prefix_bytes(path)
 }
 
-/// Clients may watch any string, but only one that starts with a slash can be an ancestor.
+/// Whether a watch belongs in the index of recursive watches. Clients may watch any string, but only one that starts
+/// with a slash can be an ancestor.
 fn is_prefix(path: &str, modes: Modes) -> bool {
     modes.intersects(Modes::RECURSIVE) && path.starts_with('/')
 }
@@ -126,7 +127,7 @@ pub struct Full;
 
 /// The watches of all connections. All large tables are chunked or sharded, so growing never copies much at once.
 pub struct Watches {
-    /// Named by the paths.
+    /// The watchers of each path. The name of a slot is the path.
     paths: Slots<WatcherSet>,
     by_path: PathIndex,
     watchers: Slots<Watcher>,

@@ -8,13 +8,14 @@ use std::ops::{Index, Range};
 
 use crate::tree::size_class::allocated;
 
-/// A place in a chunk fits into a byte.
+/// The number of places in a chunk, chosen so that a place fits into a byte.
 const PLACES: usize = 256;
 /// A chunk with this many bytes of names is full, which bounds the time to repack the chunk. The last name
 /// usually still fits into an allocation of 64 KiB.
 const NAMES_BYTES_MAX: usize = 60 << 10;
 
-/// Each entry has a name, which may be empty. A new entry goes into the first chunk that has space.
+/// A slab of numbered entries. Each entry has a name, which may be empty. A new entry goes into the first chunk that
+/// has space.
 pub(super) struct Slots<T> {
     chunks: Vec<Option<Box<Chunk<T>>>>,
     /// The chunks that are not full.
@@ -29,7 +30,7 @@ struct Chunk<T> {
     places: [u8; PLACES],
     /// The inverse of `places`.
     positions: [u8; PLACES],
-    /// Also has the names of removed entries, until the chunk is repacked.
+    /// The entries' names, concatenated. Also has the names of removed entries, until the chunk is repacked.
     names: String,
     names_len: usize,
 }
@@ -142,7 +143,7 @@ impl<T> Chunk<T> {
         }
     }
 
-    /// Beyond the entries if the number is free.
+    /// The index in `entries` for this number. Beyond the entries if the number is free.
     fn position(&self, number: u32) -> usize {
         self.positions[number as usize % PLACES].into()
     }

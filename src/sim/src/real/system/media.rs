@@ -1,4 +1,4 @@
-//! What is on the simulated disks' media, and so what a power failure leaves.
+//! Tracks what is on the simulated disks' media, and so what a power failure leaves.
 //!
 //! A sync of a file stores its bytes, and a sync of a directory stores its names. Nothing else is certain to survive:
 //! unsynced sectors reach the medium in any order or not at all, and unsynced creations, renames and deletions may be
