@@ -7,8 +7,9 @@
 //! | [`SessionTime`] | monotonic, since the pipeline started | the expiry of sessions, and leases |
 //! | [`PeerTime`] | monotonic, with the same zero | the timers of ZAB |
 //!
-//! Unlike an [`Instant`], these are plain numbers of milliseconds: a state machine takes them as arguments, a model
-//! constructs them, and an atomic stores them. All arithmetic saturates, because a time may come from a peer or a file.
+//! Unlike an [`Instant`] or the types of `jiff`, which formats the dates, these are plain numbers of milliseconds: a
+//! state machine takes them as arguments, a model constructs them, and an atomic stores them. All arithmetic saturates,
+//! because a time may come from a peer or a file.
 
 use std::fmt;
 use std::marker::PhantomData;

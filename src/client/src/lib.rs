@@ -2,6 +2,9 @@
 //! (`crate::shell`) and the tools, not by the server.
 //!
 //! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and `ClientCnxn`.
+//!
+//! The crate `zookeeper-client` is not used, because the shell and the tools need every operation of the server, and
+//! our administrative requests.
 
 pub mod acl;
 mod calls;

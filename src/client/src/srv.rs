@@ -1,5 +1,6 @@
 //! Resolves servers from DNS SRV records. The query goes through the C library, so `resolv.conf` applies as it does to
-//! host names. Priorities and weights are ignored. Corresponds to Java's `DnsSrvHostProvider`.
+//! host names; `hickory-resolver` would be a second resolver with its own configuration. Priorities and weights are
+//! ignored. Corresponds to Java's `DnsSrvHostProvider`.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 

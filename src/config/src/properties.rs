@@ -2,6 +2,8 @@
 //!
 //! Knows nothing of ZooKeeper's keys. Corresponds to `java.util.Properties` (`load`), with one difference: a file that
 //! is valid UTF-8 is read as UTF-8. Java would read it as ISO-8859-1, but no key depends on that.
+//!
+//! The crate `java-properties` is not used, because each diagnostic needs a line number and Java's exact rules.
 
 use std::fmt::Write as _;
 

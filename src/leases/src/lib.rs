@@ -3,13 +3,20 @@
 //! machine without clock, locks or I/O. "Sessions and leases" in `zab/PROTOCOL.md` has the rules and the argument. The
 //! server, the model and both simulators run this code. Java has only the touches.
 //!
-//! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two questions:
+//! The round trips of pings date a member's last contact with the quorum. A member sends to a client only for a quarter
+//! of the session timeout after that contact (the **lease**), so the client gives up its locks before the session can
+//! expire. The leader tells its followers when each client was heard, so an election normally does not restart the
+//! timeouts.
+//!
+//! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two
+//! questions:
 //!
 //! - Until when may this member send to a client? For [`lease`] after [`Leases::contact`].
 //! - From when may this leader expire a session? From [`Leases::expiry`].
 //!
-//! A request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds
-//! that time.
+//! In the server, `quorum::role::sessions` steps the machine, and flow control's gate keeps a copy of the contact. A
+//! request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds that
+//! time.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]

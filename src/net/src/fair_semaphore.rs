@@ -1,6 +1,7 @@
 //! A fair semaphore for work that anyone can request. A pool of permits is shared by all sources (IP addresses). When
 //! the pool is empty, a few sources get one spare permit each, and waiting sources are served round-robin. This bounds
-//! the work, and a greedy source cannot starve the others.
+//! the work, and a greedy source cannot starve the others. Tokio's `Semaphore` alone is fair among waiters, not among
+//! addresses.
 //!
 //! Must not know what the work is.
 

@@ -1,8 +1,28 @@
 //! An ensemble member: feeds socket, disk and timer events to the ZAB state machine ([`zab::Peer::step`]), and executes
 //! the outputs. Corresponds to the threads of Java's `QuorumPeer`.
 //!
+//! This crate decides only what depends on the contents of the tree or the stores. No thread owns the state machine:
+//! whichever thread has an input takes the lock around it (the **core**), steps, and puts packets and writes into the
+//! **outbox**. Slow work, such as applying, is **deferred**: it runs in order after the core is released (`do_one` in
+//! `driver`).
+//!
 //! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver` calls them. A part
 //! reaches the driver only through a `DriverHandle`. `status` only observes.
+//!
+//! | Folder | Owns |
+//! |---|---|
+//! | `driver` | the core, the outbox and the timer |
+//! | `role` | what exists in one role only, as an enum; what members exchange about sessions and extensions |
+//! | `election`, `links` | the election port; the open links, accepting and dialling |
+//! | `forwarding` | the route of requests to the leader, and the learners' backlogs |
+//! | `sync` | the snapshots and log ranges that are sent, and the snapshot that is arriving |
+//! | `records` | the stores, the epochs, the member record and the configuration files |
+//! | `status` | metrics, events and alarms |
+//!
+//! **The tree holds only committed transactions.** A proposal stays in the log until a leader commits it, even across a
+//! restart, so truncating the log never undoes anything in the tree. The exception is **read-only mode**, in which a
+//! member without a leader serves reads in local sessions. Files from Java or from a copy do not say what was
+//! committed, so in that mode the member applies their whole log, as Java does, and may need a snapshot later.
 
 #![forbid(unsafe_code)]
 

@@ -16,6 +16,9 @@
 //! breaks this chain, because the others may all be replaced while it leads. That is why the learners of a Java
 //! leader make their identity tentative again.
 //!
+//! Foreign members ignore each other's votes, epochs and configurations. A server that logs a transaction while
+//! standalone counts as recovered, and gets a new identity.
+//!
 //! This module has the rules. `peer::foreign` applies them at the election port, and the roles at the quorum port.
 
 use base::ids::{LinkId, ServerId, Zxid};

@@ -1,8 +1,9 @@
 //! A follower that serves observers to take load off the leader. The follower synchronises them from its own log and
 //! forwards the leader's commits.
 //!
-//! Only committed transactions are forwarded, so no quorum is needed. Must not know who the leader is or how the link
-//! to the leader works. Requests go to the driver, which forwards them. Corresponds to Java's `ObserverMaster`.
+//! Only committed transactions are forwarded, so no quorum is needed, and the follower acknowledges nothing on the
+//! observers' behalf. Must not know who the leader is or how the link to the leader works. Requests go to the driver,
+//! which forwards them. Corresponds to Java's `ObserverMaster`.
 //!
 //! Three differences from Java:
 //! - Everything committed is sent, including what was proposed before the observer master started, so observers miss

@@ -1,7 +1,13 @@
 //! What `ferrokeeper ensemble recover` changes in a member's record after the quorum is lost.
 //!
-//! A recovery starts a new ensemble with the history of one member. The new identity names the old one as its
-//! predecessor, so old members that return count for nothing. Java has no counterpart.
+//! A recovery starts a new ensemble with the history of one stopped member, which gets a new epoch and a new identity.
+//! The new identity names the old one as its predecessor, so old members that return count for nothing. Java has no
+//! counterpart.
+//!
+//! Empty voters count for the recovered member until it knows that a quorum has its history. Old members that are not
+//! serving abstain while they hear from the new ensemble (`peer::foreign`). An ensemble in which no client has changed
+//! a znode yields to the recovered member (`quorum::records::recovery`). A member with data persists neither decision
+//! before a leader's snapshot has arrived.
 
 use base::ids::{ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};

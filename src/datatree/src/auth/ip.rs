@@ -1,7 +1,8 @@
 //! The `ip` scheme: identities are addresses, and ACL entries are addresses with an optional prefix length.
 //!
 //! Accepts exactly what Java's `IPAuthenticationProvider` accepts: numbers may have a sign and leading zeros, but an
-//! IPv6 address with an embedded IPv4 address or a zone is rejected.
+//! IPv6 address with an embedded IPv4 address or a zone is rejected. The crate `ipnet` would reject spellings that
+//! existing ACLs have.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,8 +1,10 @@
 //! The sessions that this server tracks, and when they expire. Corresponds to Java's `SessionTrackerImpl`,
 //! `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
 //!
-//! Time is an argument. A touch is a single store into the session, so a ping does not modify the shared table.
-//! A session moves to its new expiry bucket lazily, when the old bucket is due.
+//! A **local session** is known only to its server, which upgrades it to a global one before its first ephemeral.
+//!
+//! Time is an argument. A touch is a single store into the session, so a ping does not modify the shared table. A
+//! session moves to its new expiry bucket lazily, when the old bucket is due.
 
 #![deny(clippy::disallowed_methods)]
 

@@ -3,6 +3,8 @@
 //!
 //! Entries are eight bytes and probing is linear. So even in a tree far larger than the CPU caches, a lookup has only
 //! one cache miss here, which can be prefetched ([`PathIndex::preload`]).
+//!
+//! With `hashbrown` alone, a lookup could not be prefetched, and a resize would stall a request.
 
 use std::hash::BuildHasher;
 

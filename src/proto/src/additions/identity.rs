@@ -1,5 +1,8 @@
 //! What a member remembers about its ensemble, and tells other Ferrokeeper members in bytes that Java ignores.
 //!
+//! Each member keeps a **member record** beside its epochs, and sends it in a **trailer** of notifications and quorum
+//! packets.
+//!
 //! Records only; `zab` decides what they mean. The encoding is `key=value` lines, on disk and on the wire. Unknown keys
 //! are skipped and missing keys have their default, so that releases can add fields. Java has no counterpart.
 

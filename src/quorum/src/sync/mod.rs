@@ -1,8 +1,9 @@
 //! A learner's synchronisation. `streams` is the sender's side; this file receives a snapshot in place of the tree.
 //!
 //! Memory may not suffice for two trees, so the old tree is freed before the new one is built. The stores on disk are
-//! untouched until the snapshot is complete, and then replaced. If the transfer fails, or the state
-//! machine finds that the log suffices, the old tree is loaded from the stores again, as after a restart.
+//! untouched until the snapshot is complete, and then replaced in an order that Java and Ferrokeeper can both start
+//! from after a crash. If the transfer fails, or the state machine finds that the log suffices, the old tree is loaded
+//! from the stores again, as after a restart, before the member votes.
 //!
 //! All three steps are jobs of the log writer, which orders them with each other and with the state machine's writes.
 

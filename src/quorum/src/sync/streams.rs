@@ -1,5 +1,7 @@
 //! Sync streams, which are too large for a link's send queue: a range of the log, the transactions of stubs, or the
 //! whole tree. They are generated in chunks as the socket drains.
+//!
+//! The log is not purged while a learner synchronises from it, unless the disk is nearly full.
 
 use std::io;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //! Each handle has one owner, which releases the handle when dropped. The library lets a handle move between threads,
 //! but not be used by two at once, so the owners are `Send` and not `Sync`. The library never writes to its inputs,
 //! although the C declarations lack `const`.
+//!
+//! The crate `libgssapi` is not used, because it links MIT's library, and the binary must start without that library.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;

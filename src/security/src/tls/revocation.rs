@@ -2,6 +2,8 @@
 //!
 //! Only certificates that chain to the trust store are checked: others could name any host. Blocks, so callers need a
 //! dedicated thread. Corresponds to the revocation checker that Java's `X509Util` configures, without OCSP.
+//!
+//! A fetch does not use `ureq` or `reqwest`: it is one blocking GET, with one deadline that includes DNS.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};

@@ -1,5 +1,8 @@
 //! Key and trust stores in PEM, JKS and PKCS12 format. Every error names the file and the problem, and none contains a
 //! password. Corresponds to Java's `FileKeyStoreLoader` and its subclasses.
+//!
+//! The readers do not use the crates `p12-keystore`, `jks` and `pem`: a store is reloaded while serving, so the work
+//! that a file can demand must be bounded, and an error must say what to do.
 
 use std::path::{Path, PathBuf};
 

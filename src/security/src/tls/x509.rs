@@ -1,5 +1,6 @@
 //! Reads the names, dates, key and purposes of a certificate (RFC 5280). Validates nothing: that is done in `aws_lc`.
-//! Corresponds to Java's `X509CertImpl`, and is as lenient: the crates for X.509 reject some certificates that Java accepts.
+//! Corresponds to Java's `X509CertImpl`, and is as lenient: the crates `x509-cert` and `x509-parser` each reject
+//! certificates that Java accepts. A test has examples.
 
 use std::ops::RangeInclusive;
 

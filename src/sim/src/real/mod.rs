@@ -1,5 +1,11 @@
 //! Whole ensembles of the production server, in one process and in simulated time. Each server is a call of
-//! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system is simulated (`system`).
+//! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system is simulated (`system`), so
+//! the server has no second code path. One thread runs at a time, and may be preempted before every lock.
+//!
+//! The simulator kills and freezes servers, cuts their power (`system::media`), partitions the network, skews clocks,
+//! and makes disks hang, fail or fill up. Links become slow, narrow or cut in one direction (`sessions`). The clients
+//! check that each response matches the committed state at its zxid, that watches fire once and on time, that writes
+//! persist, once and in order, and that no client outlives its session.
 //!
 //! The world is one more thread. At each `STEP` the world injects faults, moves bytes between the servers, compares
 //! what they have applied, and runs the clients. Each world needs its own process (`seeds`), because killed servers

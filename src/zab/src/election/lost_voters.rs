@@ -3,6 +3,9 @@
 //! Such a voter may have acknowledged what only an absent voter still has. So the others need a quorum among
 //! themselves, with the two exceptions in [`Counting`]. Only the winning candidate decides on an exception. Its
 //! notifications then invite the others to follow without a quorum, and discovery checks the same condition again.
+//!
+//! If all voters are present and too few have data, the best history wins, with an alarm if a whole quorum was lost. If
+//! a damaged member had come further than that history, the operator decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 

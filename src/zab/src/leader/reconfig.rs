@@ -1,4 +1,8 @@
 //! Reconfiguration on the leader: a new configuration is proposed, needs two quorums, and may transfer leadership.
+//!
+//! A reconfiguration is a transaction, and prep allows one at a time. From its proposal until the new configuration is
+//! active, every commit needs a quorum of the old members and one of the new. A member writes the proposed
+//! configuration before logging the transaction, so its acknowledgement covers both.
 
 use std::collections::BTreeSet;
 

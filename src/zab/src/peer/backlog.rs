@@ -1,5 +1,8 @@
 //! Bounds how far a member's tree may run ahead of its log: "A quorum of disks" in `PROTOCOL.md`.
 //!
+//! A member proposes and applies without waiting for its own disk. What its log still lacks is the **backlog**. If the
+//! backlog gets too old or too large, the member leaves its role and closes its connections; a leader hands over first.
+//!
 //! A disk counts as stalled only if other disks have committed what this one lacks. If all disks are slow, no member
 //! could serve the clients better.
 

@@ -1,13 +1,13 @@
 //! Members remember who has had data, so that a member that comes back empty, or with an old copy, does not vote.
 //!
 //! An empty member cannot tell a lost volume from a first start, but the others can. Every notification says whether
-//! its sender is empty, and lists the members that the sender knows to have had data. An empty member that finds its
-//! id in such a list stores that it has lost data, and is from then on treated like one under `db.autocreate=false`.
-//! `election::lost_voters` has the rules for the election. The list travels at the election port, because the leader
-//! may be a Java server.
+//! its sender is empty, and lists the members that the sender knows to have had data. An empty member that finds its id
+//! in such a list stores that it has lost data, and is from then on treated like one under `db.autocreate=false`: it
+//! does not count towards a quorum until a leader has sent a snapshot. `election::lost_voters` has the rules for the
+//! election. The list travels at the election port, because the leader may be a Java server.
 //!
-//! Imported and restored data count as none here. If a member that has had data comes back with such data, that data
-//! may be as old as the day of the migration or the backup.
+//! Imported and restored data count as none here, and so do files without a member record. If a member that has had
+//! data comes back with such data, that data may be as old as the day of the migration or the backup.
 //!
 //! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
 //! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
