@@ -66,7 +66,7 @@ pub struct Event {
 
 base::named_enum! {
     /// Displayed with Java's names.
-    pub enum State {
+    pub enum ClientState {
         Connecting = "CONNECTING",
         Connected = "CONNECTED",
         ConnectedReadOnly = "CONNECTEDREADONLY",
@@ -75,9 +75,9 @@ base::named_enum! {
     }
 }
 
-impl State {
+impl ClientState {
     pub fn is_alive(self) -> bool {
-        !matches!(self, State::Closed | State::AuthFailed)
+        !matches!(self, ClientState::Closed | ClientState::AuthFailed)
     }
 }
 
@@ -96,7 +96,7 @@ pub type Listener = Arc<dyn Fn(Event) + Send + Sync>;
 
 /// State shared between the callers' threads and the session task.
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ClientState>,
     session_id: Mutex<SessionId>,
     watches: Mutex<Watches>,
     listener: Listener,
@@ -105,7 +105,7 @@ struct Shared {
     closing: Notify,
 }
 
-struct Request {
+struct ClientRequest {
     op: OpCode,
     body: Vec<u8>,
     watch: Option<Registration>,
@@ -114,7 +114,7 @@ struct Request {
 
 pub struct Client {
     shared: Arc<Shared>,
-    requests: Option<mpsc::Sender<Request>>,
+    requests: Option<mpsc::Sender<ClientRequest>>,
     thread: Option<JoinHandle<()>>,
     chroot: Option<String>,
     by_tls: bool,
@@ -135,7 +135,7 @@ impl Client {
         let chroot = options.servers.chroot.clone();
         let by_tls = options.tls.is_some();
         let shared = Arc::new(Shared {
-            state: Mutex::new(State::Connecting),
+            state: Mutex::new(ClientState::Connecting),
             session_id: Mutex::new(SessionId::NONE),
             watches: Mutex::new(Watches::new(chroot.clone())),
             listener,
@@ -163,7 +163,7 @@ impl Client {
         })
     }
 
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ClientState {
         *self.shared.state.lock()
     }
 
@@ -193,7 +193,7 @@ impl Client {
         let queued = body
             .map_err(|_| ErrorCode::MARSHALLING_ERROR)
             .and_then(|body| {
-                let request = Request {
+                let request = ClientRequest {
                     op,
                     body,
                     watch,
@@ -236,7 +236,7 @@ pub struct Response<T> {
 impl<T> Response<T> {
     pub fn wait(self) -> Result<T, ErrorCode> {
         let over = |code| match *self.shared.state.lock() {
-            State::AuthFailed => ErrorCode::AUTH_FAILED,
+            ClientState::AuthFailed => ErrorCode::AUTH_FAILED,
             _ => code,
         };
         // A dropped sender means that the session has ended.

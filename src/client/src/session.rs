@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{Connection, Handshake, Identity, Xids, read_write_address};
 use crate::{
-    CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, interrupt,
-    sasl, srv,
+    CLOSE_LIMIT, ClientRequest, ClientState, ConnectFailure, Event, Options, Shared, four_letter,
+    interrupt, sasl, srv,
 };
 
 /// Reserved xids, not assigned to ordinary requests.
@@ -35,7 +35,7 @@ const RW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Session {
     options: Options,
     shared: Arc<Shared>,
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<ClientRequest>,
     identity: Identity,
     /// The session timeout last negotiated; initially the requested one.
     granted: Duration,
@@ -47,7 +47,7 @@ pub(super) struct Session {
     writer: Option<SocketAddr>,
     xids: Xids,
     /// Outstanding requests, in the order sent.
-    pending: VecDeque<(i32, Request)>,
+    pending: VecDeque<(i32, ClientRequest)>,
     /// Credentials, which are sent on every connection.
     auths: Vec<Vec<u8>>,
 }
@@ -70,7 +70,7 @@ impl Session {
         options: Options,
         password: &[u8],
         shared: Arc<Shared>,
-        requests: mpsc::Receiver<Request>,
+        requests: mpsc::Receiver<ClientRequest>,
     ) -> Session {
         let identity = Identity {
             id: SessionId::NONE,
@@ -118,7 +118,7 @@ impl Session {
                 continue;
             };
             if handshake.timeout.is_zero() {
-                self.set(State::Closed);
+                self.set(ClientState::Closed);
                 self.emit_state(KeeperState::EXPIRED);
                 self.fail_all(ErrorCode::SESSION_EXPIRED);
                 return;
@@ -129,27 +129,27 @@ impl Session {
                 End::Lost(why) => {
                     // Backs off if the connection was lost during setup. This is how old servers reject a SASL
                     // password.
-                    should_back_off = *shared.state.lock() == State::Connecting;
+                    should_back_off = *shared.state.lock() == ClientState::Connecting;
                     self.record_failure(why, None);
-                    self.set(State::Connecting);
+                    self.set(ClientState::Connecting);
                     self.fail_sent();
                     self.emit_state(KeeperState::DISCONNECTED);
                 }
                 End::Closed => break,
                 End::AuthFailed => {
-                    self.set(State::AuthFailed);
+                    self.set(ClientState::AuthFailed);
                     self.emit_state(KeeperState::AUTH_FAILED);
                     self.fail_all(ErrorCode::AUTH_FAILED);
                     return;
                 }
             }
         }
-        self.set(State::Closed);
+        self.set(ClientState::Closed);
         self.fail_all(ErrorCode::SESSION_EXPIRED);
         self.emit_state(KeeperState::CLOSED);
     }
 
-    fn set(&self, state: State) {
+    fn set(&self, state: ClientState) {
         *self.shared.state.lock() = state;
     }
 
@@ -249,9 +249,12 @@ impl Session {
         self.authenticate(connection).await?;
         self.prime_connection(connection).await?;
         let (state, event) = if handshake.read_only {
-            (State::ConnectedReadOnly, KeeperState::CONNECTED_READ_ONLY)
+            (
+                ClientState::ConnectedReadOnly,
+                KeeperState::CONNECTED_READ_ONLY,
+            )
         } else {
-            (State::Connected, KeeperState::SYNC_CONNECTED)
+            (ClientState::Connected, KeeperState::SYNC_CONNECTED)
         };
         self.set(state);
         self.emit_state(event);
@@ -356,7 +359,11 @@ impl Session {
         Ok(())
     }
 
-    async fn send(&mut self, connection: &mut Connection, request: Request) -> io::Result<()> {
+    async fn send(
+        &mut self,
+        connection: &mut Connection,
+        request: ClientRequest,
+    ) -> io::Result<()> {
         if request.op == OpCode::AUTH {
             self.auths.push(request.body.clone());
             return connection.send(AUTH, request.op, &request.body).await;
@@ -411,7 +418,7 @@ impl Session {
         Ok(())
     }
 
-    fn complete(&self, request: Request, mut result: Result<Vec<u8>, ErrorCode>) {
+    fn complete(&self, request: ClientRequest, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
             let removed = self.shared.watches.lock().answered(registration, code);

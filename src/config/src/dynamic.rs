@@ -12,7 +12,7 @@ use base::atomic_file;
 use base::ids::{ServerId, Zxid};
 use proto::membership::{Membership, ServerLine};
 
-use crate::properties::{self, Entry};
+use crate::properties::{self, PropertyEntry};
 
 /// The contents of the committed membership file. The version goes in the file name instead:
 /// `zoo.cfg.dynamic.100000000`.
@@ -32,7 +32,7 @@ fn proposed_text(members: &Membership) -> String {
 
 /// zoo.cfg without the settings that moved to the dynamic file. Comments are lost, as in Java. `own` holds this
 /// server's lines: a client address set in any of them is removed from zoo.cfg.
-fn static_text(entries: &[Entry], dynamic_file: &str, own: &[ServerLine]) -> String {
+fn static_text(entries: &[PropertyEntry], dynamic_file: &str, own: &[ServerLine]) -> String {
     let kept = entries.iter().filter(|entry| !is_moved(&entry.key, own));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
     properties::write(kept.chain([("dynamicConfigFile", dynamic_file)]))
@@ -55,7 +55,7 @@ pub(super) fn is_moved(key: &str, own: &[ServerLine]) -> bool {
 }
 
 /// zoo.cfg with `members` in place of the members from `entries`. Comments are lost.
-pub fn with_members(entries: &[Entry], members: &Membership) -> String {
+pub fn with_members(entries: &[PropertyEntry], members: &Membership) -> String {
     let kept = entries.iter().filter(|entry| !is_moved(&entry.key, &[]));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
     format!("{}{}\n", properties::write(kept), committed_text(members))
@@ -219,7 +219,7 @@ mod tests {
         }
     }
 
-    fn entries(text: &str) -> Vec<Entry> {
+    fn entries(text: &str) -> Vec<PropertyEntry> {
         properties::parse(text.as_bytes()).unwrap()
     }
 

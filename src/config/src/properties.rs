@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 /// One `key=value` of a file, in file order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct PropertyEntry {
     pub key: String,
     pub value: String,
     /// The one-based line on which the key starts. The value may continue on later lines.
@@ -24,12 +24,12 @@ pub struct MalformedEscape {
 
 /// Parses all entries. Duplicates are kept, and the last one wins. Keys and values are trimmed, as ZooKeeper does after
 /// loading them.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
+pub fn parse(bytes: &[u8]) -> Result<Vec<PropertyEntry>, MalformedEscape> {
     let entry = |(line, text): (u32, String)| {
         let (key, value) = split_key(&text);
         let key = trim(&unescape(key).ok_or(MalformedEscape { line })?).to_owned();
         let value = trim(&unescape(value).ok_or(MalformedEscape { line })?).to_owned();
-        Ok(Entry { key, value, line })
+        Ok(PropertyEntry { key, value, line })
     };
     let lines = logical_lines(&decode(bytes));
     lines.into_iter().map(entry).collect()

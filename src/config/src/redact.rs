@@ -13,8 +13,9 @@ const HIDDEN: &str = "<hidden>";
 pub(super) fn text(text: &str) -> String {
     let shown = line_by_line(text);
     let entries = |text: &str| properties::parse(text.as_bytes()).unwrap_or_default();
-    let has_secret = |entry: &properties::Entry| is_secret(&entry.key) && !entry.value.is_empty();
-    let is_hidden = |entry: &properties::Entry| !has_secret(entry) || entry.value == HIDDEN;
+    let has_secret =
+        |entry: &properties::PropertyEntry| is_secret(&entry.key) && !entry.value.is_empty();
+    let is_hidden = |entry: &properties::PropertyEntry| !has_secret(entry) || entry.value == HIDDEN;
     if entries(&shown).iter().all(is_hidden) {
         return shown;
     }

@@ -17,7 +17,7 @@ use clap::{Args, ValueHint};
 use client::connect_string::ConnectString;
 use client::sasl::Mechanism;
 use client::tls::{ClientTls, Properties};
-use client::{Client, Listener, Options, State, four_letter};
+use client::{Client, ClientState, Listener, Options, four_letter};
 use config::Config;
 use proto::ErrorCode;
 use proto::four_letter::Command;
@@ -320,7 +320,7 @@ impl Remote {
                 Ok(_) => return Ok(client),
             };
             match client.state() {
-                State::AuthFailed => {
+                ClientState::AuthFailed => {
                     // A Kerberos login can fail without the server.
                     let of_auth =
                         "the server rejected the credentials (--auth takes digest:USER:PASSWORD)";
@@ -332,12 +332,12 @@ impl Remote {
                 }
                 _ if code == ErrorCode::NO_AUTH => return Ok(client),
                 _ if began.elapsed() < CONNECT_RETRY => thread::sleep(POLL_INTERVAL),
-                State::Connected => return Ok(client),
+                ClientState::Connected => return Ok(client),
                 _ => break client.last_failure().unwrap_or_else(|| code.to_string()),
             }
         };
         // `why` is about the last member only.
-        let hint = if addresses.len() > 1 && client.state() == State::Connecting {
+        let hint = if addresses.len() > 1 && client.state() == ClientState::Connecting {
             ". `ferrokeeper ensemble` shows the other members, and whether they have a quorum"
         } else {
             ""

@@ -16,7 +16,7 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper, Hinter, Validat
 use super::commands::Command;
 use super::printer::painted;
 use super::{Shell, all_commands, pager};
-use crate::{Client, State, path};
+use crate::{Client, ClientState, path};
 
 const HISTORY_LINES: usize = 1000;
 /// Maximum number of path completions offered.
@@ -215,7 +215,12 @@ fn whole(begun: &str, words: impl Iterator<Item = String>) -> Vec<Pair> {
 impl Completions {
     fn paths(&self, word: &str) -> Option<Vec<Pair>> {
         // A key press must not wait for a server.
-        let is_connected = |state| matches!(state, State::Connected | State::ConnectedReadOnly);
+        let is_connected = |state| {
+            matches!(
+                state,
+                ClientState::Connected | ClientState::ConnectedReadOnly
+            )
+        };
         let client = self.client.lock().clone();
         let client = client.filter(|client| is_connected(client.state()))?;
         let (parent, begun) = path::split(word);

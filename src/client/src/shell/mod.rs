@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use crate::connect_string::ConnectString;
 use crate::tls::ClientTls;
-use crate::{CallError, Client, Options, State, sasl};
+use crate::{CallError, Client, ClientState, Options, sasl};
 
 const WRONG_OPTIONS: u8 = 2;
 const NOT_FOUND: u8 = 127;
@@ -402,7 +402,10 @@ impl Shell {
     }
 
     fn prompt(&self) -> String {
-        let state = self.client.as_ref().map_or(State::Closed, |c| c.state());
+        let state = self
+            .client
+            .as_ref()
+            .map_or(ClientState::Closed, |c| c.state());
         let number = self.history.len();
         format!("[zk: {}({state}) {number}] ", self.host)
     }
@@ -411,7 +414,7 @@ impl Shell {
 /// Waits until the client has a session or has failed for good. Returns `false` on timeout.
 fn wait_while_connecting(client: &Client, limit: Duration) -> bool {
     let limit = Instant::now() + limit;
-    while client.state() == State::Connecting {
+    while client.state() == ClientState::Connecting {
         if Instant::now() >= limit {
             return false;
         }

@@ -3,7 +3,7 @@
 use proto::Acl;
 use proto::client::{CreateRequest, SetAclRequest};
 
-use super::multi::{self, Request};
+use super::multi::{self, MultiOp};
 use super::{Write, keeper};
 use crate::auth::{Id, scheme};
 
@@ -56,13 +56,14 @@ impl Forwarding {
     }
 }
 
-fn of_part(part: &Request<'_>, ids: &[Id]) -> usize {
+fn of_part(part: &MultiOp<'_>, ids: &[Id]) -> usize {
     match part {
-        Request::Create(_, r, _) | Request::Extended(keeper::Request::CreateIfNotExists(r)) => {
+        MultiOp::Create(_, r, _)
+        | MultiOp::Extended(keeper::ExtendedRequest::CreateIfNotExists(r)) => {
             expanded(r.acl.as_deref(), ids)
         }
-        Request::Extended(keeper::Request::RemoveRecursive(_)) => REMOVAL_WEIGHT,
-        Request::Delete(_) | Request::SetData(_) | Request::Check(_) | Request::Extended(_) => 0,
+        MultiOp::Extended(keeper::ExtendedRequest::RemoveRecursive(_)) => REMOVAL_WEIGHT,
+        MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) | MultiOp::Extended(_) => 0,
     }
 }
 

@@ -5,7 +5,7 @@ use proto::OpCode;
 use proto::client::CreateRequest;
 
 use super::create::is_ephemeral;
-use super::multi::{self, Request};
+use super::multi::{self, MultiOp};
 use super::{Write, keeper};
 
 /// Whether a request creates an ephemeral. False for a malformed request, which is rejected later.
@@ -35,10 +35,10 @@ pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
     }
 }
 
-fn makes_ephemeral(request: &Request<'_>) -> bool {
+fn makes_ephemeral(request: &MultiOp<'_>) -> bool {
     match request {
-        Request::Create(OpCode::CREATE | OpCode::CREATE2, create, _)
-        | Request::Extended(keeper::Request::CreateIfNotExists(create)) => {
+        MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create, _)
+        | MultiOp::Extended(keeper::ExtendedRequest::CreateIfNotExists(create)) => {
             is_ephemeral(create.flags)
         }
         _ => false,

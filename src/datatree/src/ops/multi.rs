@@ -17,23 +17,23 @@ use super::{
     set_data, validate,
 };
 
-pub(super) enum Request<'a> {
+pub(super) enum MultiOp<'a> {
     /// The number is the TTL.
     Create(OpCode, CreateRequest<'a>, i64),
     Delete(DeleteRequest<'a>),
     SetData(SetDataRequest<'a>),
     Check(CheckVersionRequest<'a>),
-    Extended(keeper::Request<'a>),
+    Extended(keeper::ExtendedRequest<'a>),
 }
 
-impl Request<'_> {
+impl MultiOp<'_> {
     fn path(&self) -> &Text<'_> {
         match self {
-            Request::Create(_, r, _) => &r.path,
-            Request::Delete(r) => &r.path,
-            Request::SetData(r) => &r.path,
-            Request::Check(r) => &r.path,
-            Request::Extended(r) => r.path(),
+            MultiOp::Create(_, r, _) => &r.path,
+            MultiOp::Delete(r) => &r.path,
+            MultiOp::SetData(r) => &r.path,
+            MultiOp::Check(r) => &r.path,
+            MultiOp::Extended(r) => r.path(),
         }
     }
 }
@@ -49,7 +49,7 @@ const PART_BYTES: usize = 128;
 
 /// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the whole request, and the
 /// first such problem determines the error. `extended` also accepts ClickHouse Keeper's operations.
-pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Refusal> {
+pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Refusal> {
     let mut rest = body;
     let mut requests = Vec::with_capacity(body.len() / PART_BYTES);
     let mut reads = false;
@@ -83,7 +83,7 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Re
                     create::FLAG_CONTAINER => OpCode::CREATE_CONTAINER,
                     _ => header.op,
                 };
-                Request::Create(op, request, NO_TTL)
+                MultiOp::Create(op, request, NO_TTL)
             }
             OpCode::CREATE_TTL => {
                 let (request, ttl): (CreateRequest<'_>, i64) = jute::read(&mut rest)?;
@@ -92,13 +92,13 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Re
                     flags if create::is_ttl_flag(flags) => (OpCode::CREATE_TTL, ttl),
                     _ => (OpCode::CREATE, NO_TTL),
                 };
-                Request::Create(op, request, ttl)
+                MultiOp::Create(op, request, ttl)
             }
-            OpCode::DELETE => Request::Delete(jute::read(&mut rest)?),
-            OpCode::SET_DATA => Request::SetData(jute::read(&mut rest)?),
-            OpCode::CHECK => Request::Check(jute::read(&mut rest)?),
-            op if extended => match keeper::Request::read(op, &mut rest)? {
-                Some(request) => Request::Extended(request),
+            OpCode::DELETE => MultiOp::Delete(jute::read(&mut rest)?),
+            OpCode::SET_DATA => MultiOp::SetData(jute::read(&mut rest)?),
+            OpCode::CHECK => MultiOp::Check(jute::read(&mut rest)?),
+            op if extended => match keeper::ExtendedRequest::read(op, &mut rest)? {
+                Some(request) => MultiOp::Extended(request),
                 None => return Err(Refusal::Undecodable),
             },
             _ => return Err(Refusal::Undecodable),
@@ -110,14 +110,14 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Re
     }
 }
 
-pub(super) fn is_extended(requests: &[Request<'_>]) -> bool {
-    let is_extended = |request: &Request<'_>| matches!(request, Request::Extended(_));
+pub(super) fn is_extended(requests: &[MultiOp<'_>]) -> bool {
+    let is_extended = |request: &MultiOp<'_>| matches!(request, MultiOp::Extended(_));
     requests.iter().any(is_extended)
 }
 
 /// Whether the path of any operation of a multi request matches.
 pub fn any_path(body: &[u8], matches: impl Fn(&str) -> bool) -> bool {
-    let has_match = |request: &Request<'_>| request.path().as_str().is_some_and(&matches);
+    let has_match = |request: &MultiOp<'_>| request.path().as_str().is_some_and(&matches);
     decode(body, true).is_ok_and(|requests| requests.iter().any(has_match))
 }
 
@@ -176,7 +176,7 @@ pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCod
 /// multi's outstanding changes.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
-    requests: &[Request<'_>],
+    requests: &[MultiOp<'_>],
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
     if requests.iter().any(|r| r.path().is_null()) {
@@ -221,7 +221,7 @@ pub(super) fn check(
 /// Wraps a single operation that has no transaction type of its own in a multi.
 pub(super) fn check_as_multi(
     ctx: &mut WriteContext<'_>,
-    request: &keeper::Request<'_>,
+    request: &keeper::ExtendedRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
     let count_at = out.len();
@@ -249,19 +249,19 @@ pub(super) fn put_part(
 /// Validates one operation of a multi. Returns the number of sub-transactions appended.
 fn check_one(
     ctx: &mut WriteContext<'_>,
-    request: &Request<'_>,
+    request: &MultiOp<'_>,
     bytes_before: usize,
     out: &mut Vec<u8>,
 ) -> Result<i32, ErrorCode> {
-    if let Request::Extended(request) = request {
+    if let MultiOp::Extended(request) = request {
         return keeper::check(ctx, request, bytes_before, out);
     }
     put_part(out, |out| match request {
-        Request::Create(op, r, ttl) => create::check(ctx, *op, r, *ttl, out),
-        Request::Delete(r) => delete::check(ctx, r, out),
-        Request::SetData(r) => set_data::check(ctx, r, out),
-        Request::Check(r) => check_version::check(ctx, r, out),
-        Request::Extended(_) => unreachable!("extended requests are handled above"),
+        MultiOp::Create(op, r, ttl) => create::check(ctx, *op, r, *ttl, out),
+        MultiOp::Delete(r) => delete::check(ctx, r, out),
+        MultiOp::SetData(r) => set_data::check(ctx, r, out),
+        MultiOp::Check(r) => check_version::check(ctx, r, out),
+        MultiOp::Extended(_) => unreachable!("extended requests are handled above"),
     })?;
     Ok(1)
 }

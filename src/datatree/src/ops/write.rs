@@ -122,7 +122,7 @@ fn check(
         | Write::RemoveRecursive
         | Write::CheckStat
         | Write::TryRemove => {
-            let request = keeper::Request::read(op.code(), &mut { body })?;
+            let request = keeper::ExtendedRequest::read(op.code(), &mut { body })?;
             *is_extended = true;
             let request = request.ok_or(Refusal::Undecodable)?;
             multi::check_as_multi(ctx, &request, out)

@@ -73,13 +73,13 @@ impl PathIndex {
     }
 
     pub(super) fn insert(&mut self, hash: PathHash, id: NodeId) {
-        self.tables[hash.table()].insert(Entry::new(hash.tag(), id));
+        self.tables[hash.table()].insert(IndexEntry::new(hash.tag(), id));
     }
 
     /// Adds an entry without the cache miss of [`PathIndex::insert`]. The index must have only such entries, and is
     /// unusable until [`PathIndex::place_appended`].
     pub(super) fn append(&mut self, hash: PathHash, id: NodeId) {
-        self.tables[hash.table()].append(Entry::new(hash.tag(), id));
+        self.tables[hash.table()].append(IndexEntry::new(hash.tag(), id));
     }
 
     /// Moves all entries to their slots. One table at a time fits into the CPU's cache.
@@ -88,7 +88,7 @@ impl PathIndex {
         let mut appended = Vec::new();
         for table in &mut self.tables {
             table.entries[..table.used].clone_into(&mut appended);
-            table.entries.fill(Entry::EMPTY);
+            table.entries.fill(IndexEntry::EMPTY);
             appended.iter().for_each(|entry| table.place(*entry));
         }
     }
@@ -108,13 +108,13 @@ impl PathIndex {
 
 /// One slot of a table. The upper 32 bits are the tag, the lower 32 bits the node id.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Entry(u64);
+struct IndexEntry(u64);
 
-impl Entry {
-    const EMPTY: Entry = Entry::new(u32::MAX, NodeId::NONE);
+impl IndexEntry {
+    const EMPTY: IndexEntry = IndexEntry::new(u32::MAX, NodeId::NONE);
 
-    const fn new(tag: u32, id: NodeId) -> Entry {
-        Entry(((tag as u64) << 32) | id.0 as u64)
+    const fn new(tag: u32, id: NodeId) -> IndexEntry {
+        IndexEntry(((tag as u64) << 32) | id.0 as u64)
     }
 
     fn tag(self) -> u32 {
@@ -130,7 +130,7 @@ impl Entry {
 /// slots are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
 #[derive(Default)]
 struct Table {
-    entries: Box<[Entry]>,
+    entries: Box<[IndexEntry]>,
     used: usize,
 }
 
@@ -167,7 +167,7 @@ impl Table {
         loop {
             // An empty table has no slots.
             let entry = *self.entries.get(at)?;
-            if entry == Entry::EMPTY {
+            if entry == IndexEntry::EMPTY {
                 return None;
             }
             if entry.tag() == tag && is_match(entry.id()) {
@@ -177,7 +177,7 @@ impl Table {
         }
     }
 
-    fn insert(&mut self, entry: Entry) {
+    fn insert(&mut self, entry: IndexEntry) {
         if self.is_full() {
             self.resize(self.grown_length());
         }
@@ -185,18 +185,18 @@ impl Table {
         self.place(entry);
     }
 
-    fn place(&mut self, entry: Entry) {
+    fn place(&mut self, entry: IndexEntry) {
         let mut at = self.home(entry.tag());
-        while self.entries[at] != Entry::EMPTY {
+        while self.entries[at] != IndexEntry::EMPTY {
             at = self.next_slot(at);
         }
         self.entries[at] = entry;
     }
 
     /// Stores the entry in the next slot, whatever its home.
-    fn append(&mut self, entry: Entry) {
+    fn append(&mut self, entry: IndexEntry) {
         if self.is_full() {
-            let mut entries = vec![Entry::EMPTY; self.grown_length()];
+            let mut entries = vec![IndexEntry::EMPTY; self.grown_length()];
             entries[..self.used].copy_from_slice(&self.entries[..self.used]);
             self.entries = entries.into_boxed_slice();
         }
@@ -213,9 +213,9 @@ impl Table {
     }
 
     fn resize(&mut self, length: usize) {
-        let empty = vec![Entry::EMPTY; length].into_boxed_slice();
+        let empty = vec![IndexEntry::EMPTY; length].into_boxed_slice();
         for entry in std::mem::replace(&mut self.entries, empty) {
-            if entry != Entry::EMPTY {
+            if entry != IndexEntry::EMPTY {
                 self.place(entry);
             }
         }
@@ -226,7 +226,7 @@ impl Table {
         self.used -= 1;
         let mut hole = at;
         let mut next = self.next_slot(at);
-        while self.entries[next] != Entry::EMPTY {
+        while self.entries[next] != IndexEntry::EMPTY {
             let home = self.home(self.entries[next].tag());
             if self.distance(home, next) >= self.distance(hole, next) {
                 self.entries[hole] = self.entries[next];
@@ -234,7 +234,7 @@ impl Table {
             }
             next = self.next_slot(next);
         }
-        self.entries[hole] = Entry::EMPTY;
+        self.entries[hole] = IndexEntry::EMPTY;
         if self.entries.len() > SHRUNK_LENGTH_MIN.max(self.used * 3) {
             self.resize(SHRUNK_LENGTH_MIN.max(self.used * 2));
         }
@@ -267,7 +267,7 @@ mod tests {
             for (n, (tag, inserts, which)) in steps.into_iter().enumerate() {
                 if inserts || expected.is_empty() {
                     let id = NodeId(n as u32);
-                    table.insert(Entry::new(tag, id));
+                    table.insert(IndexEntry::new(tag, id));
                     expected.insert(id, tag);
                 } else {
                     let (&id, &tag) = expected.iter().nth(which.index(expected.len())).expect("not empty");
@@ -276,7 +276,7 @@ mod tests {
                     expected.remove(&id);
                 }
                 prop_assert_eq!(table.used, expected.len());
-                let in_use = table.entries.iter().filter(|entry| **entry != Entry::EMPTY);
+                let in_use = table.entries.iter().filter(|entry| **entry != IndexEntry::EMPTY);
                 prop_assert_eq!(in_use.count(), expected.len());
                 for (&id, &tag) in &expected {
                     prop_assert!(table.find(tag, |found| found == id).is_some(), "{tag} {id:?}");
@@ -301,7 +301,7 @@ mod tests {
     fn load_factor_stays_within_bounds() {
         let mut table = Table::default();
         for n in 0..10_000u32 {
-            table.insert(Entry::new(n.wrapping_mul(0x9e37_79b9), NodeId(n)));
+            table.insert(IndexEntry::new(n.wrapping_mul(0x9e37_79b9), NodeId(n)));
             let length = table.entries.len();
             assert!(table.used * LOAD_FACTOR_MAX.1 <= length * LOAD_FACTOR_MAX.0);
             assert!(n < 100 || table.used * 2 > length);

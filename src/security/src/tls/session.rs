@@ -29,10 +29,10 @@ thread_local! {
 }
 
 pub struct Session {
-    state: Mutex<State>,
+    state: Mutex<TlsState>,
 }
 
-struct State {
+struct TlsState {
     connection: Connection,
     /// Plaintext bytes that were encrypted, but whose records are not all sent yet. They are reported as written only
     /// once all are sent. Until then the caller must pass the same bytes again.
@@ -79,7 +79,7 @@ impl Session {
     fn new(mut connection: Connection) -> Session {
         connection.set_buffer_limit(Some(WRITE_BYTES));
         Session {
-            state: Rank::AboveLeaves.mutex(State {
+            state: Rank::AboveLeaves.mutex(TlsState {
                 connection,
                 unreported: 0,
                 ahead: Vec::new(),
@@ -217,7 +217,7 @@ impl Session {
     }
 }
 
-impl State {
+impl TlsState {
     /// Returns how many bytes were encrypted. The connection's buffer limit caps that at `WRITE_BYTES`.
     fn encrypt(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut writer = self.connection.writer();

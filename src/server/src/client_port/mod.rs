@@ -43,11 +43,11 @@ pub(crate) struct ClientPort {
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
     commands: Arc<dyn FourLetterHandler>,
-    state: Mutex<State>,
+    state: Mutex<PortState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PortState {
     /// `None` while the port is closed.
     address: Option<ListenAddress>,
     /// Whether the address comes from this server's `server.N` line. A port set in zoo.cfg stays open if the line has

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::Args;
 use client::path::is_within;
 use client::pipelined::{ANY_VERSION, Write, WriteError};
-use client::{Client, CreateKind, State, acl};
+use client::{Client, ClientState, CreateKind, acl};
 use datatree::tree::Kind;
 use proto::{Acl, ErrorCode};
 use serde_json::{Value, json};
@@ -115,7 +115,7 @@ fn connect(remote: &Remote) -> Result<Client> {
     let mut client = remote.session()?;
     client.add_auth("digest", credentials.as_bytes());
     let mut synced = sync(&client);
-    if client.state() == State::AuthFailed {
+    if client.state() == ClientState::AuthFailed {
         client = remote.session()?;
         synced = sync(&client);
     }

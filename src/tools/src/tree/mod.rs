@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use client::{Client, State};
+use client::{Client, ClientState};
 use proto::ErrorCode;
 
 use crate::arguments::Environment;
@@ -113,7 +113,7 @@ fn retry<T>(client: &Client, mut attempt: impl FnMut() -> Result<T, ErrorCode>) 
         let lost_for = first_loss.get_or_insert_with(Instant::now).elapsed();
         if code != ErrorCode::CONNECTION_LOSS || lost_for > RETRY_LIMIT {
             let why = match client.state() {
-                State::Connecting => client.last_failure(),
+                ClientState::Connecting => client.last_failure(),
                 _ => None,
             };
             let why = text::escaped(&why.unwrap_or_else(|| code.to_string()));

@@ -15,7 +15,7 @@ pub use nodes::Flag;
 pub(super) use nodes::{children, data, exists, stat};
 use proto::OpCode;
 pub use responses::{answer, is_extended};
-pub(super) use writes::{Request, check};
+pub(super) use writes::{ExtendedRequest, check};
 
 use super::Rules;
 

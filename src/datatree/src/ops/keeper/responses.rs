@@ -4,7 +4,7 @@ use proto::OpCode;
 
 use super::super::apply_context::Applied;
 use super::super::multi;
-use super::{Request, covers};
+use super::{ExtendedRequest, covers};
 
 /// Whether building the response needs the request as well as the transaction.
 pub fn is_extended(op: OpCode, body: &[u8]) -> bool {
@@ -29,7 +29,7 @@ pub fn answer<'a>(
     };
     let mut parts = multi::parts(txn).zip(results);
     if op != OpCode::MULTI {
-        let request = Request::read(op, &mut { body }).ok()??;
+        let request = ExtendedRequest::read(op, &mut { body }).ok()??;
         return Some(of_one(&request, &mut parts)?.1);
     }
     let requests = multi::decode(body, true).ok()?;
@@ -37,7 +37,7 @@ pub fn answer<'a>(
         return None;
     }
     let answers = requests.iter().map(|request| match request {
-        multi::Request::Extended(request) => of_one(request, &mut parts),
+        multi::MultiOp::Extended(request) => of_one(request, &mut parts),
         _ => parts.next().map(|(_, result)| result.clone()),
     });
     Some(Applied::Multi(answers.collect::<Option<_>>()?))
@@ -47,14 +47,14 @@ type Part<'p, 'a> = ((OpCode, &'a str), &'p (OpCode, Applied<'a>));
 
 /// Consumes all sub-transactions of one operation.
 fn of_one<'p, 'a: 'p>(
-    request: &Request<'a>,
+    request: &ExtendedRequest<'a>,
     parts: &mut impl Iterator<Item = Part<'p, 'a>>,
 ) -> Option<(OpCode, Applied<'a>)> {
     let path = request.path().or_empty();
     let (_, (_, result)) = parts.find(|((op, of), _)| *op == OpCode::ERROR || *of == path)?;
     Some(match (result, request) {
         (Applied::Error(code), _) => (OpCode::ERROR, Applied::Error(*code)),
-        (_, Request::CreateIfNotExists(r)) => (request.op(), Applied::Path(r.path.clone())),
+        (_, ExtendedRequest::CreateIfNotExists(r)) => (request.op(), Applied::Path(r.path.clone())),
         _ => (request.op(), Applied::Nothing),
     })
 }

@@ -14,7 +14,7 @@ use crate::auth::perm;
 use crate::ops::create::NO_TTL;
 use crate::tree::path;
 
-pub(crate) enum Request<'a> {
+pub(crate) enum ExtendedRequest<'a> {
     CheckNotExists(CheckVersionRequest<'a>),
     CreateIfNotExists(CreateRequest<'a>),
     RemoveRecursive(RemoveRecursiveRequest<'a>),
@@ -22,39 +22,39 @@ pub(crate) enum Request<'a> {
     TryRemove(DeleteRequest<'a>),
 }
 
-impl<'a> Request<'a> {
+impl<'a> ExtendedRequest<'a> {
     /// Decodes an extended write or check. `None` for other operations.
     pub(crate) fn read(
         op: OpCode,
         rest: &mut &'a [u8],
-    ) -> Result<Option<Request<'a>>, jute::Error> {
+    ) -> Result<Option<ExtendedRequest<'a>>, jute::Error> {
         Ok(Some(match op {
-            OpCode::CHECK_NOT_EXISTS => Request::CheckNotExists(jute::read(rest)?),
-            OpCode::CREATE_IF_NOT_EXISTS => Request::CreateIfNotExists(jute::read(rest)?),
-            OpCode::REMOVE_RECURSIVE => Request::RemoveRecursive(jute::read(rest)?),
-            OpCode::CHECK_STAT => Request::CheckStat(jute::read(rest)?),
-            OpCode::TRY_REMOVE => Request::TryRemove(jute::read(rest)?),
+            OpCode::CHECK_NOT_EXISTS => ExtendedRequest::CheckNotExists(jute::read(rest)?),
+            OpCode::CREATE_IF_NOT_EXISTS => ExtendedRequest::CreateIfNotExists(jute::read(rest)?),
+            OpCode::REMOVE_RECURSIVE => ExtendedRequest::RemoveRecursive(jute::read(rest)?),
+            OpCode::CHECK_STAT => ExtendedRequest::CheckStat(jute::read(rest)?),
+            OpCode::TRY_REMOVE => ExtendedRequest::TryRemove(jute::read(rest)?),
             _ => return Ok(None),
         }))
     }
 
     pub(crate) fn op(&self) -> OpCode {
         match self {
-            Request::CheckNotExists(_) => OpCode::CHECK_NOT_EXISTS,
-            Request::CreateIfNotExists(_) => OpCode::CREATE_IF_NOT_EXISTS,
-            Request::RemoveRecursive(_) => OpCode::REMOVE_RECURSIVE,
-            Request::CheckStat(_) => OpCode::CHECK_STAT,
-            Request::TryRemove(_) => OpCode::TRY_REMOVE,
+            ExtendedRequest::CheckNotExists(_) => OpCode::CHECK_NOT_EXISTS,
+            ExtendedRequest::CreateIfNotExists(_) => OpCode::CREATE_IF_NOT_EXISTS,
+            ExtendedRequest::RemoveRecursive(_) => OpCode::REMOVE_RECURSIVE,
+            ExtendedRequest::CheckStat(_) => OpCode::CHECK_STAT,
+            ExtendedRequest::TryRemove(_) => OpCode::TRY_REMOVE,
         }
     }
 
     pub(crate) fn path(&self) -> &Text<'a> {
         match self {
-            Request::CheckNotExists(r) => &r.path,
-            Request::CreateIfNotExists(r) => &r.path,
-            Request::RemoveRecursive(r) => &r.path,
-            Request::CheckStat(r) => &r.path,
-            Request::TryRemove(r) => &r.path,
+            ExtendedRequest::CheckNotExists(r) => &r.path,
+            ExtendedRequest::CreateIfNotExists(r) => &r.path,
+            ExtendedRequest::RemoveRecursive(r) => &r.path,
+            ExtendedRequest::CheckStat(r) => &r.path,
+            ExtendedRequest::TryRemove(r) => &r.path,
         }
     }
 }
@@ -64,18 +64,18 @@ impl<'a> Request<'a> {
 /// far.
 pub(crate) fn check(
     ctx: &mut WriteContext<'_>,
-    request: &Request<'_>,
+    request: &ExtendedRequest<'_>,
     bytes_before: usize,
     out: &mut Vec<u8>,
 ) -> Result<i32, ErrorCode> {
     ctx.check_session()?;
     let path = valid_path(request.path())?;
     // A client may create a real znode at a virtual znode's path.
-    if !matches!(request, Request::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
+    if !matches!(request, ExtendedRequest::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let done = match request {
-        Request::CheckNotExists(r) => {
+        ExtendedRequest::CheckNotExists(r) => {
             if let Ok(node) = ctx.node(path) {
                 ctx.allow(&node, perm::READ)?;
                 if next_version(node.stat.version, r.version).is_ok() {
@@ -84,7 +84,7 @@ pub(crate) fn check(
             }
             0
         }
-        Request::CheckStat(r) => {
+        ExtendedRequest::CheckStat(r) => {
             let node = ctx.node(path)?;
             ctx.allow(&node, perm::READ)?;
             next_version(node.stat.version, r.version)?;
@@ -93,7 +93,7 @@ pub(crate) fn check(
             }
             0
         }
-        Request::CreateIfNotExists(r) => {
+        ExtendedRequest::CreateIfNotExists(r) => {
             const PERSISTENT: i32 = 0;
             if r.flags != PERSISTENT && !(create::is_ephemeral(r.flags) && r.flags == 1) {
                 return Err(ErrorCode::BAD_ARGUMENTS);
@@ -105,11 +105,15 @@ pub(crate) fn check(
                 made => made.map(|()| 1)?,
             }
         }
-        Request::TryRemove(r) => match multi::put_part(out, |out| delete::check(ctx, r, out)) {
-            Err(ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY) => 0,
-            removed => removed.map(|()| 1)?,
-        },
-        Request::RemoveRecursive(r) => remove(ctx, path, r.limit as u32, bytes_before, out)?,
+        ExtendedRequest::TryRemove(r) => {
+            match multi::put_part(out, |out| delete::check(ctx, r, out)) {
+                Err(ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY) => 0,
+                removed => removed.map(|()| 1)?,
+            }
+        }
+        ExtendedRequest::RemoveRecursive(r) => {
+            remove(ctx, path, r.limit as u32, bytes_before, out)?
+        }
     };
     if done > 0 {
         return Ok(done);

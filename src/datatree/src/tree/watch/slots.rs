@@ -25,7 +25,7 @@ pub(super) struct Slots<T> {
 }
 
 struct Chunk<T> {
-    entries: Vec<Entry<T>>,
+    entries: Vec<SlotEntry<T>>,
     /// The place of each entry, followed by the free places.
     places: [u8; PLACES],
     /// The inverse of `places`.
@@ -35,7 +35,7 @@ struct Chunk<T> {
     names_len: usize,
 }
 
-struct Entry<T> {
+struct SlotEntry<T> {
     name: Range<u32>,
     value: T,
 }
@@ -53,7 +53,8 @@ impl<T> Default for Slots<T> {
 
 impl<T> Slots<T> {
     /// The memory of an entry in a full chunk, without its name.
-    pub(super) const ENTRY_BYTES: usize = size_of::<Entry<T>>() + size_of::<Chunk<T>>() / PLACES;
+    pub(super) const ENTRY_BYTES: usize =
+        size_of::<SlotEntry<T>>() + size_of::<Chunk<T>>() / PLACES;
 
     /// Returns the entry's number.
     pub(super) fn insert(&mut self, name: &str, value: T) -> u32 {
@@ -160,7 +161,7 @@ impl<T> Chunk<T> {
         let place = self.places[self.entries.len()];
         self.names_len += name.len();
         let name = append(&mut self.names, name);
-        self.entries.push(Entry { name, value });
+        self.entries.push(SlotEntry { name, value });
         if self.is_full() && self.names.capacity() > allocated(self.names_len) {
             self.repack(0);
         }
@@ -194,12 +195,12 @@ impl<T> Chunk<T> {
     }
 
     fn bytes(&self) -> usize {
-        let entries = self.entries.capacity() * size_of::<Entry<T>>();
+        let entries = self.entries.capacity() * size_of::<SlotEntry<T>>();
         allocated(size_of::<Chunk<T>>()) + allocated(entries) + self.names.capacity()
     }
 }
 
-impl<T> Entry<T> {
+impl<T> SlotEntry<T> {
     fn name<'a>(&self, names: &'a str) -> &'a str {
         &names[self.name.start as usize..self.name.end as usize]
     }
