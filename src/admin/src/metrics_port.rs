@@ -13,7 +13,9 @@ use base::memory::{Account, MemoryBudget};
 use base::version;
 use config::MetricsProvider;
 use net::fair_semaphore::FairSemaphore;
-use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, StatusCode, Transport};
+use net::http::{
+    Body, HttpPort, HttpRequest, Response, ResponseFuture, Site, StatusCode, Transport,
+};
 use net::resolve::resolve;
 use security::tls::context::Context;
 use telemetry::alarms::{AlarmKind, Alarms};
@@ -179,7 +181,7 @@ impl Scrapes {
 }
 
 impl Site for Scrapes {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(&'a self, request: &'a HttpRequest, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let head = &request.head;
             if head.path != "/metrics" {

@@ -49,13 +49,13 @@ pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
 }
 
 /// A GET from a client without TLS.
-pub(crate) fn http_get(target: &str, headers: &[(&str, &str)]) -> net::http::Request {
+pub(crate) fn http_get(target: &str, headers: &[(&str, &str)]) -> net::http::HttpRequest {
     let mut request = hyper::Request::get(target).header("Host", "localhost");
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let request = request.body(()).expect("the request is well-formed");
-    net::http::Request {
+    net::http::HttpRequest {
         head: net::http::head::Head::of(&request).expect("the head is valid"),
         remote: ([10, 0, 0, 1], 1).into(),
         is_secure: false,

@@ -162,7 +162,7 @@ mod tests {
 
     use config::{SourceFile, Sources, SystemProperties};
     use net::http::{
-        Body, HttpPort, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+        Body, HttpPort, HttpRequest, Response, ResponseFuture, Site, StatusCode, Transport,
     };
 
     use super::*;
@@ -200,7 +200,11 @@ mod tests {
     struct ForUsers;
 
     impl Site for ForUsers {
-        fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+        fn answer<'a>(
+            &'a self,
+            request: &'a HttpRequest,
+            _: &'a mut Body<'_>,
+        ) -> ResponseFuture<'a> {
             let status = if request.certificates.is_empty() {
                 StatusCode::UNAUTHORIZED
             } else {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use config::ClientAuth;
 use datatree::access::{Forbidden, NEEDS_SUPER_USER};
 use datatree::auth::{AuthOutcome, Id, Providers, scheme};
-use net::http::{Request, StatusCode};
+use net::http::{HttpRequest, StatusCode};
 use security::tls::names;
 
 use crate::access;
@@ -36,7 +36,7 @@ impl Denied {
     }
 }
 
-pub(super) fn identities(status: &Status, request: &Request) -> Result<Vec<Id>, Denied> {
+pub(super) fn identities(status: &Status, request: &HttpRequest) -> Result<Vec<Id>, Denied> {
     let providers = &status.pipeline.rules().providers;
     let given = request.head.header("authorization");
     let given = given.ok_or(Denied::Missing)?;
@@ -84,7 +84,7 @@ fn parts(given: &str) -> Option<(&str, Option<&str>)> {
 }
 
 /// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if configured.
-fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
+fn address(request: &HttpRequest, trusts_forwarded_for: bool) -> IpAddr {
     let remote = request.remote.ip();
     let forwarded = request.head.headers.get_all("x-forwarded-for");
     forwarded

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use config::Config;
-use net::http::Request;
+use net::http::HttpRequest;
 
 /// Suffixes that do not exist on the internet: for the machine, its network, or Kubernetes.
 const PRIVATE: [&str; 4] = ["localhost", "local", "internal", "svc"];
@@ -37,7 +37,7 @@ impl Hosts {
         )
     }
 
-    pub(crate) fn allow(&self, request: &Request) -> bool {
+    pub(crate) fn allow(&self, request: &HttpRequest) -> bool {
         // With TLS the browser has already verified the name against the certificate.
         request.is_secure || self.has(request.head.header("host").unwrap_or_default())
     }

@@ -23,7 +23,8 @@ use host::Hosts;
 use limiter::Limiter;
 use net::http::head::Head;
 use net::http::{
-    Body, Content, HttpPort, Method, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+    Body, Content, HttpPort, HttpRequest, Method, Response, ResponseFuture, Site, StatusCode,
+    Transport,
 };
 use net::resolve::resolve;
 use net::slots::ConnectionSlots;
@@ -114,7 +115,7 @@ impl AdminServer {
         }
     }
 
-    async fn route(&self, request: &Request, body: &mut Body<'_>) -> Response {
+    async fn route(&self, request: &HttpRequest, body: &mut Body<'_>) -> Response {
         let head = &request.head;
         let probe = match &*head.path {
             "/live" => Some((true, "live")),
@@ -173,7 +174,7 @@ impl AdminServer {
         }
     }
 
-    async fn command(&self, name: &str, request: &Request, body: &mut Body<'_>) -> Response {
+    async fn command(&self, name: &str, request: &HttpRequest, body: &mut Body<'_>) -> Response {
         let is_post = match request.head.method {
             Method::GET | Method::HEAD => false,
             Method::POST => true,
@@ -247,7 +248,7 @@ impl AdminServer {
         &self,
         command: &Command,
         reply: Reply,
-        request: &Request,
+        request: &HttpRequest,
     ) -> impl FnOnce() -> String + Send + use<> {
         let status = self.status.clone();
         let arguments = request.head.arguments.clone();
@@ -255,7 +256,7 @@ impl AdminServer {
         move || json::print(&commands::finished(reply(&status, &arguments), name))
     }
 
-    async fn authorize(&self, request: &Request, right: Right) -> Result<(), Denied> {
+    async fn authorize(&self, request: &HttpRequest, right: Right) -> Result<(), Denied> {
         let pipeline = self.status.pipeline.clone();
         let ids = auth::identities(&self.status, request)?;
         let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
@@ -268,7 +269,7 @@ impl AdminServer {
         checked.map_or(refused, |result| result.map_err(Denied::Forbidden))
     }
 
-    async fn snapshot(&self, command: &Command, request: &Request) -> Response {
+    async fn snapshot(&self, command: &Command, request: &HttpRequest) -> Response {
         let metrics = &self.status.pipeline.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.snapshot_enabled {
@@ -325,7 +326,12 @@ impl AdminServer {
         }
     }
 
-    async fn restore(&self, command: &Command, request: &Request, body: &mut Body<'_>) -> Response {
+    async fn restore(
+        &self,
+        command: &Command,
+        request: &HttpRequest,
+        body: &mut Body<'_>,
+    ) -> Response {
         let metrics = &self.status.pipeline.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.restore_enabled {
@@ -365,12 +371,12 @@ impl AdminServer {
     }
 }
 
-fn is_streaming(request: &Request) -> bool {
+fn is_streaming(request: &HttpRequest) -> bool {
     let streaming = request.head.arguments.get("streaming");
     streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"))
 }
 
-fn deny(command: &str, request: &Request, denied: Denied) -> Response {
+fn deny(command: &str, request: &HttpRequest, denied: Denied) -> Response {
     let why = denied.text();
     tracing::warn!(remote = %request.remote, "{command}: {why}");
     bare(denied.status(), command, Some(why))
@@ -382,7 +388,11 @@ fn bare(status: StatusCode, command: &str, error: Option<&str>) -> Response {
 }
 
 impl Site for AdminServer {
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(
+        &'a self,
+        request: &'a HttpRequest,
+        body: &'a mut Body<'_>,
+    ) -> ResponseFuture<'a> {
         Box::pin(async move {
             let response = self.route(request, body).await;
             response.with("Cache-Control", "no-store")

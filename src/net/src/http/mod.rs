@@ -71,7 +71,8 @@ pub enum Transport {
 /// An HTTP request handler.
 pub trait Site: Send + Sync {
     /// Handles one request. Any part of the body that the handler does not read is discarded.
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a>;
+    fn answer<'a>(&'a self, request: &'a HttpRequest, body: &'a mut Body<'_>)
+    -> ResponseFuture<'a>;
 
     /// Whether the request is trivial, and so exempt from the concurrency limit.
     fn is_quick(&self, _: &Head) -> bool {
@@ -84,7 +85,7 @@ pub trait Site: Send + Sync {
 
 pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
 
-pub struct Request {
+pub struct HttpRequest {
     pub head: Head,
     pub remote: SocketAddr,
     pub is_secure: bool,
@@ -423,7 +424,7 @@ impl Connection<'_> {
         let expects_continue = head
             .header("expect")
             .is_some_and(|value| value.eq_ignore_ascii_case("100-continue"));
-        let request = Request {
+        let request = HttpRequest {
             head,
             remote: self.remote,
             is_secure: self.stream.tls().is_some(),

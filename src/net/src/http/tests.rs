@@ -23,7 +23,11 @@ struct Echo;
 const LARGE_BYTES: usize = 32 << 20;
 
 impl Site for Echo {
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(
+        &'a self,
+        request: &'a HttpRequest,
+        body: &'a mut Body<'_>,
+    ) -> ResponseFuture<'a> {
         Box::pin(async move {
             if request.head.path == "/ignored" {
                 return Response::of_status(StatusCode::NOT_FOUND);
@@ -452,7 +456,7 @@ struct Files(Arc<ConnectionSlots>, File);
 const FILE_BYTES: u64 = 1 << 30;
 
 impl Site for Files {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(&'a self, request: &'a HttpRequest, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let slot = self.0.enter(request.remote.ip()).unwrap();
             Response {
@@ -492,7 +496,7 @@ async fn stalled_download_is_aborted_on_eviction() {
 struct Worker(AtomicUsize);
 
 impl Site for Worker {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(&'a self, request: &'a HttpRequest, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             if !self.is_quick(&request.head) {
                 self.0.fetch_add(1, Ordering::Relaxed);
@@ -569,7 +573,7 @@ async fn busy_source_does_not_starve_others() {
 struct Counter(AtomicUsize);
 
 impl Site for Counter {
-    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(&'a self, _: &'a HttpRequest, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             self.0.fetch_add(1, Ordering::Relaxed);
             Response::of_status(StatusCode::OK)

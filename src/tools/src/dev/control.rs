@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use net::http::{
-    Body, HttpPort, Method, Request, Response, ResponseFuture, Site, StatusCode, Transport,
+    Body, HttpPort, HttpRequest, Method, Response, ResponseFuture, Site, StatusCode, Transport,
 };
 
 use super::narration::narrate;
@@ -41,7 +41,11 @@ pub(super) fn bind(supervisor: Arc<Supervisor>) -> Result<(HttpPort, String)> {
 }
 
 impl Site for Control {
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
+    fn answer<'a>(
+        &'a self,
+        request: &'a HttpRequest,
+        body: &'a mut Body<'_>,
+    ) -> ResponseFuture<'a> {
         Box::pin(async move {
             let head = &request.head;
             if head.path != self.secret_path || head.header("origin").is_some() {

@@ -21,7 +21,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
 use history::History;
 use jute::Text;
-use net::http::{Method, Request, Response, StatusCode};
+use net::http::{HttpRequest, Method, Response, StatusCode};
 use proto::txn::TxnHeader;
 use relay::RelayedMembers;
 use serde::Serialize;
@@ -108,7 +108,7 @@ impl Dashboard {
     }
 
     /// Returns `None` if the request is not for the dashboard.
-    pub(crate) async fn respond(self: &Arc<Self>, request: &Request) -> Option<Response> {
+    pub(crate) async fn respond(self: &Arc<Self>, request: &HttpRequest) -> Option<Response> {
         if !matches!(request.head.method, Method::GET | Method::HEAD) {
             return None;
         }
@@ -171,7 +171,7 @@ impl Dashboard {
     }
 
     /// Also serves the AdminServer's `children` command.
-    pub(crate) async fn children(&self, request: &Request) -> Result<Value, auth::Denied> {
+    pub(crate) async fn children(&self, request: &HttpRequest) -> Result<Value, auth::Denied> {
         let asked = ViewRequest::new(&self.status, request)?;
         let pool = &self.status.pools.expensive;
         let listed = children::children(asked, pool, request.remote.ip()).await;

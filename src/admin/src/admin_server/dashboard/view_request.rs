@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datatree::access::Right;
 use datatree::auth::{Id, perm};
 use datatree::tree::{Node, Tree};
-use net::http::Request;
+use net::http::HttpRequest;
 
 use crate::access::may_find;
 use crate::admin_server::auth;
@@ -26,7 +26,7 @@ pub(super) struct ViewRequest {
 impl ViewRequest {
     pub(crate) fn new(
         status: &Arc<Status>,
-        request: &Request,
+        request: &HttpRequest,
     ) -> Result<ViewRequest, auth::Denied> {
         let ids = match request.head.header("authorization") {
             None => Vec::new(),
