@@ -7,7 +7,7 @@
 //! Both simulators also wipe members that are known to have had data, damage files, swap in foreign data, and recover
 //! after a lost quorum. A repair that no injected fault explains fails the seed. `base::injected_bug` reintroduces past
 //! bugs one at a time, and a test shows that some seed detects each. For a race between two exact points, a test
-//! interleaves only those threads (`base::testing::interleave`).
+//! interleaves only those threads (`base::interleave`).
 //!
 //! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, `ensemble recover --voters`, and
 //! the restore of an ensemble. RocksDB's background syncs never fail.
