@@ -194,6 +194,8 @@ injected_bugs! {
         RestartKeepsLessee,
         /// A new leader trusts the silences from a mixed ensemble.
         TimeoutsContinueBesideJava,
+        /// A member drops its lease beside a Java learner of which no quorum knows.
+        LeaseWaivedEarly,
     }
     // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {

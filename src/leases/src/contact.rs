@@ -101,6 +101,9 @@ impl Leases {
         let Role::Learning { responses, .. } = &mut self.role else {
             return;
         };
+        if lease.is_mixed && !self.is_mixed {
+            self.mixed_at = now;
+        }
         self.is_mixed = lease.is_mixed;
         if let Some(sent_at) = responses.cover(lease.responses) {
             self.contact = self.contact.max(sent_at);

@@ -66,7 +66,7 @@ pub struct Leases {
     knowledge: Knowledge,
     /// See [`Leases::is_mixed`].
     is_mixed: bool,
-    /// On a leader: when the first learner that takes no leases joined.
+    /// When this member learned that the ensemble is mixed.
     mixed_at: SessionTime,
 }
 
@@ -239,8 +239,8 @@ impl Leases {
     /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, in a
     /// mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
-        // A leader keeps its lease until a quorum knows that the ensemble is mixed: until then followers elect early.
-        let is_known = !self.leads() || self.contact > self.mixed_at;
+        // A member keeps its lease until a quorum knows that the ensemble is mixed: until then followers elect early.
+        let is_known = self.contact > self.mixed_at || is_enabled(InjectedBug::LeaseWaivedEarly);
         let is_waived = self.is_mixed && is_known;
         (self.is_leased && !is_waived).then_some(self.contact)
     }

@@ -134,13 +134,21 @@ fn no_lease_applies_while_a_java_member_is_connected() {
     let [mut leader, mut follower] = [1, 2].map(Member::new);
     leader.lead(0, &mut follower);
     let java_leaves = vec![Input::Left(JAVA_LINK), Input::Heartbeat];
-    for (inputs, is_mixed) in [
-        (vec![], false),
-        (vec![JAVA_JOINS], true),
-        (java_leaves, false),
+    for (now_ms, inputs, is_mixed) in [
+        (0, vec![], false),
+        (1000, vec![JAVA_JOINS], true),
+        (2000, java_leaves, false),
     ] {
-        inputs.into_iter().for_each(|input| leader.step(0, input));
-        leader.tell(0, &mut follower);
+        inputs
+            .into_iter()
+            .for_each(|input| leader.step(now_ms, input));
+        leader.tell(now_ms, &mut follower);
+        assert!(follower.leases.contact().is_some(), "no quorum knows yet");
+        for ping_ms in [now_ms + 125, now_ms + 250, now_ms + 375] {
+            follower.step(ping_ms, Input::Report { is_response: true });
+            leader.expires_within(ping_ms..ping_ms + 1);
+            leader.tell(ping_ms, &mut follower);
+        }
         assert_eq!(leader.leases.is_mixed(), is_mixed);
         assert_eq!(follower.leases.is_mixed(), is_mixed);
         assert_eq!(follower.leases.contact().is_none(), is_mixed);

@@ -117,6 +117,14 @@ impl Ensemble {
         self.expiry().is_some_and(|at| at <= self.now)
     }
 
+    /// Whether a member serves without a lease, although a quorum could still replace the leader before `syncLimit`.
+    pub(super) fn waives_lease_early(&self) -> bool {
+        let waives =
+            |member: &Arc<Member>| member.leases.is_mixed() && member.leases.contact().is_none();
+        let knows = |id: ServerId| self.members[id.0 as usize].leases.is_mixed();
+        self.has_java && self.members.iter().any(waives) && !Majority.is_quorum(&knows)
+    }
+
     /// The client gets a byte at the very end of the lease, as late as A1 allows, and gives up as late as A2 allows.
     fn check_holders(&mut self) {
         if let Some(contact) = self.clients_contact()
@@ -192,7 +200,7 @@ impl Ensemble {
                 self.apply(follower);
             }
             Event::Observe(master) => {
-                self.links[master].upstream?;
+                (master == self.leader || self.links[master].upstream.is_some()).then_some(())?;
                 self.rejoin(OBSERVER, master);
             }
             Event::Elect(leader, follower) => self.elect(leader, follower),

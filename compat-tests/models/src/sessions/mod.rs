@@ -25,6 +25,7 @@ const OBSERVER: usize = 3;
 
 const ONE_HOLDER: &str = "a session does not expire while its client holds a lock";
 const DEAD_SESSION_ENDS: &str = "a dead session ends after about 3T/2 of service";
+const LEASE_KEPT: &str = "a lease is waived only if a quorum knows of a Java member";
 const FULL_TIMEOUT: &str = "a living client has a whole timeout to find a new leader";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,6 +232,13 @@ const SCENARIOS: &[Scenario] = {
             ..USUAL
         },
         Scenario {
+            name: "Java joins a leader that is cut off",
+            client_at: OBSERVER,
+            events: &[Observe(A), Stall(B, Down), Stall(C, Down), JavaJoins],
+            finds: (LEASE_KEPT, &[LeaseWaivedEarly]),
+            ..USUAL
+        },
+        Scenario {
             name: "outage",
             heartbeats: 2,
             events: &[Outage(C, A), Outage(B, C)],
@@ -299,6 +307,7 @@ impl Model for Sessions {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::<Self>::always(ONE_HOLDER, |_, state| !state.ensemble.had_two_holders),
+            Property::<Self>::always(LEASE_KEPT, |_, state| !state.ensemble.waives_lease_early()),
             Property::<Self>::always(FULL_TIMEOUT, |_, State { ensemble, .. }| {
                 let Client::Reconnecting { since } = ensemble.client else {
                     return true;
