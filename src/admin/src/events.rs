@@ -8,7 +8,7 @@ use base::time::WallTime;
 use pipeline::Pipeline;
 use proto::additions::admin::AdminCommand;
 use serde::{Deserialize, Serialize};
-use telemetry::events::{Event, EventKind, Record};
+use telemetry::events::{EventKind, EventRecord, ServerEvent};
 
 use crate::ensemble::responses::{Members, NoResponse, Responses};
 
@@ -45,7 +45,7 @@ pub struct Line {
     /// Begins with the name of the server.
     pub text: String,
     #[serde(flatten)]
-    pub record: Record,
+    pub record: EventRecord,
 }
 
 pub(crate) fn execute(pipeline: &Pipeline) -> Vec<u8> {
@@ -61,7 +61,7 @@ pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoRespo
 }
 
 pub(crate) fn merge(
-    reports: impl IntoIterator<Item = (Option<ServerId>, Vec<Record>)>,
+    reports: impl IntoIterator<Item = (Option<ServerId>, Vec<EventRecord>)>,
 ) -> Vec<Line> {
     let mut lines = Vec::new();
     for (server, records) in reports {
@@ -86,13 +86,13 @@ pub(crate) fn server_name(server: Option<ServerId>) -> String {
 /// new epoch stands for the election.
 fn mark_elections(lines: &mut [Line]) {
     let elected = lines.iter().filter_map(|line| match line.record.event {
-        Event::Elected { epoch } => Some(epoch),
+        ServerEvent::Elected { epoch } => Some(epoch),
         _ => None,
     });
     let elected = BTreeSet::from_iter(elected);
     let mut latest = None;
     for line in lines {
-        if let Event::JoinedLeader { epoch, .. } = line.record.event {
+        if let ServerEvent::JoinedLeader { epoch, .. } = line.record.event {
             if latest.is_some_and(|latest| epoch > latest) && !elected.contains(&epoch) {
                 line.kind = EventKind::Election;
             }
@@ -118,13 +118,13 @@ mod tests {
 
     use super::*;
 
-    fn joined(ms: i64, epoch: i64) -> Record {
-        let event = Event::JoinedLeader {
+    fn joined(ms: i64, epoch: i64) -> EventRecord {
+        let event = ServerEvent::JoinedLeader {
             leader: ServerId(3),
             epoch: Epoch(epoch),
         };
         let time = WallTime::from_millis(ms);
-        Record { time, event }
+        EventRecord { time, event }
     }
 
     #[test]

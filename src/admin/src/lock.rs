@@ -56,7 +56,7 @@ pub struct Lock {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Participant {
-    pub state: State,
+    pub state: ParticipantState,
     /// `shared` or `exclusive`, or the modes of a watch.
     pub mode: String,
     /// A contender's name, or a watched path.
@@ -72,7 +72,7 @@ pub struct Participant {
 }
 
 base::named_enum! {
-    pub enum State {
+    pub enum ParticipantState {
         Holds = "holds",
         Waits = "waits",
         Watches = "watches",
@@ -113,7 +113,7 @@ struct LockReport {
 }
 
 /// A contender's znode, and what its name means.
-struct Entry<'a> {
+struct Contender<'a> {
     node: &'a Node,
     sequence: Option<&'a str>,
     recipe: Option<&'static str>,
@@ -196,9 +196,9 @@ fn report(
     let mut watched = vec![path.to_owned()];
     for (position, entry) in queue.iter().take(LISTED_MAX).enumerate() {
         let state = if position < holders {
-            State::Holds
+            ParticipantState::Holds
         } else {
-            State::Waits
+            ParticipantState::Waits
         };
         let is_readable = may_read(entry.node);
         let contender = report.describe(&tree, entry, state, is_readable);
@@ -240,8 +240,8 @@ impl LockReport {
     fn describe(
         &mut self,
         tree: &Tree,
-        entry: &Entry<'_>,
-        state: State,
+        entry: &Contender<'_>,
+        state: ParticipantState,
         is_readable: bool,
     ) -> Participant {
         let readable = Some(entry.node).filter(|_| is_readable);
@@ -278,7 +278,8 @@ impl LockReport {
             if is_lock(&queue) {
                 let first = &queue[0];
                 work += tree.acl(first.node).len();
-                let holder = self.describe(tree, first, State::Holds, may_read(first.node));
+                let holder =
+                    self.describe(tree, first, ParticipantState::Holds, may_read(first.node));
                 let mut path = tree.path_of(id);
                 path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));
                 self.locks_below.push(LockBelow {
@@ -309,7 +310,7 @@ impl LockReport {
             && let Some(session) = self.add_client(&client)
         {
             self.watchers.push(Participant {
-                state: State::Watches,
+                state: ParticipantState::Watches,
                 mode: Vec::from_iter(modes.names()).join(","),
                 znode: path.to_owned(),
                 session: Some(session),
@@ -333,10 +334,10 @@ impl LockReport {
 
 /// The contenders in order: the sequential children, or else the ephemeral children, or the ephemeral znode itself.
 /// An error completes a sentence about the path.
-fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Entry<'_>>, String> {
+fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Contender<'_>>, String> {
     let node = tree.node(id);
     if is_ephemeral(tree, node) {
-        let entry = Entry::of(node);
+        let entry = Contender::of(node);
         if entry.recipe.is_some() {
             return Err("is one contender: the lock is its parent".to_owned());
         }
@@ -345,7 +346,7 @@ fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Entry<'_>>, String> {
     if node.child_count() > CHILDREN_MAX {
         return Err(format!("has more than {CHILDREN_MAX} children"));
     }
-    let mut queue = Vec::from_iter(tree.children(id).map(|(_, child)| Entry::of(child)));
+    let mut queue = Vec::from_iter(tree.children(id).map(|(_, child)| Contender::of(child)));
     queue.retain(|entry| entry.recipe.is_some() || is_ephemeral(tree, entry.node));
     if queue.iter().any(|entry| entry.sequence.is_some()) {
         queue.retain(|entry| entry.sequence.is_some());
@@ -354,8 +355,8 @@ fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Entry<'_>>, String> {
     Ok(queue)
 }
 
-impl Entry<'_> {
-    fn of(node: &Node) -> Entry<'_> {
+impl Contender<'_> {
+    fn of(node: &Node) -> Contender<'_> {
         let name = node.name();
         let at = name.len().checked_sub(SEQUENCE_DIGITS);
         let parts = at.and_then(|at| name.split_at_checked(at));
@@ -371,7 +372,7 @@ impl Entry<'_> {
             // ZooKeeper's `WriteLock` puts the session id between its mark and the sequence number.
             None => (prefix.starts_with("x-").then_some("ZooKeeper lock"), false),
         };
-        Entry {
+        Contender {
             node,
             sequence,
             recipe,
@@ -396,14 +397,15 @@ fn ends_with_word(text: &str, word: &str) -> bool {
 
 /// How many contenders at the front of the queue hold the lock. Curator's writer takes the read lock too by reusing its
 /// sequence number, and znodes without a number do not exclude each other.
-fn holders(queue: &[Entry<'_>]) -> usize {
-    let holds =
-        |entry: &&Entry<'_>| entry.sequence == queue[0].sequence || entry.shares && queue[0].shares;
+fn holders(queue: &[Contender<'_>]) -> usize {
+    let holds = |entry: &&Contender<'_>| {
+        entry.sequence == queue[0].sequence || entry.shares && queue[0].shares
+    };
     queue.iter().take_while(holds).count()
 }
 
 /// Whether the contenders take turns.
-fn is_lock(queue: &[Entry<'_>]) -> bool {
+fn is_lock(queue: &[Contender<'_>]) -> bool {
     queue.first().is_some_and(|first| first.sequence.is_some())
 }
 

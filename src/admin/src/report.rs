@@ -38,7 +38,7 @@ pub struct Report {
     pub version: String,
     #[serde(skip_serializing)]
     pub is_java: bool,
-    pub state: State,
+    pub state: ServerState,
     #[serde(flatten)]
     pub by_role: RoleReport,
     /// The epoch in which the member serves.
@@ -206,7 +206,7 @@ pub struct Summary {
 
 base::named_enum! {
     #[derive(Default)]
-    pub enum State {
+    pub enum ServerState {
         Serving = "serving",
         /// Takes part in the quorum, and refuses clients.
         Drained = "drained",
@@ -275,7 +275,7 @@ pub struct Announced {
 impl Report {
     /// Whether the server says that it is in step with a leader, or serves standalone.
     pub fn is_in_quorum(&self) -> bool {
-        matches!(self.state, State::Serving | State::Drained)
+        matches!(self.state, ServerState::Serving | ServerState::Drained)
     }
 
     /// Never [`Role::ReadOnly`].
@@ -288,7 +288,8 @@ impl Report {
     }
 
     pub(crate) fn mode_name(&self) -> &'static str {
-        self.mode().map_or(State::NotServing.name(), Mode::name)
+        self.mode()
+            .map_or(ServerState::NotServing.name(), Mode::name)
     }
 
     /// This server's response to a status query.
@@ -359,8 +360,9 @@ impl Report {
         let numbers = |name| Vec::from_iter(values(name).filter_map(|text| text.parse().ok()));
         let brief = Report::from(summary);
         Some(Report {
-            state: value("State")
-                .map_or(brief.state, |name| State::parse(name).unwrap_or_default()),
+            state: value("State").map_or(brief.state, |name| {
+                ServerState::parse(name).unwrap_or_default()
+            }),
             epoch: value("Epoch").map_or(brief.epoch, |text| text.parse().ok().map(Epoch)),
             process: ProcessReport {
                 instance,
@@ -405,9 +407,9 @@ impl From<Summary> for Report {
         };
         let role = summary.mode.role();
         let state = match role {
-            None => State::NotServing,
-            Some(Role::ReadOnly) => State::ReadOnly,
-            Some(_) => State::Serving,
+            None => ServerState::NotServing,
+            Some(Role::ReadOnly) => ServerState::ReadOnly,
+            Some(_) => ServerState::Serving,
         };
         Report {
             version: version.unwrap_or_default().to_owned(),
@@ -472,7 +474,7 @@ mod tests {
         assert_eq!((report.clients, report.epoch), (Some(2), Some(Epoch(2))));
         assert_eq!(
             Report::from_lines(NOT_SERVING).unwrap().state,
-            State::NotServing
+            ServerState::NotServing
         );
         assert!(Report::from_lines("HTTP/1.1 400 Bad Request").is_none());
     }
@@ -513,6 +515,6 @@ mod tests {
     #[test]
     fn later_releases_may_add_fields_and_states() {
         let report: Report = serde_json::from_str(r#"{"state":"asleep","later":1}"#).unwrap();
-        assert_eq!(report.state, State::NotServing);
+        assert_eq!(report.state, ServerState::NotServing);
     }
 }

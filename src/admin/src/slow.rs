@@ -8,7 +8,7 @@ use datatree::auth::Id;
 use pipeline::Pipeline;
 use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
-use telemetry::events::Record;
+use telemetry::events::EventRecord;
 use telemetry::slow_log::{Cause, SlowRequest};
 
 use crate::access::history_filter;
@@ -27,7 +27,7 @@ struct SlowReport {
     /// The reason for the election that delayed a request longest.
     election: Option<String>,
     /// A request that arrives during a pause is read afterwards, and so does not seem slow.
-    pauses: Vec<Record>,
+    pauses: Vec<EventRecord>,
 }
 
 /// The slow requests of all members.

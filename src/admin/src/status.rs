@@ -21,7 +21,8 @@ use crate::backup::Backup;
 use crate::clients::RecentRequests;
 use crate::pools::Pools;
 use crate::report::{
-    Alarm, Announced, MemberReport, Mode, ProcessReport, Report, Role, RoleFields, State, Summary,
+    Alarm, Announced, MemberReport, Mode, ProcessReport, Report, Role, RoleFields, ServerState,
+    Summary,
 };
 
 /// The Java server's default trace mask.
@@ -208,19 +209,23 @@ impl Status {
         report
     }
 
-    fn state(&self, role: Option<Role>, position: Option<&Position>) -> State {
+    fn state(&self, role: Option<Role>, position: Option<&Position>) -> ServerState {
         let contact_age = position.and_then(|position| position.contact_age);
         let serves_clients = self.pipeline.context.serves_clients();
         match role {
-            _ if self.is_stopping.load(Ordering::Relaxed) => State::Stopping,
-            Some(Role::ReadOnly) => State::ReadOnly,
-            None if position.is_some_and(|position| position.role.is_none()) => State::Looking,
-            None => State::Syncing,
+            _ if self.is_stopping.load(Ordering::Relaxed) => ServerState::Stopping,
+            Some(Role::ReadOnly) => ServerState::ReadOnly,
+            None if position.is_some_and(|position| position.role.is_none()) => {
+                ServerState::Looking
+            }
+            None => ServerState::Syncing,
             // The pipeline takes up a role a moment after the state machine.
-            Some(Role::Follower | Role::Observer) if !serves_clients => State::Syncing,
-            Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => State::NoContact,
-            Some(_) if self.pipeline.context.drain.is_on() => State::Drained,
-            Some(_) => State::Serving,
+            Some(Role::Follower | Role::Observer) if !serves_clients => ServerState::Syncing,
+            Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => {
+                ServerState::NoContact
+            }
+            Some(_) if self.pipeline.context.drain.is_on() => ServerState::Drained,
+            Some(_) => ServerState::Serving,
         }
     }
 

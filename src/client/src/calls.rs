@@ -297,8 +297,7 @@ impl Client {
         Ok(record(&self.admin(command, &jute::to_vec(request)?)?)?)
     }
 
-    /// Does not wait for the response. If the server rejects the credentials, the client ends in
-    /// `ClientState::AuthFailed`.
+    /// Does not wait for the response. If the server rejects the credentials, the client ends in `ClientState::AuthFailed`.
     pub fn add_auth(&self, scheme: &str, auth: &[u8]) {
         let request = AuthPacket {
             kind: 0,

@@ -57,7 +57,7 @@ pub struct Options {
 
 /// A session state change or a watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct WatchedEvent {
     pub state: KeeperState,
     pub kind: EventType,
     pub path: Option<String>,
@@ -92,7 +92,7 @@ struct ConnectFailure {
 type Encoded = Result<Vec<u8>, jute::Error>;
 type Decode<T> = fn(&[u8]) -> Result<T, jute::Error>;
 type Answer = Result<Vec<u8>, ErrorCode>;
-pub type Listener = Arc<dyn Fn(Event) + Send + Sync>;
+pub type Listener = Arc<dyn Fn(WatchedEvent) + Send + Sync>;
 
 /// State shared between the callers' threads and the session task.
 struct Shared {
@@ -105,7 +105,7 @@ struct Shared {
     closing: Notify,
 }
 
-struct ClientRequest {
+struct QueuedRequest {
     op: OpCode,
     body: Vec<u8>,
     watch: Option<Registration>,
@@ -114,7 +114,7 @@ struct ClientRequest {
 
 pub struct Client {
     shared: Arc<Shared>,
-    requests: Option<mpsc::Sender<ClientRequest>>,
+    requests: Option<mpsc::Sender<QueuedRequest>>,
     thread: Option<JoinHandle<()>>,
     chroot: Option<String>,
     by_tls: bool,
@@ -193,7 +193,7 @@ impl Client {
         let queued = body
             .map_err(|_| ErrorCode::MARSHALLING_ERROR)
             .and_then(|body| {
-                let request = ClientRequest {
+                let request = QueuedRequest {
                     op,
                     body,
                     watch,

@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{Connection, Handshake, Identity, Xids, read_write_address};
 use crate::{
-    CLOSE_LIMIT, ClientRequest, ClientState, ConnectFailure, Event, Options, Shared, four_letter,
-    interrupt, sasl, srv,
+    CLOSE_LIMIT, ClientState, ConnectFailure, Options, QueuedRequest, Shared, WatchedEvent,
+    four_letter, interrupt, sasl, srv,
 };
 
 /// Reserved xids, not assigned to ordinary requests.
@@ -35,7 +35,7 @@ const RW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Session {
     options: Options,
     shared: Arc<Shared>,
-    requests: mpsc::Receiver<ClientRequest>,
+    requests: mpsc::Receiver<QueuedRequest>,
     identity: Identity,
     /// The session timeout last negotiated; initially the requested one.
     granted: Duration,
@@ -47,7 +47,7 @@ pub(super) struct Session {
     writer: Option<SocketAddr>,
     xids: Xids,
     /// Outstanding requests, in the order sent.
-    pending: VecDeque<(i32, ClientRequest)>,
+    pending: VecDeque<(i32, QueuedRequest)>,
     /// Credentials, which are sent on every connection.
     auths: Vec<Vec<u8>>,
 }
@@ -70,7 +70,7 @@ impl Session {
         options: Options,
         password: &[u8],
         shared: Arc<Shared>,
-        requests: mpsc::Receiver<ClientRequest>,
+        requests: mpsc::Receiver<QueuedRequest>,
     ) -> Session {
         let identity = Identity {
             id: SessionId::NONE,
@@ -164,7 +164,7 @@ impl Session {
     /// `path` includes the chroot.
     fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: Zxid) {
         let path = path.map(|path| self.shared.watches.lock().shown(path).to_owned());
-        (self.shared.listener)(Event {
+        (self.shared.listener)(WatchedEvent {
             state,
             kind,
             path,
@@ -362,7 +362,7 @@ impl Session {
     async fn send(
         &mut self,
         connection: &mut Connection,
-        request: ClientRequest,
+        request: QueuedRequest,
     ) -> io::Result<()> {
         if request.op == OpCode::AUTH {
             self.auths.push(request.body.clone());
@@ -418,7 +418,7 @@ impl Session {
         Ok(())
     }
 
-    fn complete(&self, request: ClientRequest, mut result: Result<Vec<u8>, ErrorCode>) {
+    fn complete(&self, request: QueuedRequest, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
             let removed = self.shared.watches.lock().answered(registration, code);

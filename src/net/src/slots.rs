@@ -24,12 +24,12 @@ pub struct ConnectionSlots {
 
 #[derive(Default)]
 struct Taken {
-    by_number: HashMap<u64, SlotState, RandomState>,
+    by_number: HashMap<u64, Occupant, RandomState>,
     /// Logical clock for slot numbers and the start times of waits.
     clock: u64,
 }
 
-struct SlotState {
+struct Occupant {
     source: IpAddr,
     /// When this server began to wait for the peer. `None` while the peer waits for this server.
     waits_since: Option<u64>,
@@ -67,7 +67,7 @@ impl ConnectionSlots {
         taken.clock += 1;
         let number = taken.clock;
         let evicted = Arc::new(Notify::new());
-        let entry = SlotState {
+        let entry = Occupant {
             source: network(source),
             waits_since: Some(number),
             evicted: evicted.clone(),

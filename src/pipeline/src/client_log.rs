@@ -12,7 +12,8 @@ use base::locks::Mutex;
 use base::time::{SessionTime, WallTime};
 use datatree::auth::{scheme, without_hash};
 use telemetry::client_log::{
-    ClientLog, ConnectionRecord, ConnectionState, Entry, Event, NAMES_BYTES_MAX, bounded,
+    ClientEvent, ClientLog, ClientLogEntry, ConnectionRecord, ConnectionState, NAMES_BYTES_MAX,
+    bounded,
 };
 
 use crate::connection::client::{Client, State};
@@ -34,7 +35,7 @@ pub(crate) struct Disconnects {
 
 struct FinProbe {
     client: Arc<Client>,
-    entry: Entry,
+    entry: ClientLogEntry,
     deadline: SessionTime,
 }
 
@@ -56,7 +57,7 @@ impl Disconnects {
         };
         if end != ConnectionState::Silent {
             let users = bounded(entry.users.iter().cloned(), KEPT_USERS_BYTES_MAX);
-            session.set_last_connection(Entry {
+            session.set_last_connection(ClientLogEntry {
                 users,
                 ..entry.clone()
             });
@@ -100,8 +101,8 @@ impl Disconnects {
     }
 }
 
-fn expired_while_connected(log: &ClientLog, mut entry: Entry, state: ConnectionState) {
-    if let Event::Connection(record) = &mut entry.event {
+fn expired_while_connected(log: &ClientLog, mut entry: ClientLogEntry, state: ConnectionState) {
+    if let ClientEvent::Connection(record) = &mut entry.event {
         record.state = state;
     }
     log.push_expired(entry);
@@ -109,10 +110,10 @@ fn expired_while_connected(log: &ClientLog, mut entry: Entry, state: ConnectionS
 
 impl Client {
     /// An entry with the connection's record. `None` if the connection has no session.
-    pub fn entry(&self, state: ConnectionState, now: SessionTime) -> Option<Entry> {
+    pub fn entry(&self, state: ConnectionState, now: SessionTime) -> Option<ClientLogEntry> {
         let locked = self.state();
         let session = locked.session.as_ref()?.id;
-        let event = Event::Connection(ConnectionRecord {
+        let event = ClientEvent::Connection(ConnectionRecord {
             state,
             since: self.since,
             heard_at: WallTime::now() - (now - self.heard_at()),
@@ -124,21 +125,21 @@ impl Client {
 
 pub(crate) fn client_entry(
     session: SessionId,
-    event: Event,
+    event: ClientEvent,
     client: &Client,
     state: &State,
-) -> Entry {
+) -> ClientLogEntry {
     let time = match event {
         // Address and time identify the connection.
-        Event::Connected => client.since,
+        ClientEvent::Connected => client.since,
         _ => WallTime::now(),
     };
     let users = state.ids.iter().filter(|id| &*id.scheme != scheme::IP);
     let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
-    Entry {
+    ClientLogEntry {
         address: Some(client.remote),
         users: bounded(users, NAMES_BYTES_MAX),
         is_tool: state.drain_class == DrainClass::Tool,
-        ..Entry::new(time, session, event)
+        ..ClientLogEntry::new(time, session, event)
     }
 }

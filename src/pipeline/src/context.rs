@@ -12,7 +12,7 @@ use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 use leases::Leases;
-use telemetry::events::{Event, Events};
+use telemetry::events::{Events, ServerEvent};
 use telemetry::slow_log::SlowLog;
 
 use crate::admin::Administration;
@@ -65,7 +65,7 @@ impl Context {
         }
         let clock = Clock::start();
         let events = Arc::new(Events::default());
-        events.record(Event::Started);
+        events.record(ServerEvent::Started);
         Context {
             gate: Arc::new(Gate::new(clock)),
             drain: Drain::default(),

@@ -17,7 +17,7 @@ use datatree::session::Session;
 use datatree::tree::Tree;
 use leases::lease;
 use telemetry::client_log::{ConnectionState, Outage};
-use telemetry::events::Event;
+use telemetry::events::ServerEvent;
 
 use crate::Pipeline;
 use crate::connection::client::{Client, Phase};
@@ -135,7 +135,7 @@ impl Pipeline {
         };
         let metrics = &self.stats.metrics;
         let ms = (self.now() - cost.since).millis_i64();
-        self.context.events.record(Event::Outage {
+        self.context.events.record(ServerEvent::Outage {
             outage: Outage::Election,
             length: ms.into(),
         });

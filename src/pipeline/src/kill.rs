@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::ids::SessionId;
 use base::time::WallTime;
-use telemetry::client_log::{ConnectionState, Entry, Event};
+use telemetry::client_log::{ClientEvent, ClientLogEntry, ConnectionState};
 
 use crate::Pipeline;
 use crate::admin::AdminRequest;
@@ -78,8 +78,8 @@ impl Pipeline {
 
     fn record_kill(&self, id: SessionId, killer: Killer<'_>) {
         tracing::warn!("killing session {id}, on request of {}", killer.name);
-        let event = Event::Killed(killer.name.to_owned());
-        let entry = Entry::new(WallTime::now(), id, event);
+        let event = ClientEvent::Killed(killer.name.to_owned());
+        let entry = ClientLogEntry::new(WallTime::now(), id, event);
         self.context.events.client_log.push(entry);
         if self.context.settings.audit {
             audit::of_kill(id, killer.request);

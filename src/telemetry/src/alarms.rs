@@ -14,7 +14,7 @@ use base::locks::{Mutex, Rank};
 use base::time::WallTime;
 
 pub use crate::events::Severity;
-use crate::events::{Event, Events, Text};
+use crate::events::{Events, ServerEvent, Text};
 
 /// A lasting alarm is logged again at this interval, so that a rotated log still shows the alarm.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
@@ -173,7 +173,7 @@ impl Alarms {
             raised.raised_at = now;
         } else if all.keys().filter(|(kind, _)| *kind == alarm.kind).count() < PER_KIND_MAX {
             alarm.log();
-            self.events.record(Event::AlarmRaised {
+            self.events.record(ServerEvent::AlarmRaised {
                 alarm: alarm.kind.name().to_owned(),
                 severity: alarm.kind.severity(),
                 why: Text::new(&alarm.text),
@@ -235,7 +235,7 @@ impl Alarms {
             }
             let about = member.map_or_else(String::new, |id| format!(" about server {id}"));
             tracing::info!("the alarm {}{about} has ended", kind.name());
-            self.events.record(Event::AlarmEnded {
+            self.events.record(ServerEvent::AlarmEnded {
                 alarm: kind.name().to_owned(),
                 member: *member,
             });

@@ -18,7 +18,7 @@ use proto::txn::*;
 use serde_json::json;
 use storage::java::{self, JavaError};
 use telemetry::client_log;
-use telemetry::client_log::{Event, SessionState};
+use telemetry::client_log::{ClientEvent, SessionState};
 
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
@@ -111,11 +111,14 @@ struct KnownClient {
 fn read_clients(data_dir: &Path) -> HashMap<SessionId, KnownClient> {
     let mut clients = HashMap::<SessionId, KnownClient>::new();
     for entry in client_log::read(data_dir) {
-        if let Some(address) = entry.address.filter(|_| entry.event != Event::Refused) {
+        if let Some(address) = entry
+            .address
+            .filter(|_| entry.event != ClientEvent::Refused)
+        {
             let client = clients.entry(entry.session).or_default();
             client.address = address.to_string();
             client.users = entry.users.join(", ");
-        } else if let Event::Session(record) = entry.event
+        } else if let ClientEvent::Session(record) = entry.event
             && let Some(client) = clients.get_mut(&entry.session)
         {
             client.has_closed |= record.state != SessionState::Expired;

@@ -11,7 +11,7 @@ use proto::additions::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse,
 use serde_json::json;
 
 use crate::arguments::Environment;
-use crate::ensemble::report::State;
+use crate::ensemble::report::ServerState;
 use crate::ensemble::survey::{Member, Survey};
 use crate::error::{Error, Result, bail};
 use crate::remote::RemoteArgs;
@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &LeaderArgs, environment: &Environment) -> Result<(
     let remote = arguments.remote.open(environment)?;
     let to = arguments.to.map(ServerId);
     if let Some(id) = to
-        && Survey::take(&remote).member(id).and_then(Member::state) == Some(State::Drained)
+        && Survey::take(&remote).member(id).and_then(Member::state) == Some(ServerState::Drained)
     {
         bail!(
             "server {id} is drained: choose another member, or first run `ferrokeeper ensemble drain {id} --undo`"

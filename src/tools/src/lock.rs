@@ -1,6 +1,6 @@
 //! `ferrokeeper lock`: prints who holds, awaits and watches a lock, or the locks below a path.
 
-use admin::lock::{Lock, Participant, State};
+use admin::lock::{Lock, Participant, ParticipantState};
 use base::time::Millis;
 use clap::Args;
 use client::connect_string::ConnectString;
@@ -52,7 +52,8 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
 /// A recursive watch above the chroot is a watch on the root, as far as the application can tell.
 fn strip_chroot(lock: &mut Lock, servers: &ConnectString) {
     let participants = lock.participants.iter_mut();
-    let watchers = participants.filter(|participant| participant.state == State::Watches);
+    let watchers =
+        participants.filter(|participant| participant.state == ParticipantState::Watches);
     let below = lock.locks_below.iter_mut().map(|lock| &mut lock.path);
     for path in watchers.map(|watcher| &mut watcher.znode).chain(below) {
         *path = servers.relative(path).unwrap_or_else(|| "/".to_owned());
@@ -79,9 +80,11 @@ fn as_text(lock: &Lock) -> String {
                 cell(client.map(|client| &client.record.address)),
                 cell(client.map(|client| client.record.users.join(","))),
                 match state {
-                    State::Watches => format!("({mode} watch on {})", participant.znode),
+                    ParticipantState::Watches => format!("({mode} watch on {})", participant.znode),
                     _ if participant.session.is_none() => format!("(znode {})", participant.znode),
-                    State::Holds | State::Waits => cell(participant.data.as_ref()),
+                    ParticipantState::Holds | ParticipantState::Waits => {
+                        cell(participant.data.as_ref())
+                    }
                 },
             ]);
         }

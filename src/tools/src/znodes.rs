@@ -10,7 +10,7 @@ use std::sync::{Arc, mpsc};
 use clap::{Args, Subcommand};
 use client::pipelined::ANY_VERSION;
 use client::shell::{self, print};
-use client::{CallError, Client, CreateKind, Event, WatchKind, acl};
+use client::{CallError, Client, CreateKind, WatchKind, WatchedEvent, acl};
 use proto::{Acl, ErrorCode, EventType, KeeperState};
 use serde_json::json;
 
@@ -172,7 +172,7 @@ pub(crate) fn run(tool: &ZnodeTool, environment: &Environment) -> Result<()> {
 struct Session {
     client: Client,
     output: Output,
-    events: mpsc::Receiver<Event>,
+    events: mpsc::Receiver<WatchedEvent>,
     has_dropped_events: Arc<AtomicBool>,
 }
 
@@ -305,7 +305,7 @@ impl Session {
         }
     }
 
-    fn print_change(&self, event: &Event) -> Result<()> {
+    fn print_change(&self, event: &WatchedEvent) -> Result<()> {
         let path = event.path.as_deref().unwrap_or_default();
         let mut text = format!("{} {path}", print::java_name(event.kind.name()));
         let mut json = print::event_json(event);
@@ -324,7 +324,7 @@ impl Session {
     }
 
     /// Waits for a watch's event. Fails when the session ends.
-    fn next_change(&self) -> Result<Event> {
+    fn next_change(&self) -> Result<WatchedEvent> {
         let mut is_connected = true;
         for event in &self.events {
             if self.has_dropped_events.load(Ordering::Relaxed) {

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::survey::{Member, NoReport};
-use crate::report::State;
+use crate::report::ServerState;
 
 /// A way to reach all members with one user's rights.
 pub trait Members {
@@ -23,7 +23,7 @@ pub enum AskError {
     #[error(transparent)]
     NoReport(#[from] NoReport),
     #[error("does not serve clients ({0})")]
-    NotServing(State),
+    NotServing(ServerState),
     #[error("a Java server cannot answer this question")]
     Java,
     #[error("no response within {0:?}")]

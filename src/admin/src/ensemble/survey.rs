@@ -12,7 +12,7 @@ use super::directory::Directory;
 use super::responses::AskError;
 use super::{Address, in_parallel};
 use crate::events::server_name;
-use crate::report::{Report, Role, State};
+use crate::report::{Report, Role, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ impl Member {
         self.reported()?.role()
     }
 
-    pub fn state(&self) -> Option<State> {
+    pub fn state(&self) -> Option<ServerState> {
         self.reported().map(|report| report.state)
     }
 
@@ -426,7 +426,7 @@ mod tests {
 
     fn serving(id: i64, ensemble: EnsembleId) -> Result<Report, NoReport> {
         Ok(Report {
-            state: State::Serving,
+            state: ServerState::Serving,
             member: MemberReport {
                 id: Some(ServerId(id)),
                 ensemble: Some(ensemble),

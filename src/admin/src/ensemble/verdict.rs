@@ -9,7 +9,7 @@ use telemetry::metrics::recent_latency::INTERVALS;
 use zab::quorum::Quorum;
 
 use super::survey::{Member, Survey};
-use crate::report::{Alarm, Role, State};
+use crate::report::{Alarm, Role, ServerState};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -238,7 +238,7 @@ fn trouble(member: &Member) -> Option<String> {
             "has been waiting for its disk for {} s",
             report.process.log_wait.0.as_secs()
         )),
-        None if report.state == State::Drained => Some("is drained".to_owned()),
+        None if report.state == ServerState::Drained => Some("is drained".to_owned()),
         None => member
             .is_lagging
             .then(|| "lags behind the leader".to_owned()),
@@ -274,11 +274,11 @@ mod tests {
             };
             let report = Report {
                 state: match letter {
-                    'd' => State::Drained,
-                    's' => State::Syncing,
-                    'q' => State::Stopping,
-                    'n' => State::NoContact,
-                    _ => State::Serving,
+                    'd' => ServerState::Drained,
+                    's' => ServerState::Syncing,
+                    'q' => ServerState::Stopping,
+                    'n' => ServerState::NoContact,
+                    _ => ServerState::Serving,
                 },
                 by_role: Some(match letter {
                     'L' | 'y' => Role::Leader,

@@ -47,7 +47,7 @@ impl Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct BackupRequest {
     pub part: Part,
     pub from: i64,
     pub to: i64,
@@ -120,7 +120,7 @@ impl RemoteBackups {
             ));
         }
         let reader = status.pipeline.user(&request.ids);
-        let Request { part, from, to } = jute::from_slice(&request.body)?;
+        let BackupRequest { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&position(&status.backup, &status.log)?)?),
             Part::LOG => log_chunk(&status.log, reader, Zxid(from), Zxid(to).min(applied)),

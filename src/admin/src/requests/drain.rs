@@ -4,7 +4,7 @@ use pipeline::Pipeline;
 use pipeline::admin::AdminRequest;
 use proto::additions::admin::AdminError;
 use proto::additions::drain::{DrainRequest, DrainResponse};
-use telemetry::events::Event;
+use telemetry::events::ServerEvent;
 
 use crate::access::who;
 
@@ -15,9 +15,9 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
     } = jute::from_slice(&request.body)?;
     if pipeline.set_drained(is_drained) {
         let event = if is_drained {
-            Event::Drained
+            ServerEvent::Drained
         } else {
-            Event::Undrained
+            ServerEvent::Undrained
         };
         tracing::info!("this server {event}, on request of {}", who(request));
         pipeline.context.events.record(event);

@@ -17,7 +17,7 @@ use datatree::auth::Id;
 use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
-use telemetry::client_log::{ConnectionState, Entry, Event, SessionState};
+use telemetry::client_log::{ClientEvent, ClientLogEntry, ConnectionState, SessionState};
 
 use crate::access::history_filter;
 use crate::ensemble::responses::{Members, NoResponse, Responses};
@@ -34,7 +34,7 @@ pub struct Request {
     /// An id, an address or a user; or nothing, for the sessions that expired.
     pub who: String,
     pub period: Period,
-    /// Empty in the first round, whose response is a list of matches. The second gets a list of [`Entry`].
+    /// Empty in the first round, whose response is a list of matches. The second gets a list of [`ClientLogEntry`].
     pub sessions: Vec<SessionId>,
 }
 
@@ -67,7 +67,7 @@ pub fn gather(members: &dyn Members, mut request: Request) -> Result<Sessions, N
     }
     request.sessions = matches.iter().map(|one| one.session).collect();
     let Responses { reports, warnings } =
-        Responses::<Vec<Entry>>::collect(members, AdminCommand::SESSION, &request)?;
+        Responses::<Vec<ClientLogEntry>>::collect(members, AdminCommand::SESSION, &request)?;
     let mut evidence = Vec::new();
     for (server, entries) in reports {
         evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
@@ -101,7 +101,7 @@ fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     for entry in scan(status, &ids).filter(|entry| period.contains(entry.time)) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
             matches.push(Match {
-                is_notable: matches!(entry.event, Event::Connection(_)),
+                is_notable: matches!(entry.event, ClientEvent::Connection(_)),
                 time: entry.time,
                 session: entry.session,
             });
@@ -114,9 +114,9 @@ fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     matches
 }
 
-fn is_match(entry: &Entry, who: &str) -> bool {
+fn is_match(entry: &ClientLogEntry, who: &str) -> bool {
     if who.is_empty() {
-        return matches!(&entry.event, Event::Session(record) if record.state == SessionState::Expired);
+        return matches!(&entry.event, ClientEvent::Session(record) if record.state == SessionState::Expired);
     }
     let is_address = entry.address.is_some_and(|address| {
         who.parse() == Ok(address) || who.parse() == Ok(address.ip().to_canonical())
@@ -126,9 +126,9 @@ fn is_match(entry: &Entry, who: &str) -> bool {
 }
 
 /// The entries of these sessions and of the server, without the paths that these identities could not discover.
-fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<Entry> {
+fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<ClientLogEntry> {
     let sessions = &sessions[..sessions.len().min(SESSIONS_MAX)];
-    let mut by_session = BTreeMap::<SessionId, BTreeSet<Entry>>::new();
+    let mut by_session = BTreeMap::<SessionId, BTreeSet<ClientLogEntry>>::new();
     for entry in scan(status, sessions) {
         let entries_max = match entry.session {
             SessionId::NONE => SERVER_ENTRIES_MAX,
@@ -137,7 +137,7 @@ fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<Entry> {
         };
         let latest = by_session.entry(entry.session).or_default();
         // A client that keeps returning must not displace the end of its session.
-        let is_refusal = |entry: &Entry| entry.event == Event::Refused;
+        let is_refusal = |entry: &ClientLogEntry| entry.event == ClientEvent::Refused;
         if !(is_refusal(&entry) && latest.iter().any(is_refusal)) {
             latest.insert(entry);
         }
@@ -148,7 +148,7 @@ fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<Entry> {
     let is_visible = history_filter(&status.pipeline, ids);
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
-        if let Event::Session(record) = &mut entry.event {
+        if let ClientEvent::Session(record) = &mut entry.event {
             record.paths.retain(|path| is_visible(path, entry.time));
         }
     }
@@ -156,11 +156,15 @@ fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<Entry> {
 }
 
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
-fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = Entry> + use<> {
+fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientLogEntry> + use<> {
     let pipeline = &status.pipeline;
     let now = status.pipeline.now();
     let started_at = WallTime::now() - (now - SessionTime::ZERO);
-    let mut present = vec![Entry::new(started_at, SessionId::NONE, Event::Started)];
+    let mut present = vec![ClientLogEntry::new(
+        started_at,
+        SessionId::NONE,
+        ClientEvent::Started,
+    )];
     for client in pipeline.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now));
     }
@@ -170,10 +174,10 @@ fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = Entry> 
         let tree = pipeline.tree();
         let paths = tree.ephemerals_of(session.id).map(|id| tree.path_of(id));
         record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
-        present.push(Entry::new(
+        present.push(ClientLogEntry::new(
             WallTime::now(),
             session.id,
-            Event::Session(record),
+            ClientEvent::Session(record),
         ));
     }
     let client_log = &pipeline.context.events.client_log;

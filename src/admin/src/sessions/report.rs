@@ -7,7 +7,9 @@ use std::net::SocketAddr;
 use base::ids::{ServerId, SessionId};
 use base::time::WallTime;
 use serde::Serialize;
-use telemetry::client_log::{ConnectionRecord, Entry, Event, SessionRecord, SessionState};
+use telemetry::client_log::{
+    ClientEvent, ClientLogEntry, ConnectionRecord, SessionRecord, SessionState,
+};
 
 use super::verdict::{Facts, verdict};
 use crate::events::server_name;
@@ -18,7 +20,7 @@ const SERVER_EVENTS_MAX: usize = 12;
 /// An entry, and the member that has recorded the entry.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Evidence {
-    pub entry: Entry,
+    pub entry: ClientLogEntry,
     /// `None` for a standalone server.
     pub server: Option<ServerId>,
 }
@@ -52,7 +54,7 @@ pub struct HistoryLine {
 pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> SessionReport {
     let of = |session| all.iter().filter(move |one| one.entry.session == session);
     let records = of(session).filter_map(|one| match &one.entry.event {
-        Event::Session(record) => Some((record, one)),
+        ClientEvent::Session(record) => Some((record, one)),
         _ => None,
     });
     let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.entry.time)));
@@ -71,13 +73,14 @@ pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> Sessio
         timeout: record.timeout.0,
         ended_at: ended_at.unwrap_or_default(),
         last,
-        is_killed: of(session).any(|one| matches!(one.entry.event, Event::Killed(_))),
-        has_returned: of(session).any(|one| one.entry.event == Event::Refused),
+        is_killed: of(session).any(|one| matches!(one.entry.event, ClientEvent::Killed(_))),
+        has_returned: of(session).any(|one| one.entry.event == ClientEvent::Refused),
         of_servers: of(SessionId::NONE).collect(),
         is_partial,
     });
 
-    let is_record = |event: &Event| matches!(event, Event::Connection(_) | Event::Session(_));
+    let is_record =
+        |event: &ClientEvent| matches!(event, ClientEvent::Connection(_) | ClientEvent::Session(_));
     let mut shown = BTreeSet::from_iter(of(session).filter(|one| !is_record(&one.entry.event)));
     shown.extend(connections.into_iter().chain(end));
     let first_at = shown.first().map(|one| one.entry.time);
@@ -88,7 +91,7 @@ pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> Sessio
     }));
     shown.extend(meanwhile.into_iter().rev().take(SERVER_EVENTS_MAX));
 
-    let admitted = of(session).filter(|one| one.entry.event != Event::Refused);
+    let admitted = of(session).filter(|one| one.entry.event != ClientEvent::Refused);
     let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));
     SessionReport {
         session: session.to_string(),
@@ -108,8 +111,8 @@ fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evide
     let mut connections = BTreeMap::new();
     for one in entries {
         let since = match one.entry.event {
-            Event::Connected => one.entry.time,
-            Event::Connection(record) => record.since,
+            ClientEvent::Connected => one.entry.time,
+            ClientEvent::Connection(record) => record.since,
             _ => continue,
         };
         let key = (since, one.entry.address);
@@ -124,14 +127,14 @@ fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evide
 impl Evidence {
     pub(super) fn connection(&self) -> Option<ConnectionRecord> {
         match self.entry.event {
-            Event::Connection(record) => Some(record),
+            ClientEvent::Connection(record) => Some(record),
             _ => None,
         }
     }
 
     pub(super) fn began_at(&self) -> WallTime {
         match self.entry.event {
-            Event::Outage(_, length) => self.entry.time - length.0,
+            ClientEvent::Outage(_, length) => self.entry.time - length.0,
             _ => self.entry.time,
         }
     }
@@ -140,17 +143,17 @@ impl Evidence {
         let entry = &self.entry;
         let server = server_name(self.server);
         let text = match &entry.event {
-            Event::Connected => format!("{} connected to {server}", entry.address?),
-            Event::Authenticated => format!("authenticated as {}", entry.users.join(", ")),
-            Event::Connection(_) => format!("at {server}, {}", entry.describe_connection()?),
-            Event::Session(record) if record.state == SessionState::Expired => {
+            ClientEvent::Connected => format!("{} connected to {server}", entry.address?),
+            ClientEvent::Authenticated => format!("authenticated as {}", entry.users.join(", ")),
+            ClientEvent::Connection(_) => format!("at {server}, {}", entry.describe_connection()?),
+            ClientEvent::Session(record) if record.state == SessionState::Expired => {
                 "the session expired".to_owned()
             }
-            Event::Session(_) => "the session was closed".to_owned(),
-            Event::Killed(by) => format!("{by} killed the session"),
-            Event::Refused => format!("{} came back to {server}, too late", entry.address?),
-            Event::Outage(outage, length) => format!("{server} {}", outage.describe(*length)),
-            Event::Started => format!("{server} started"),
+            ClientEvent::Session(_) => "the session was closed".to_owned(),
+            ClientEvent::Killed(by) => format!("{by} killed the session"),
+            ClientEvent::Refused => format!("{} came back to {server}, too late", entry.address?),
+            ClientEvent::Outage(outage, length) => format!("{server} {}", outage.describe(*length)),
+            ClientEvent::Started => format!("{server} started"),
         };
         let time = entry.time;
         Some(HistoryLine { time, text })

@@ -7,8 +7,8 @@ use telemetry::client_log::{ConnectionRecord, Outage, SessionRecord};
 
 use super::*;
 
-fn at(second: i64, server: i64, session: i64, event: Event) -> Evidence {
-    let mut entry = Entry::new(
+fn at(second: i64, server: i64, session: i64, event: ClientEvent) -> Evidence {
+    let mut entry = ClientLogEntry::new(
         WallTime::from_millis(second * 1000),
         SessionId(session),
         event,
@@ -27,7 +27,7 @@ fn lost(second: i64, server: i64, state: ConnectionState, heard_s: i64) -> Evide
         heard_at: WallTime::from_millis(heard_s * 1000),
         was_waiting: false,
     };
-    at(second, server, 1, Event::Connection(record))
+    at(second, server, 1, ClientEvent::Connection(record))
 }
 
 fn outage(from_s: i64, to_s: i64, server: i64, outage: Outage) -> Evidence {
@@ -35,7 +35,7 @@ fn outage(from_s: i64, to_s: i64, server: i64, outage: Outage) -> Evidence {
         to_s,
         server,
         0,
-        Event::Outage(outage, Millis::from((to_s - from_s) * 1000)),
+        ClientEvent::Outage(outage, Millis::from((to_s - from_s) * 1000)),
     )
 }
 
@@ -45,7 +45,7 @@ fn ended(state: SessionState) -> Evidence {
         timeout: Millis::from(30_000),
         ..SessionRecord::default()
     };
-    at(130, 3, 1, Event::Session(record))
+    at(130, 3, 1, ClientEvent::Session(record))
 }
 
 /// Of a session with a timeout of 30 s that expired at second 130.

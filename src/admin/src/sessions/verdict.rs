@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::time::WallTime;
-use telemetry::client_log::{ConnectionRecord, ConnectionState, Event, Outage, SessionState};
+use telemetry::client_log::{ClientEvent, ConnectionRecord, ConnectionState, Outage, SessionState};
 
 use super::report::Evidence;
 use crate::events::server_name;
@@ -88,7 +88,7 @@ fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
 /// A server that stops records no end for its connections.
 fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     let is_start =
-        |one: &&&Evidence| one.server == last.server && one.entry.event == Event::Started;
+        |one: &&&Evidence| one.server == last.server && one.entry.event == ClientEvent::Started;
     let start = facts.of_servers.iter().find(is_start)?;
     let text = format!(
         "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
@@ -103,7 +103,7 @@ fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -
     let lost_at = last.entry.time.min(facts.ended_at);
     let was_given_up = matches!(connection.state, Closed | Reset | NoQuorum);
     let outages = facts.of_servers.iter().filter_map(|one| {
-        let Event::Outage(outage, _) = one.entry.event else {
+        let ClientEvent::Outage(outage, _) = one.entry.event else {
             return None;
         };
         let patient_until = one.began_at() + facts.timeout / 3;

@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::Stat;
 use serde_json::{Value, json};
 
-use crate::Event;
+use crate::WatchedEvent;
 
 pub fn stat_lines(stat: &Stat) -> String {
     let date = |unix_ms| WallTime::from_millis(unix_ms).local(JAVA_DATE);
@@ -54,7 +54,7 @@ pub fn add_data(json: &mut Value, data: Option<&[u8]>) {
     }
 }
 
-pub fn event_json(event: &Event) -> Value {
+pub fn event_json(event: &WatchedEvent) -> Value {
     json!({
         "event": java_name(event.kind.name()),
         "path": event.path,

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::pager;
 use super::print::{escaped, event_json, java_name};
-use crate::Event;
+use crate::WatchedEvent;
 
 /// The exit code of a process killed by SIGPIPE.
 const PIPE_CLOSED: i32 = 141;
@@ -113,7 +113,7 @@ impl Printer {
         }
     }
 
-    pub(crate) fn event(&self, event: &Event) {
+    pub(crate) fn event(&self, event: &WatchedEvent) {
         let of_session = event.kind == EventType::NONE;
         if !self.shows_events.load(Ordering::Relaxed) || (of_session && self.is_quiet) {
             return;
@@ -202,7 +202,7 @@ fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     Cow::Owned(lines.join("\n"))
 }
 
-fn event_text(event: &Event) -> String {
+fn event_text(event: &WatchedEvent) -> String {
     format!(
         "WatchedEvent state:{} type:{} path:{} zxid: {}",
         java_name(event.state.name()),
@@ -230,7 +230,7 @@ mod tests {
         let printer = Printer::new(true, false);
         let (print, printed) = std::sync::mpsc::channel();
         printer.print_events_above(Box::new(move |text| drop(print.send(text))));
-        printer.event(&Event {
+        printer.event(&WatchedEvent {
             state: proto::KeeperState::SYNC_CONNECTED,
             kind: EventType::NODE_CREATED,
             path: Some("/a".to_owned()),

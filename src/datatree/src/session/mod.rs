@@ -22,7 +22,7 @@ use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
-use telemetry::client_log::{ClientLog, Entry, Event, SessionRecord, SessionState};
+use telemetry::client_log::{ClientEvent, ClientLog, ClientLogEntry, SessionRecord, SessionState};
 
 /// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
 /// whichever member leads expires these sessions.
@@ -60,7 +60,7 @@ pub struct Session {
     /// A [`Scope`].
     scope: AtomicU8,
     /// The client log's entry about the last connection to this server, in case the session expires.
-    last_connection: Mutex<Option<Box<Entry>>>,
+    last_connection: Mutex<Option<Box<ClientLogEntry>>>,
 }
 
 /// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that
@@ -121,7 +121,7 @@ impl Session {
         }
     }
 
-    pub fn set_last_connection(&self, entry: Entry) {
+    pub fn set_last_connection(&self, entry: ClientLogEntry) {
         *self.last_connection.lock() = Some(Box::new(entry));
     }
 
@@ -134,7 +134,11 @@ impl Session {
         {
             log.push_expired(*entry);
         }
-        log.push(Entry::new(time, self.id, Event::Session(record)));
+        log.push(ClientLogEntry::new(
+            time,
+            self.id,
+            ClientEvent::Session(record),
+        ));
     }
 
     pub fn set_owner(&self, owner: Owner) {

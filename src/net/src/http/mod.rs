@@ -70,7 +70,7 @@ pub enum Transport {
 
 /// An HTTP request handler.
 pub trait Site: Send + Sync {
-    /// Handles one request. Any part of the body that the handler does not read is discarded.
+    /// Any part of the body that the handler does not read is discarded.
     fn answer<'a>(&'a self, request: &'a HttpRequest, body: &'a mut Body<'_>)
     -> ResponseFuture<'a>;
 

@@ -9,7 +9,7 @@ use datatree::ops::put_frame;
 use datatree::session::{Owner, Session, password};
 use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
-use telemetry::client_log::Event;
+use telemetry::client_log::ClientEvent;
 
 use super::client::{Client, Phase, State};
 use super::request_queue::SessionTerms;
@@ -47,7 +47,7 @@ pub(crate) fn welcome(
     }
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now());
-    let entry = client_entry(id, Event::Connected, client, state);
+    let entry = client_entry(id, ClientEvent::Connected, client, state);
     context.events.client_log.push(entry);
     // The connect response counts as a packet like any other.
     context.stats.sent.increment();

@@ -13,7 +13,7 @@ use datatree::ops::Write;
 use datatree::session::{Session, password};
 use proto::OpCode;
 use proto::client::ConnectRequest;
-use telemetry::client_log::{ConnectionState, Event};
+use telemetry::client_log::{ClientEvent, ConnectionState};
 
 use super::batch::Batch;
 use super::pending::PendingHandshake;
@@ -280,7 +280,7 @@ impl Handshake<'_> {
                 None
             }
             None => {
-                let entry = client_entry(id, Event::Refused, self.client, self.state);
+                let entry = client_entry(id, ClientEvent::Refused, self.client, self.state);
                 context.events.client_log.push(entry);
                 refuse_session(context, self.state, self.terms);
                 None
@@ -330,7 +330,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
     };
     if !is_alive {
         let state = client.state();
-        let entry = client_entry(id, Event::Refused, &client, &state);
+        let entry = client_entry(id, ClientEvent::Refused, &client, &state);
         context.events.client_log.push(entry);
     }
     if let Some(resumed) = finish_revalidation(context, &client, session.as_ref()) {

@@ -9,7 +9,7 @@ use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
-use telemetry::client_log::Event;
+use telemetry::client_log::ClientEvent;
 
 use crate::Pipeline;
 use crate::client_log::client_entry;
@@ -174,7 +174,7 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
     }
     state.ids = all().cloned().collect();
     if let Some(session) = &state.session {
-        let entry = client_entry(session.id, Event::Authenticated, client, state);
+        let entry = client_entry(session.id, ClientEvent::Authenticated, client, state);
         context.events.client_log.push(entry);
     }
     true

@@ -37,7 +37,7 @@ impl AdminCommand {
     pub const REBALANCE: AdminCommand = AdminCommand(9);
     /// Ranks the member's clients. The body is the name of an order and the offset of a page, and the response is JSON.
     pub const CLIENTS: AdminCommand = AdminCommand(11);
-    /// Lists the member's events. No body. The response is a list of `telemetry::events::Record` in JSON.
+    /// No body. The response is a list of `telemetry::events::EventRecord` in JSON.
     pub const EVENTS: AdminCommand = AdminCommand(12);
     /// Revokes the session in the body. The response is its timeout in milliseconds, or -1 if the leader knows no such
     /// session.

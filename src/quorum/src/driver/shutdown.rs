@@ -7,7 +7,7 @@ use base::ids::{LinkId, ServerId};
 use net::quorum::Link;
 use proto::additions::hand_over::HandOverMessage;
 use proto::quorum::{PacketKind, QuorumPacket};
-use telemetry::events::{Event, Text};
+use telemetry::events::{ServerEvent, Text};
 use zab::Input;
 
 use super::Core;
@@ -86,7 +86,7 @@ impl QuorumPeer {
             self.pipeline
                 .context
                 .events
-                .record(Event::PlannedStop { peer });
+                .record(ServerEvent::PlannedStop { peer });
         }
     }
 

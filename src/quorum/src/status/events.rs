@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use base::ids::{Epoch, ServerId};
 use proto::membership::Membership;
 use proto::membership::change::describe;
-use telemetry::events::{Event, Events, Text};
+use telemetry::events::{Events, ServerEvent, Text};
 use zab::{RoleEnd, Status};
 
 /// How long a server may take to find out, after a pause, that the others have gone on without it.
@@ -48,17 +48,17 @@ impl Recorder {
         let was_just_paused = self.was_just_paused();
         self.role_changed_at = Instant::now();
         let event = match (end, served) {
-            (RoleEnd::NoContact(_), _) if was_just_paused => Event::DroppedOut,
+            (RoleEnd::NoContact(_), _) if was_just_paused => ServerEvent::DroppedOut,
             (RoleEnd::Successor(_), None) => return,
-            (RoleEnd::Successor(successor), _) => Event::HandedOver { successor },
+            (RoleEnd::Successor(successor), _) => ServerEvent::HandedOver { successor },
             (RoleEnd::Failure(why) | RoleEnd::NoContact(why), _) => match served {
                 None => return tracing::warn!("looking for a leader: {why}"),
                 Some(Status::Following(leader) | Status::Observing(leader)) => {
                     self.note_absence(leader);
                     let why = Text::new(&why);
-                    Event::LostLeader { leader, why }
+                    ServerEvent::LostLeader { leader, why }
                 }
-                Some(Status::Leading | Status::Looking) => Event::SteppedDown {
+                Some(Status::Leading | Status::Looking) => ServerEvent::SteppedDown {
                     why: Text::new(&why),
                 },
             },
@@ -79,9 +79,9 @@ impl Recorder {
         let event = match status {
             Status::Following(leader) | Status::Observing(leader) => {
                 self.heard_from(leader);
-                Event::JoinedLeader { leader, epoch }
+                ServerEvent::JoinedLeader { leader, epoch }
             }
-            Status::Leading | Status::Looking => Event::Elected { epoch },
+            Status::Leading | Status::Looking => ServerEvent::Elected { epoch },
         };
         self.events.record(event);
     }
@@ -91,7 +91,7 @@ impl Recorder {
         // The first leader gives the operator's configuration a version, and changes nothing else.
         if change != describe(committed, committed) {
             let change = Text::new(&change);
-            self.events.record(Event::Reconfigured { change });
+            self.events.record(ServerEvent::Reconfigured { change });
         }
         self.committed = committed.clone();
         self.absent
@@ -100,12 +100,12 @@ impl Recorder {
 
     pub(crate) fn learner_joined(&mut self, member: ServerId) {
         self.heard_from(member);
-        self.events.record(Event::LearnerJoined { member });
+        self.events.record(ServerEvent::LearnerJoined { member });
     }
 
     pub(super) fn lost(&mut self, member: ServerId) {
         self.note_absence(member);
-        self.events.record(Event::Disconnected { member });
+        self.events.record(ServerEvent::Disconnected { member });
     }
 
     pub(crate) fn heard_from(&mut self, server: ServerId) {
@@ -132,7 +132,7 @@ impl Recorder {
         }
         for &member in connected.difference(&before) {
             self.heard_from(member);
-            self.events.record(Event::Connected { member });
+            self.events.record(ServerEvent::Connected { member });
         }
     }
 }

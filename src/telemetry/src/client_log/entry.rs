@@ -7,12 +7,12 @@ use base::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 /// Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Entry {
+pub struct ClientLogEntry {
     #[serde(rename = "unix_ms")]
     pub time: WallTime,
     /// Zero for an event of the server itself.
     pub session: SessionId,
-    pub event: Event,
+    pub event: ClientEvent,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
     /// For example `digest:bob`.
@@ -26,9 +26,9 @@ pub struct Entry {
     pub is_of_expiry: bool,
 }
 
-impl Entry {
-    pub fn new(time: WallTime, session: SessionId, event: Event) -> Entry {
-        Entry {
+impl ClientLogEntry {
+    pub fn new(time: WallTime, session: SessionId, event: ClientEvent) -> ClientLogEntry {
+        ClientLogEntry {
             time,
             session,
             event,
@@ -41,7 +41,7 @@ impl Entry {
 
     /// `None` unless the event is a connection's record.
     pub fn describe_connection(&self) -> Option<String> {
-        let Event::Connection(record) = &self.event else {
+        let ClientEvent::Connection(record) = &self.event else {
             return None;
         };
         let address = self.address?;
@@ -55,7 +55,7 @@ impl Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Event {
+pub enum ClientEvent {
     Connected,
     Authenticated,
     Connection(ConnectionRecord),

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{Entry, Event, SessionState};
+use super::{ClientEvent, ClientLogEntry, SessionState};
 
 /// Size limit per file. A full file replaces its predecessor.
 const FILE_BYTES_MAX: u64 = 12 << 20;
@@ -14,13 +14,13 @@ const ROUTINE: &str = "ferrokeeper/clients";
 /// Rotated separately, so that short sessions and reconnects do not displace the last night's expiries.
 const INCIDENTS: &str = "ferrokeeper/clients-incidents";
 
-pub(super) fn write(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
+pub(super) fn write(data_dir: &Path, entries: &[ClientLogEntry]) -> io::Result<()> {
     let mut routine = Vec::new();
     let mut incidents = Vec::new();
     for entry in entries {
         let is_incident = match &entry.event {
-            Event::Session(record) => record.state == SessionState::Expired,
-            Event::Outage(..) => true,
+            ClientEvent::Session(record) => record.state == SessionState::Expired,
+            ClientEvent::Outage(..) => true,
             _ => entry.is_of_expiry,
         };
         let lines = if is_incident {
@@ -54,7 +54,7 @@ fn older(file: &Path) -> PathBuf {
 }
 
 /// The incidents and then the other entries, each in the order of writing. Skips whatever cannot be read.
-pub fn read(data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
+pub fn read(data_dir: &Path) -> impl Iterator<Item = ClientLogEntry> + use<> {
     let newer = [INCIDENTS, ROUTINE].map(|name| data_dir.join(name));
     // Open all files at once, so that a rotation during the scan hides nothing.
     let files = newer.map(|path| [older(&path), path].map(File::open));
@@ -82,7 +82,11 @@ mod tests {
         let dir = data_dir();
         let lines = b"0x2 10\n\xff\n{\"unix";
         append(&dir.path().join(ROUTINE), lines).unwrap();
-        let mut new = Entry::new(WallTime::from_millis(1), SessionId(3), Event::Connected);
+        let mut new = ClientLogEntry::new(
+            WallTime::from_millis(1),
+            SessionId(3),
+            ClientEvent::Connected,
+        );
         new.users.push("sasl:eve\n0x4 10.0.0.7:3 forged".to_owned());
         write(dir.path(), std::slice::from_ref(&new)).unwrap();
         assert_eq!(Vec::from_iter(read(dir.path())), [new]);
@@ -91,8 +95,8 @@ mod tests {
     #[test]
     fn routine_entries_are_rotated_out_and_leave_the_incidents() {
         let dir = data_dir();
-        let mut entries = [Event::Connected, Event::Refused]
-            .map(|event| Entry::new(WallTime::from_millis(1), SessionId(1), event));
+        let mut entries = [ClientEvent::Connected, ClientEvent::Refused]
+            .map(|event| ClientLogEntry::new(WallTime::from_millis(1), SessionId(1), event));
         entries[0].is_of_expiry = true;
         write(dir.path(), &entries).unwrap();
         let mut full = vec![b'x'; FILE_BYTES_MAX as usize];

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use base::locks::Mutex;
 pub use entry::{
-    ConnectionRecord, ConnectionState, Entry, Event, Outage, SessionRecord, SessionState,
+    ClientEvent, ClientLogEntry, ConnectionRecord, ConnectionState, Outage, SessionRecord,
+    SessionState,
 };
 pub use files::read;
 
@@ -29,10 +30,10 @@ pub struct ClientLog {
 
 #[derive(Default)]
 struct Waiting {
-    entries: Vec<Entry>,
+    entries: Vec<ClientLogEntry>,
     bytes: usize,
     /// The entries that are being written, which readers may not find in the files yet.
-    writing: Arc<Vec<Entry>>,
+    writing: Arc<Vec<ClientLogEntry>>,
 }
 
 impl ClientLog {
@@ -48,7 +49,7 @@ impl ClientLog {
     }
 
     /// All entries, some perhaps twice. Blocks on the disk.
-    pub fn entries(&self, data_dir: &Path) -> impl Iterator<Item = Entry> + use<> {
+    pub fn entries(&self, data_dir: &Path) -> impl Iterator<Item = ClientLogEntry> + use<> {
         let waiting = self.waiting.lock();
         let unwritten = [&waiting.writing[..], &waiting.entries[..]].concat();
         drop(waiting);
@@ -56,7 +57,7 @@ impl ClientLog {
     }
 
     /// Takes the last connection of an expired session.
-    pub fn push_expired(&self, mut entry: Entry) {
+    pub fn push_expired(&self, mut entry: ClientLogEntry) {
         let connection = entry.describe_connection().unwrap_or_default();
         tracing::info!(
             "session {} has expired. At this server, {connection}",
@@ -66,12 +67,13 @@ impl ClientLog {
         self.push(entry);
     }
 
-    pub fn push(&self, entry: Entry) {
+    pub fn push(&self, entry: ClientLogEntry) {
         let names = match &entry.event {
-            Event::Session(record) => &record.paths,
+            ClientEvent::Session(record) => &record.paths,
             _ => &entry.users,
         };
-        let bytes = size_of::<Entry>() + names.iter().map(|name| size(name)).sum::<usize>();
+        let bytes =
+            size_of::<ClientLogEntry>() + names.iter().map(|name| size(name)).sum::<usize>();
         let mut waiting = self.waiting.lock();
         if waiting.bytes < WAITING_BYTES_MAX {
             waiting.bytes += bytes;
@@ -113,9 +115,15 @@ mod tests {
     fn unwritten_entries_are_bounded_and_a_failed_write_frees_them() {
         let client_log = ClientLog::default();
         let nowhere = Path::new("/dev/null");
-        let refusal = |ms| Entry::new(WallTime::from_millis(ms), SessionId(1), Event::Refused);
+        let refusal = |ms| {
+            ClientLogEntry::new(
+                WallTime::from_millis(ms),
+                SessionId(1),
+                ClientEvent::Refused,
+            )
+        };
         (0..100_000).for_each(|ms| client_log.push(refusal(ms)));
-        let fitting = WAITING_BYTES_MAX.div_ceil(size_of::<Entry>());
+        let fitting = WAITING_BYTES_MAX.div_ceil(size_of::<ClientLogEntry>());
         assert_eq!(client_log.entries(nowhere).count(), fitting);
         assert!(client_log.write(nowhere).is_err());
         client_log.push(refusal(1));

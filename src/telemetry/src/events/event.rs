@@ -15,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub enum Event {
+pub enum ServerEvent {
     Started,
     /// Recorded at the end of the outage.
     Outage {
@@ -103,38 +103,40 @@ impl fmt::Display for EventKind {
     }
 }
 
-impl Event {
+impl ServerEvent {
     pub fn kind(&self) -> EventKind {
         match self {
-            Event::Started => EventKind::Start,
-            Event::Outage { outage, .. } => match outage {
+            ServerEvent::Started => EventKind::Start,
+            ServerEvent::Outage { outage, .. } => match outage {
                 Outage::Pause => EventKind::Pause,
                 Outage::DiskStall => EventKind::DiskStall,
                 Outage::Election => EventKind::NoLeader,
             },
-            Event::Elected { .. } => EventKind::Election,
-            Event::JoinedLeader { .. } | Event::LearnerJoined { .. } | Event::Connected { .. } => {
-                EventKind::Join
+            ServerEvent::Elected { .. } => EventKind::Election,
+            ServerEvent::JoinedLeader { .. }
+            | ServerEvent::LearnerJoined { .. }
+            | ServerEvent::Connected { .. } => EventKind::Join,
+            ServerEvent::DroppedOut
+            | ServerEvent::LostLeader { .. }
+            | ServerEvent::SteppedDown { .. }
+            | ServerEvent::Disconnected { .. }
+            | ServerEvent::PlannedStop { .. } => EventKind::Departure,
+            ServerEvent::Reconfigured { .. } => EventKind::Reconfiguration,
+            ServerEvent::HandedOver { .. } | ServerEvent::Drained | ServerEvent::Undrained => {
+                EventKind::Maintenance
             }
-            Event::DroppedOut
-            | Event::LostLeader { .. }
-            | Event::SteppedDown { .. }
-            | Event::Disconnected { .. }
-            | Event::PlannedStop { .. } => EventKind::Departure,
-            Event::Reconfigured { .. } => EventKind::Reconfiguration,
-            Event::HandedOver { .. } | Event::Drained | Event::Undrained => EventKind::Maintenance,
-            Event::AlarmRaised { severity, .. } => match severity {
+            ServerEvent::AlarmRaised { severity, .. } => match severity {
                 Severity::Critical => EventKind::Critical,
                 Severity::Warning => EventKind::Warning,
             },
-            Event::AlarmEnded { .. } => EventKind::Resolved,
+            ServerEvent::AlarmEnded { .. } => EventKind::Resolved,
         }
     }
 
     /// The length, if this event is a pause.
     pub fn pause(&self) -> Option<Duration> {
         match self {
-            Event::Outage {
+            ServerEvent::Outage {
                 outage: Outage::Pause,
                 length,
             } => Some(length.0),
@@ -146,24 +148,26 @@ impl Event {
     pub fn ends_role(&self) -> bool {
         matches!(
             self,
-            Event::DroppedOut
-                | Event::LostLeader { .. }
-                | Event::SteppedDown { .. }
-                | Event::HandedOver { .. }
+            ServerEvent::DroppedOut
+                | ServerEvent::LostLeader { .. }
+                | ServerEvent::SteppedDown { .. }
+                | ServerEvent::HandedOver { .. }
         )
     }
 
     /// The other events have a line from the code that detects them, with the addresses, paths or users.
     pub(super) fn log(&self) {
         match self {
-            Event::Outage {
+            ServerEvent::Outage {
                 outage: Outage::Pause,
                 ..
             } => tracing::warn!(
                 "this server {self}: the process itself did not run. Look for SIGSTOP, swapping, a CPU limit or a \
                  suspended machine"
             ),
-            Event::DroppedOut | Event::LostLeader { .. } | Event::SteppedDown { .. } => {
+            ServerEvent::DroppedOut
+            | ServerEvent::LostLeader { .. }
+            | ServerEvent::SteppedDown { .. } => {
                 tracing::warn!("this server {self}");
             }
             _ => {}
@@ -172,36 +176,44 @@ impl Event {
 }
 
 /// Completes "server 2 ...".
-impl fmt::Display for Event {
+impl fmt::Display for ServerEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Event::Started => write!(f, "started"),
-            Event::Outage { outage, length } => f.write_str(&outage.describe(*length)),
-            Event::DroppedOut => write!(f, "dropped out of the ensemble because of its own pause"),
-            Event::LostLeader { leader, why } => {
+            ServerEvent::Started => write!(f, "started"),
+            ServerEvent::Outage { outage, length } => f.write_str(&outage.describe(*length)),
+            ServerEvent::DroppedOut => {
+                write!(f, "dropped out of the ensemble because of its own pause")
+            }
+            ServerEvent::LostLeader { leader, why } => {
                 write!(f, "lost the leader, server {leader}: {}", why.0)
             }
-            Event::SteppedDown { why } => write!(f, "gave up leadership: {}", why.0),
-            Event::HandedOver { successor } => {
+            ServerEvent::SteppedDown { why } => write!(f, "gave up leadership: {}", why.0),
+            ServerEvent::HandedOver { successor } => {
                 write!(f, "took part in a hand-over to server {successor}")
             }
-            Event::Elected { epoch } => write!(f, "became the leader of epoch {epoch}"),
-            Event::JoinedLeader { leader, epoch } => {
+            ServerEvent::Elected { epoch } => write!(f, "became the leader of epoch {epoch}"),
+            ServerEvent::JoinedLeader { leader, epoch } => {
                 write!(f, "joined server {leader}, the leader of epoch {epoch}")
             }
-            Event::LearnerJoined { member } => write!(f, "brought server {member} up to date"),
-            Event::Connected { member } => write!(f, "connected to server {member}"),
-            Event::Disconnected { member } => write!(f, "lost the connection to server {member}"),
-            Event::PlannedStop { peer } => write!(f, "learned of a planned stop of {}", peer.0),
-            Event::Reconfigured { change } => {
+            ServerEvent::LearnerJoined { member } => {
+                write!(f, "brought server {member} up to date")
+            }
+            ServerEvent::Connected { member } => write!(f, "connected to server {member}"),
+            ServerEvent::Disconnected { member } => {
+                write!(f, "lost the connection to server {member}")
+            }
+            ServerEvent::PlannedStop { peer } => {
+                write!(f, "learned of a planned stop of {}", peer.0)
+            }
+            ServerEvent::Reconfigured { change } => {
                 write!(f, "applied a reconfiguration that {}", change.0)
             }
-            Event::Drained => write!(f, "was drained, and takes no new clients"),
-            Event::Undrained => write!(f, "takes clients again"),
-            Event::AlarmRaised { alarm, why, .. } => {
+            ServerEvent::Drained => write!(f, "was drained, and takes no new clients"),
+            ServerEvent::Undrained => write!(f, "takes clients again"),
+            ServerEvent::AlarmRaised { alarm, why, .. } => {
                 write!(f, "raised the alarm {alarm}: {}", why.0)
             }
-            Event::AlarmEnded { alarm, member } => {
+            ServerEvent::AlarmEnded { alarm, member } => {
                 write!(f, "cleared the alarm {alarm}")?;
                 member.map_or(Ok(()), |id| write!(f, " about server {id}"))
             }

@@ -1,5 +1,5 @@
 //! The one record of what has happened to a server: pauses, elections, joins, reconfigurations and alarms. The code that
-//! detects an [`Event`] records the event once. The log, `events`, `slow`, `session` and the dashboard take it from here,
+//! detects an [`ServerEvent`] records the event once. The log, `events`, `slow`, `session` and the dashboard take it from here,
 //! so they cannot disagree. Java has no equivalent.
 //!
 //! The record is bounded and lost at a restart, except that outages are also written to the client log. Recording takes
@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 use base::ids::SessionId;
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::time::WallTime;
-pub use event::{Event, EventKind, Severity, Text};
+pub use event::{EventKind, ServerEvent, Severity, Text};
 use serde::{Deserialize, Serialize};
 
-use crate::client_log::{self, ClientLog, Entry, Outage};
+use crate::client_log::{self, ClientLog, ClientLogEntry, Outage};
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
@@ -30,16 +30,16 @@ const PER_KIND_MAX: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct EventRecord {
     #[serde(rename = "unix_ms")]
     pub time: WallTime,
     #[serde(flatten)]
-    pub event: Event,
+    pub event: ServerEvent,
 }
 
 pub struct Events {
     /// The oldest first.
-    records: Mutex<VecDeque<Record>>,
+    records: Mutex<VecDeque<EventRecord>>,
     pauses: Mutex<PauseDetector>,
     /// The events of clients, which only operators may read.
     pub client_log: ClientLog,
@@ -63,32 +63,32 @@ impl Default for Events {
 }
 
 impl Events {
-    pub fn record(&self, event: Event) {
+    pub fn record(&self, event: ServerEvent) {
         event.log();
         let time = WallTime::now();
-        if let Event::Outage { outage, length } = event {
-            let outage = client_log::Event::Outage(outage, length);
+        if let ServerEvent::Outage { outage, length } = event {
+            let outage = client_log::ClientEvent::Outage(outage, length);
             self.client_log
-                .push(Entry::new(time, SessionId::NONE, outage));
+                .push(ClientLogEntry::new(time, SessionId::NONE, outage));
         }
         let mut records = self.records.lock();
-        let is_same_kind = |record: &Record| record.event.kind() == event.kind();
+        let is_same_kind = |record: &EventRecord| record.event.kind() == event.kind();
         if records.iter().filter(|one| is_same_kind(one)).count() >= PER_KIND_MAX
             && let Some(oldest) = records.iter().position(is_same_kind)
         {
             records.remove(oldest);
         }
-        records.push_back(Record { time, event });
+        records.push_back(EventRecord { time, event });
     }
 
     /// Call at the end of the outage.
     pub fn record_outage(&self, outage: Outage, length: Duration) {
         let length = length.into();
-        self.record(Event::Outage { outage, length });
+        self.record(ServerEvent::Outage { outage, length });
     }
 
     /// The oldest event first.
-    pub fn list(&self) -> Vec<Record> {
+    pub fn list(&self) -> Vec<EventRecord> {
         self.records.lock().iter().cloned().collect()
     }
 
@@ -136,19 +136,19 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn connected(id: usize) -> Event {
+    fn connected(id: usize) -> ServerEvent {
         let member = ServerId(id as i64);
-        Event::Connected { member }
+        ServerEvent::Connected { member }
     }
 
     #[test]
     fn flood_is_bounded_and_displaces_no_other_kind() {
         let events = Events::default();
-        events.record(Event::Started);
+        events.record(ServerEvent::Started);
         (0..=PER_KIND_MAX).for_each(|id| events.record(connected(id)));
         let all = events.list();
         assert_eq!(all.len(), 1 + PER_KIND_MAX);
-        assert_eq!(all[0].event, Event::Started);
+        assert_eq!(all[0].event, ServerEvent::Started);
         assert_eq!(all[1].event, connected(1));
     }
 

@@ -22,17 +22,17 @@ static CONFIGURED: OnceLock<LevelFilter> = OnceLock::new();
 static RAISED: Mutex<Option<(Level, Instant)>> = Mutex::new(None);
 static IS_RAISED: AtomicBool = AtomicBool::new(false);
 
-pub struct State {
+pub struct LevelState {
     pub level: LevelFilter,
     pub configured: LevelFilter,
     /// Set while the level is raised.
     pub until: Option<Instant>,
 }
 
-pub fn state() -> State {
+pub fn state() -> LevelState {
     let configured = CONFIGURED.get().copied().unwrap_or(LevelFilter::OFF);
     let raised = raised();
-    State {
+    LevelState {
         level: raised.map_or(configured, |(level, _)| configured.max(level.into())),
         configured,
         until: raised.map(|(_, until)| until),

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use admin::requests::backup::{LogChunk, Part, Position, Request, SnapshotChunk};
+use admin::requests::backup::{BackupRequest, LogChunk, Part, Position, SnapshotChunk};
 use base::ids::Zxid;
 use base::time::WallTime;
 use client::{AdminError, Client};
@@ -60,7 +60,7 @@ impl RemoteServer {
     }
 
     fn ask(&self, part: Part, from: i64, to: i64) -> Result<Vec<u8>> {
-        let request = jute::to_vec(&Request { part, from, to })?;
+        let request = jute::to_vec(&BackupRequest { part, from, to })?;
         let response = self.client.admin(AdminCommand::BACKUP, &request);
         response.map_err(|error| self.explain(error))
     }

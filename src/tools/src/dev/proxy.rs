@@ -27,10 +27,10 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 const QUEUED_FRAMES_MAX: usize = 64;
 
 #[derive(Clone, Default)]
-pub(super) struct Proxy(watch::Sender<State>);
+pub(super) struct Proxy(watch::Sender<ProxyState>);
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct ProxyState {
     pub delay: Duration,
     /// Each waits for a write at or below its path.
     pub losses: Vec<(Loss, String)>,
@@ -50,11 +50,11 @@ pub(super) enum Loss {
 }
 
 impl Proxy {
-    pub(super) fn state(&self) -> watch::Ref<'_, State> {
+    pub(super) fn state(&self) -> watch::Ref<'_, ProxyState> {
         self.0.borrow()
     }
 
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) {
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut ProxyState) -> T) {
         self.0.send_modify(|state| drop(change(state)));
     }
 
@@ -145,7 +145,7 @@ impl Proxy {
     }
 
     async fn hold_while_cut_off(&self, session: SessionId) {
-        let may_pass = |state: &State| !state.cut_until.contains_key(&session);
+        let may_pass = |state: &ProxyState| !state.cut_until.contains_key(&session);
         let _ = self.0.subscribe().wait_for(may_pass).await;
     }
 }

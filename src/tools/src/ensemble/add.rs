@@ -235,7 +235,7 @@ fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) ->
         was_serving = ensemble.serves(id);
         let state = match member.map(|member| &member.report) {
             Some(Ok(_)) if was_serving => "is catching up".to_owned(),
-            Some(Ok(report)) if report.state == report::State::Syncing => {
+            Some(Ok(report)) if report.state == report::ServerState::Syncing => {
                 "is synchronising".to_owned()
             }
             Some(Ok(_)) => "runs, but has not joined the leader: see its log".to_owned(),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use zab::quorum::Quorum;
 
 use super::enable_reconfig;
-use super::report::{Report, Role, State};
+use super::report::{Report, Role, ServerState};
 use super::survey::{Member, Survey};
 use crate::error::{Error, Result, bail};
 use crate::leader;
@@ -82,7 +82,7 @@ impl<'a> Ensemble<'a> {
     }
 
     pub(super) fn drained(&self) -> Vec<ServerId> {
-        self.ids(|report| report.is_some_and(|report| report.state == State::Drained))
+        self.ids(|report| report.is_some_and(|report| report.state == ServerState::Drained))
     }
 
     /// Takes a second.

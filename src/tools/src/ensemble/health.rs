@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::rebalance::Spread;
-use super::report::{Report, Role, State};
+use super::report::{Report, Role, ServerState};
 use super::survey::{Member, Survey};
 use crate::error::{Error, FAILED, Result};
 use crate::progress::Progress;
@@ -64,7 +64,7 @@ pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
 fn obstacle(survey: &Survey) -> String {
     let states = survey.members.iter().filter_map(|member| {
         let state = state_with_progress(survey, member);
-        (state != State::Serving.name()).then(|| format!("{}: {state}", member.name()))
+        (state != ServerState::Serving.name()).then(|| format!("{}: {state}", member.name()))
     });
     let states = Vec::from_iter(states);
     let verdict = survey.verdict();
@@ -175,8 +175,8 @@ fn role(member: &Member, report: &Report) -> Option<Role> {
 fn state(member: &Member) -> &'static str {
     match member.state() {
         None => "unreachable",
-        Some(_) if member.is_stale => State::NoContact.name(),
-        Some(State::Serving) if member.is_lagging => "lagging",
+        Some(_) if member.is_stale => ServerState::NoContact.name(),
+        Some(ServerState::Serving) if member.is_lagging => "lagging",
         Some(state) => state.name(),
     }
 }
@@ -192,7 +192,7 @@ fn state_with_progress(survey: &Survey, member: &Member) -> String {
 fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
     let report = member
         .reported()
-        .filter(|report| report.state == State::Syncing)?;
+        .filter(|report| report.state == ServerState::Syncing)?;
     let RoleReport::Learner {
         leader,
         snapshot_nodes,

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::change::{Ensemble, Failure, STEP_TIMEOUT};
 use super::drain::{self, RETURN_TIME, ROUND};
-use super::report::State;
+use super::report::ServerState;
 use super::survey::{Member, Survey};
 use crate::arguments::Environment;
 use crate::error::{Result, bail};
@@ -101,7 +101,7 @@ impl Spread {
     pub(super) fn of(survey: &Survey) -> Spread {
         let count = |member: &Member| {
             let report = member.reported()?;
-            let accepts = report.state == State::Serving && report.process.outage.is_none();
+            let accepts = report.state == ServerState::Serving && report.process.outage.is_none();
             let clients = report.clients.filter(|_| accepts)?;
             Some((member.id?, clients.try_into().ok()?))
         };

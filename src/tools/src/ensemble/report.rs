@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use admin::ensemble::survey::{Given, NoReport, Probe};
-pub(crate) use admin::report::{Report, Role, State};
+pub(crate) use admin::report::{Report, Role, ServerState};
 use base::ids::ServerId;
 use proto::four_letter::Command;
 use proto::membership::Membership;

@@ -7,7 +7,7 @@ use datatree::tree::Kind;
 use serde_json::{Value, json};
 
 use super::note;
-use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
+use super::source::{Scope, Source, SourceArgs, WalkEntry, Znode, check_complete};
 use crate::error::Result;
 use crate::progress::Progress;
 use crate::text;
@@ -41,7 +41,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
         with_data: false,
     };
     let unreadable = source.walk(scope, Progress::new("reading znodes", 0), |entry| {
-        if let Entry::Znode(znode) = entry {
+        if let WalkEntry::Znode(znode) = entry {
             usage.add(&znode);
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use datatree::tree::Kind;
 
-use super::source::{Entry, Scope, Source, check_complete};
+use super::source::{Scope, Source, WalkEntry, check_complete};
 use super::{Warnings, format, incomplete, note};
 use crate::error::Result;
 use crate::progress::Progress;
@@ -27,9 +27,9 @@ pub(super) fn run(source: Source) -> Result<()> {
             writeln!(out, "{header}")?;
         }
         match entry {
-            Entry::Unreadable(path) => writeln!(out, "{}", format::unreadable(&path))?,
-            Entry::Znode(znode) if matches!(znode.kind, Kind::Ephemeral(_)) => ephemerals += 1,
-            Entry::Znode(znode) => {
+            WalkEntry::Unreadable(path) => writeln!(out, "{}", format::unreadable(&path))?,
+            WalkEntry::Znode(znode) if matches!(znode.kind, Kind::Ephemeral(_)) => ephemerals += 1,
+            WalkEntry::Znode(znode) => {
                 if znode.acl.iter().any(format::is_masked) {
                     masked.add(format_args!(
                         "the server hides the digests in the ACL of {}",

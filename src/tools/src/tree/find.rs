@@ -8,7 +8,7 @@ use clap::Args;
 use client::shell::print::stat_json;
 use serde_json::json;
 
-use super::source::{Entry, Scope, Source, SourceArgs, Znode, check_complete};
+use super::source::{Scope, Source, SourceArgs, WalkEntry, Znode, check_complete};
 use crate::error::Result;
 use crate::progress::Progress;
 use crate::{text, time};
@@ -77,7 +77,7 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
     }
     let progress = Progress::beside_output("reading znodes", 0);
     let unreadable = source.walk(scope, progress, |entry| match entry {
-        Entry::Znode(znode) if arguments.filter.matches(&znode) => {
+        WalkEntry::Znode(znode) if arguments.filter.matches(&znode) => {
             Ok(writeln!(out, "{}", line(&znode, is_json, arguments.long))?)
         }
         _ => Ok(()),

@@ -75,7 +75,7 @@ pub(super) fn is_masked(entry: &Acl<'_>) -> bool {
 
 /// What a load needs of a znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct DumpRecord {
     pub path: String,
     pub data: Option<Vec<u8>>,
     pub acl: Vec<Acl<'static>>,
@@ -89,7 +89,7 @@ pub(super) struct Record {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    Znode(Record),
+    Znode(DumpRecord),
     Unreadable(String),
     End { znodes: u64 },
 }
@@ -230,7 +230,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     };
     let may_have_children = fields.stat.num_children != Some(0);
     let counts = fields.stat.cversion.zip(fields.stat.num_children);
-    Ok(Line::Znode(Record {
+    Ok(Line::Znode(DumpRecord {
         path,
         data,
         acl,
@@ -290,7 +290,7 @@ mod tests {
                 ..Znode::example("/a", 0)
             }));
             assert!(!dump.contains('\u{9b}'));
-            let record = Record {
+            let record = DumpRecord {
                 path: "/a".to_owned(),
                 data,
                 acl,

@@ -10,7 +10,7 @@ use client::{Client, Response, path};
 use datatree::tree::Kind;
 use proto::ErrorCode;
 
-use super::source::{Entry, Scope, Visit, Znode};
+use super::source::{Scope, Visit, WalkEntry, Znode};
 use super::{retry, sync};
 use crate::error::Result;
 
@@ -25,7 +25,7 @@ enum Slot {
     Named(String, usize),
     /// The data or the children are yet to be read.
     Partial(Box<Znode>),
-    Ready(Entry),
+    Ready(WalkEntry),
 }
 
 pub(super) fn walk(client: &Client, top: &str, scope: Scope, visit: Visit<'_>) -> Result<()> {
@@ -94,7 +94,7 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>> {
             })))
         }
         (Slot::Named(path, _), Some(Found::Unreadable)) => {
-            Some(Slot::Ready(Entry::Unreadable(path)))
+            Some(Slot::Ready(WalkEntry::Unreadable(path)))
         }
         (_, Some(Found::Missing)) => None,
         (slot, _) => Some(slot),
@@ -139,12 +139,12 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
                 }
                 let parent = znode.path.clone();
                 let depth = znode.depth + 1;
-                slots.push(Slot::Ready(Entry::Znode(znode)));
+                slots.push(Slot::Ready(WalkEntry::Znode(znode)));
                 let children = names.iter().map(|name| path::child(&parent, name));
                 slots.extend(children.map(|path| Slot::Named(path, depth)));
             }
             (Slot::Partial(znode), Found::Unreadable) => {
-                slots.push(Slot::Ready(Entry::Unreadable(znode.path)))
+                slots.push(Slot::Ready(WalkEntry::Unreadable(znode.path)))
             }
             (Slot::Partial(_), Found::Missing) => {}
             (slot, _) => slots.push(slot),

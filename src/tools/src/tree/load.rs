@@ -16,7 +16,7 @@ use datatree::tree::Kind;
 use proto::{Acl, ErrorCode};
 use serde_json::{Value, json};
 
-use super::format::{self, Line, Reader, Record};
+use super::format::{self, DumpRecord, Line, Reader};
 use super::live::Found;
 use super::plan::{self, Action, Ancestors, LOAD_USER, Parent, Step};
 use super::{Warnings, incomplete, note, retry, sequence, sync};
@@ -125,7 +125,7 @@ fn connect(remote: &Remote) -> Result<Client> {
 struct Loader<'a> {
     arguments: &'a LoadArgs,
     client: Client,
-    queue: VecDeque<Record>,
+    queue: VecDeque<DumpRecord>,
     queued_bytes: usize,
     last_queued: String,
     /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back slowly.
@@ -175,7 +175,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn enqueue(&mut self, mut record: Record) -> Result<()> {
+    fn enqueue(&mut self, mut record: DumpRecord) -> Result<()> {
         if is_within(&self.client.prepend_chroot(&record.path), "/zookeeper") {
             self.totals.reserved += 1;
             return Ok(());
@@ -238,9 +238,9 @@ impl Loader<'_> {
         self.finish_parents(&finished)
     }
 
-    fn batch(&self) -> Vec<&Record> {
+    fn batch(&self) -> Vec<&DumpRecord> {
         let mut bytes = 0;
-        let fits = |record: &&Record| {
+        let fits = |record: &&DumpRecord| {
             let is_first = bytes == 0;
             bytes += request_bytes(record);
             is_first || bytes <= self.batch_bytes
@@ -252,8 +252,8 @@ impl Loader<'_> {
             .collect()
     }
 
-    fn compare(&self, batch: &[&Record], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
-        let begin = |record: &&Record| {
+    fn compare(&self, batch: &[&DumpRecord], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
+        let begin = |record: &&DumpRecord| {
             let path = &record.path;
             let may_exist = is_retry || !self.ancestors.is_below_new(path);
             let client = &self.client;
@@ -290,7 +290,11 @@ impl Loader<'_> {
     }
 
     /// The error has the path of the znode that failed, or else of the first one.
-    fn write<'a>(&self, batch: &[&'a Record], steps: &[Step]) -> Result<(), (WriteError, &'a str)> {
+    fn write<'a>(
+        &self,
+        batch: &[&'a DumpRecord],
+        steps: &[Step],
+    ) -> Result<(), (WriteError, &'a str)> {
         let mut writes = Vec::new();
         let mut paths = Vec::new();
         for (record, step) in batch.iter().copied().zip(steps) {
@@ -380,7 +384,7 @@ impl Loader<'_> {
 }
 
 /// The approximate size of the znode's part of a multi.
-fn request_bytes(record: &Record) -> usize {
+fn request_bytes(record: &DumpRecord) -> usize {
     const OVERHEAD: usize = 32;
     let acl = record
         .acl
@@ -452,7 +456,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn count(&mut self, record: &Record, action: Action) {
+    fn count(&mut self, record: &DumpRecord, action: Action) {
         match action {
             Action::Create => {
                 self.created += 1;

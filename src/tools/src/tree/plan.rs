@@ -13,7 +13,7 @@ use datatree::auth::perm;
 use datatree::tree::Kind;
 use proto::{Acl, Stat};
 
-use super::format::{self, Record};
+use super::format::{self, DumpRecord};
 use super::sequence;
 
 /// The digest user that a load adds to its session, with a random password. This user lets a load work without
@@ -24,8 +24,8 @@ pub(super) const LOAD_USER: &str = "ferrokeeper-load";
 const PARENT_PERMS: i32 = perm::READ | perm::CREATE | perm::DELETE;
 
 /// The record of an ancestor that the dump lacks.
-pub(super) fn implied(path: &str) -> Record {
-    Record {
+pub(super) fn implied(path: &str) -> DumpRecord {
+    DumpRecord {
         path: path.to_owned(),
         data: Some(Vec::new()),
         acl: acl::open(),
@@ -68,7 +68,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub(crate) fn missing(record: &Record) -> Step {
+    pub(crate) fn missing(record: &DumpRecord) -> Step {
         let lets_anybody_load = |entry: &Acl<'_>| {
             entry.id.scheme.or_empty() == "world" && entry.perms & PARENT_PERMS == PARENT_PERMS
         };
@@ -79,7 +79,7 @@ impl Step {
         }
     }
 
-    pub(crate) fn unreadable(record: &Record, overwrite: bool) -> Step {
+    pub(crate) fn unreadable(record: &DumpRecord, overwrite: bool) -> Step {
         let action = match (record.is_implied, overwrite) {
             (true, _) => Action::Keep,
             (false, true) => Action::Overwrite,
@@ -94,7 +94,7 @@ impl Step {
     }
 
     pub(crate) fn existing(
-        record: &Record,
+        record: &DumpRecord,
         data: &[u8],
         acl: &[Acl<'_>],
         stat: &Stat,
@@ -122,7 +122,7 @@ impl Step {
         self.sets_data && self.sets_acl
     }
 
-    pub(crate) fn initial_acl<'a>(&self, record: &'a Record) -> Vec<Acl<'a>> {
+    pub(crate) fn initial_acl<'a>(&self, record: &'a DumpRecord) -> Vec<Acl<'a>> {
         let temporary = || acl::entry("auth", "", PARENT_PERMS | perm::ADMIN);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
@@ -177,7 +177,7 @@ impl Ancestors {
     }
 
     /// Records a completed step. Appends the znodes whose descendants are now all loaded to `finished`.
-    pub(crate) fn push(&mut self, record: Record, step: Step, finished: &mut Vec<Parent>) {
+    pub(crate) fn push(&mut self, record: DumpRecord, step: Step, finished: &mut Vec<Parent>) {
         let is_finished = |parent: &mut Parent| {
             parent.path == record.path || !is_within(&record.path, &parent.path)
         };
@@ -209,8 +209,8 @@ impl Ancestors {
 mod tests {
     use super::*;
 
-    fn record(path: &str, acl: &[Acl<'static>]) -> Record {
-        Record {
+    fn record(path: &str, acl: &[Acl<'static>]) -> DumpRecord {
+        DumpRecord {
             acl: acl.to_vec(),
             is_implied: false,
             ..implied(path)
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn only_protected_parents_get_a_temporary_entry() {
-        let entries = |record: &Record| Step::missing(record).initial_acl(record).len();
+        let entries = |record: &DumpRecord| Step::missing(record).initial_acl(record).len();
         let mut protected = record("/a", &[digest("bob:hash")]);
         assert_eq!(entries(&protected), 2);
         protected.may_have_children = false;

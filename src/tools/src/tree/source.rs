@@ -97,7 +97,7 @@ pub(super) struct Znode {
     pub data: Option<Vec<u8>>,
 }
 
-pub(super) enum Entry {
+pub(super) enum WalkEntry {
     Znode(Box<Znode>),
     /// The path of a znode whose ACL hides the znode and its descendants.
     Unreadable(String),
@@ -109,7 +109,7 @@ pub(super) struct Scope {
     pub with_data: bool,
 }
 
-pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry) -> Result<()>;
+pub(super) type Visit<'a> = &'a mut dyn FnMut(WalkEntry) -> Result<()>;
 
 /// For the result of [`Source::walk`].
 pub(super) fn check_complete(unreadable: u64) -> Result<()> {
@@ -135,14 +135,14 @@ impl Source {
         &self,
         scope: Scope,
         progress: Progress,
-        mut visit: impl FnMut(Entry) -> Result<()>,
+        mut visit: impl FnMut(WalkEntry) -> Result<()>,
     ) -> Result<u64> {
         let mut unreadable = Warnings::default();
         let mut exists = false;
-        let mut visit = |entry: Entry| {
+        let mut visit = |entry: WalkEntry| {
             exists = true;
             progress.add(1);
-            if let Entry::Unreadable(path) = &entry {
+            if let WalkEntry::Unreadable(path) = &entry {
                 unreadable.add(format_args!("no permission to read {path}"));
             }
             visit(entry)
@@ -174,7 +174,7 @@ fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(
             stat.ephemeral_owner = 0;
         }
         let acl = tree.acl(node).iter();
-        visit(Entry::Znode(Box::new(Znode {
+        visit(WalkEntry::Znode(Box::new(Znode {
             path: if depth == 0 {
                 top.to_owned()
             } else {

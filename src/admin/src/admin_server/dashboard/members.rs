@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::ensemble::is_loopback;
 use crate::ensemble::survey::{Member, NoReport, Survey};
-use crate::report::{Mode, Report, Role, State};
+use crate::report::{Mode, Report, Role, ServerState};
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -176,9 +176,9 @@ fn presumed_report(view: &MemberView, own: &Report) -> Report {
     Report {
         is_java: true,
         state: if serves {
-            State::Serving
+            ServerState::Serving
         } else {
-            State::NotServing
+            ServerState::NotServing
         },
         by_role: view.mode.and_then(Mode::role).into(),
         epoch: own.epoch,
