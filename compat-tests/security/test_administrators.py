@@ -1,5 +1,6 @@
 """Every administrative action at every port, as a stranger: the handbook's table under "Administrator access"."""
 
+import json
 import re
 import socket
 import struct
@@ -36,6 +37,10 @@ def admin_request(number, body=b""):
     return request(ADMIN, struct.pack(">i", number) + body)
 
 
+def member_query(question):
+    return admin_request(1, json.dumps(question).encode())
+
+
 def reconfig(server, user):
     return request(calls.OP["reconfig"], calls.reconfig(joining=server.line))(server, user)
 
@@ -54,13 +59,14 @@ def view(name, shows):
 
 
 OPERATE = {
-    "top": admin_request(1, struct.pack(">qq", 0, 1000)),
+    "top": member_query({"top": {"from": 0, "window": 1000}}),
     "log_level": admin_request(2, text("") + struct.pack(">q", 0)),
-    "session": admin_request(6, text("") + struct.pack(">qqi", 0, 0, 0)),
-    "lock": admin_request(7, text("/zookeeper") + struct.pack(">i", 0)),
-    "slow": admin_request(8, struct.pack(">q", 0)),
-    "clients": admin_request(11, text("") + struct.pack(">i", 0)),
-    "events": admin_request(12),
+    "session": member_query({"find_sessions": {"who": "", "period": {"since": 0, "until": 0}}}),
+    "client_log": member_query({"client_log": {"sessions": [1]}}),
+    "lock": member_query({"lock": {"path": "/zookeeper", "sessions": []}}),
+    "slow": member_query({"slow": {"since": 0}}),
+    "clients": member_query({"clients": {"order": "", "offset": 0}}),
+    "query": member_query("events"),
     "shed_connections": command("shed_connections", b'{"percentage": 0}'),
     "checkpoint": command("snapshot?streaming=false"),
     "hot paths": view("hot", lambda shown: shown["shows_paths"]),

@@ -2,7 +2,6 @@
 
 import json
 import socket
-import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -48,6 +47,17 @@ def reveals(shown, holder):
     return any(word in json.dumps(shown) for word in (hex(holder.session.id), f'"{address}"', "secret"))
 
 
+def relay_as_superuser(connection, query):
+    viewer = {"remote": "127.0.0.1", "has_certificate": True, "ids": [{"scheme": "super", "id": ""}]}
+    try:
+        connection.sendall(b"\xffrelay  " + json.dumps([viewer, query]).encode() + b"\n")
+        return connection.makefile("rb").read()
+    except TimeoutError:
+        raise
+    except OSError:
+        return b""
+
+
 @pytest.mark.openssl
 def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
     authority = Authority(sandbox)
@@ -89,8 +99,15 @@ def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
             shown = view(viewed, query, stranger, tls)
             assert not reveals(shown, holder) and (query == "sessions" or REFUSAL in shown["error"])
 
+    # Nor can a stranger claim an identity at the election port, without TLS or without the members' SASL login.
+    as_member = authority.client_context(store)
+    for secure in (lambda plain: plain, lambda plain: as_member.wrap_socket(plain, server_hostname="127.0.0.1")):
+        with secure(socket.create_connection(("127.0.0.1", viewed.election_port), PATIENCE)) as stranger:
+            assert relay_as_superuser(stranger, "events") == b""
+    viewed.wait_log("Learner not trying to authenticate")
 
-def test_each_member_applies_its_own_rules_and_trusts_only_members(start_ensemble):
+
+def test_each_member_applies_its_own_rules(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True, start=False)
     strict = ensemble[3]
     strict.settings |= {"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest", "admin.enableServer": "false"}
@@ -105,14 +122,10 @@ def test_each_member_applies_its_own_rules_and_trusts_only_members(start_ensembl
         eventually("the refusal", lambda: REFUSAL in "".join(view(ensemble[1], query).get("warnings", [])))
         assert not reveals(complete(ensemble[1], query, warnings=["server 3"]), holder)
 
-    # Members do not authenticate here, so a stranger may claim any id, and append any request.
-    forged = {"remote": "127.0.0.1", "has_certificate": True, "ids": [["super", ""]], "command": 8, "body": [0] * 8}
-    for kind in (b"\xffoffer  ", b"\xfffetch  "):
-        for sender in (1, 3, 99):
-            with socket.create_connection(("127.0.0.1", strict.election_port), PATIENCE) as stranger:
-                stranger.sendall(kind + struct.pack(">q", sender) + bytes(16) + json.dumps(forged).encode())
-                assert stranger.recv(1) == b""
-    strict.wait_log("server 1 refused a relayed request")
+    # Members do not authenticate here, so the port believes any peer. But it only answers queries.
+    for query, outcome in (("events", "Ok"), ({"close_session": holder.session.id}, "Err")):
+        with socket.create_connection(("127.0.0.1", strict.election_port), PATIENCE) as peer:
+            assert [*json.loads(relay_as_superuser(peer, query))] == [outcome]
 
     # More viewers than threads: neither a frozen member nor members that ask each other may use up the threads.
     strict.pause()

@@ -21,7 +21,7 @@ from security import calls
 
 AS_SUPERUSER = ("--auth", f"digest:{SUPER_PASSWORD}")
 WITH_SUPERUSER = {"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}
-ADMIN, TOP = 9003, 1
+ADMIN, QUERY = 9003, struct.pack(">i", 1)
 DEBUG_LINE = "Processing ruok command"
 
 
@@ -120,7 +120,7 @@ def test_top_shows_the_paths_of_a_chroot(start_server, top):
 def test_paths_include_the_latest_request(start_server):
     server = start_server(kind="ferrokeeper")
     session, connection = server.session(), server.connect()
-    request = struct.pack(">iqq", TOP, 0, 3_600_000)
+    request = QUERY + b'{"top": {"from": 0, "window": 3600000}}'
     connection.call(ADMIN, request)
     paths = [f"/path-{number}" for number in range(10)]
 
@@ -158,9 +158,9 @@ def test_requests_behind_an_administrative_one_keep_their_order(start_server):
     connection = start_server(kind="ferrokeeper").connect()
     requests = [
         (calls.OP["create"], calls.create("/a"), 0),
-        (ADMIN, struct.pack(">iqq", TOP, 0, 1000), 0),
+        (ADMIN, QUERY + b'{"top": {"from": 0, "window": 1000}}', 0),
         (PING, b"", 0),
-        (ADMIN, struct.pack(">i", TOP), -5),
+        (ADMIN, QUERY, -5),
         (ADMIN, struct.pack(">i", 999), calls.UNIMPLEMENTED),
         (calls.OP["delete"], calls.versioned("/a"), 0),
     ]

@@ -23,7 +23,7 @@ pub(crate) async fn watch(status: Arc<Status>) {
     loop {
         let response = tokio::time::timeout(INTERVAL, member.election_net().ask(id)).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();
-        let namesake = Report::from_lines(&response).filter(|report| report.member.id == Some(id));
+        let namesake = Report::from_json(&response).filter(|report| report.member.id == Some(id));
         let instance = namesake.and_then(|report| report.process.instance);
         let is_self = instance == Some(status.instance);
         let alarms = &status.pipeline.alarms;

@@ -1,42 +1,16 @@
-//! What has happened in the ensemble: the [`telemetry::events`] of all members in the order of time, for
-//! `ferrokeeper events` and the dashboard. The order relies on the members' clocks.
+//! Merges the [`telemetry::events`] of all members in the order of time, for `ferrokeeper events` and the dashboard. The
+//! order relies on the members' clocks.
 
 use std::collections::BTreeSet;
 
 use base::ids::ServerId;
-use base::time::WallTime;
-use pipeline::Pipeline;
-use proto::additions::admin::AdminCommand;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use telemetry::events::{EventKind, EventRecord, ServerEvent};
 
-use crate::ensemble::responses::{Members, NoResponse, Responses};
+use crate::ensemble::survey::server_name;
+use crate::query::{Inquiry, NoResponse, Period, Query, Sourced};
 
-/// Includes both ends.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct Period {
-    pub since: WallTime,
-    pub until: WallTime,
-}
-
-impl Period {
-    pub(crate) const ALWAYS: Period = Period {
-        since: WallTime::MIN,
-        until: WallTime::MAX,
-    };
-
-    pub(crate) fn contains(self, time: WallTime) -> bool {
-        (self.since..=self.until).contains(&time)
-    }
-}
-
-#[derive(Serialize)]
-pub struct Timeline {
-    /// The oldest first.
-    pub events: Vec<Line>,
-    pub warnings: Vec<String>,
-}
-
+/// An event as the user sees it.
 #[derive(Serialize)]
 pub struct Line {
     /// `None` for a standalone server.
@@ -48,42 +22,28 @@ pub struct Line {
     pub record: EventRecord,
 }
 
-pub(crate) fn execute(pipeline: &Pipeline) -> Vec<u8> {
-    let records = pipeline.context.events.list();
-    crate::json::encode(records)
-}
-
-pub fn gather(members: &dyn Members, period: Period) -> Result<Timeline, NoResponse> {
-    let Responses { reports, warnings } = Responses::collect(members, AdminCommand::EVENTS, &())?;
-    let mut events = merge(reports);
+/// Returns the events of a period, the oldest first.
+pub fn gather(inquiry: &mut Inquiry<'_>, period: Period) -> Result<Vec<Line>, NoResponse> {
+    let mut events = merge(inquiry.list(Query::Events)?);
     events.retain(|line| period.contains(line.record.time));
-    Ok(Timeline { events, warnings })
+    Ok(events)
 }
 
-pub(crate) fn merge(
-    reports: impl IntoIterator<Item = (Option<ServerId>, Vec<EventRecord>)>,
-) -> Vec<Line> {
-    let mut lines = Vec::new();
-    for (server, records) in reports {
-        let name = server_name(server);
-        lines.extend(records.into_iter().map(|record| Line {
-            server,
-            kind: record.event.kind(),
-            text: format!("{name} {}", record.event),
-            record,
-        }));
-    }
+pub(crate) fn merge(records: impl IntoIterator<Item = Sourced<EventRecord>>) -> Vec<Line> {
+    let lines = records.into_iter().map(|Sourced { record, server }| Line {
+        server,
+        kind: record.event.kind(),
+        text: format!("{} {}", server_name(server), record.event),
+        record,
+    });
+    let mut lines = Vec::from_iter(lines);
     lines.sort_by_key(|line| line.record.time);
     mark_elections(&mut lines);
     lines
 }
 
-pub(crate) fn server_name(server: Option<ServerId>) -> String {
-    server.map_or_else(|| "the server".to_owned(), |id| format!("server {id}"))
-}
-
-/// A leader's own event is missing if that leader is Java, is down or has restarted. Then the first learner to join the
-/// new epoch stands for the election.
+/// Marks the first learner to join a new epoch as the election, if the leader's own event is missing. That happens if the
+/// leader is Java, is down or has restarted.
 fn mark_elections(lines: &mut [Line]) {
     let elected = lines.iter().filter_map(|line| match line.record.event {
         ServerEvent::Elected { epoch } => Some(epoch),
@@ -115,8 +75,10 @@ pub fn longest_pause(lines: &[Line]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use base::ids::Epoch;
+    use base::time::WallTime;
 
     use super::*;
+    use crate::query::sourced;
 
     fn joined(ms: i64, epoch: i64) -> EventRecord {
         let event = ServerEvent::JoinedLeader {
@@ -131,7 +93,8 @@ mod tests {
     fn each_new_epoch_is_one_election_even_without_its_leader() {
         let first = vec![joined(10, 1), joined(30, 1), joined(60, 2)];
         let second = vec![joined(20, 1), joined(50, 2)];
-        let lines = merge([(Some(ServerId(1)), first), (Some(ServerId(2)), second)]);
+        let lines =
+            merge(sourced(Some(ServerId(1)), first).chain(sourced(Some(ServerId(2)), second)));
         assert!(lines.is_sorted_by_key(|line| line.record.time));
         let elections = lines.iter().filter(|line| line.kind == EventKind::Election);
         let texts = Vec::from_iter(elections.map(|line| &line.text));

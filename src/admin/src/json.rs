@@ -14,11 +14,6 @@ pub(crate) fn print(value: &Value) -> String {
     String::from_utf8(out.into_inner()).expect("JSON is UTF-8")
 }
 
-/// Compact JSON, for another member or a tool.
-pub(crate) fn encode(record: impl Serialize) -> Vec<u8> {
-    serde_json::json!(record).to_string().into()
-}
-
 /// The members of two objects, in order.
 pub(crate) fn merged(mut first: Value, second: Value) -> Value {
     if let (Value::Object(first), Value::Object(second)) = (&mut first, second) {

@@ -2,14 +2,15 @@
 //! Prometheus port.
 //!
 //! [`Status`] is the running server, and [`report`] what a server says about itself. `four_letter`, `commands` and
-//! `metrics_port` format the same `gauges` and `listings`, and `pools` limits the work.
+//! `metrics_port` format the same `gauges` and `listings`, and `pools` limits the work. [`query`] describes the
+//! diagnoses that ask all members.
 
 #![forbid(unsafe_code)]
 
 mod access;
 mod admin_server;
 mod backup;
-mod clients;
+pub mod clients;
 mod commands;
 mod duplicate;
 pub mod ensemble;
@@ -22,6 +23,7 @@ mod listings;
 pub mod lock;
 mod metrics_port;
 mod pools;
+pub mod query;
 pub mod report;
 pub mod requests;
 mod runtime_metrics;
@@ -45,9 +47,10 @@ pub fn serve(status: &Arc<Status>) {
         let status = Arc::downgrade(status);
         let response = move || {
             let status = status.upgrade()?;
-            let mut report = status.brief_report(status.role());
+            let mut report = status.report();
+            report.process.dashboard = status.dashboard.get().cloned();
             report.member.history = Some(status.member.as_ref()?.history_report());
-            Some(report.to_lines())
+            serde_json::to_string(&report).ok()
         };
         let net = member.election_net();
         net.respond_with(Arc::new(move || response().unwrap_or_default()));

@@ -1,4 +1,4 @@
-//! A lock's holders, waiters and watchers, for `ferrokeeper lock` and the dashboard.
+//! Finds a lock's holders, waiters and watchers, for `ferrokeeper lock` and the dashboard.
 //!
 //! A lock is a convention among clients, so this module infers the recipe from the names of the znodes. Every member
 //! knows the queue, but only its own clients and watches.
@@ -12,11 +12,10 @@ use datatree::tree::watch::Modes;
 use datatree::tree::{Kind, Node, NodeId, Tree, path};
 use pipeline::Pipeline;
 use pipeline::connection::client::Client;
-use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
 
 use crate::access::users;
-use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};
+use crate::query::{Inquiry, NoResponse, Query, Sourced};
 
 /// The children are sorted while the tree is locked.
 const CHILDREN_MAX: u32 = 20_000;
@@ -44,17 +43,16 @@ const RECIPES: [(&str, &str, bool); 10] = [
 ];
 
 /// A path's contenders and watchers, according to all members.
-#[derive(Serialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Lock {
     pub exists: bool,
     pub summary: String,
     /// The holders, the waiters in order, and then those who only watch.
     pub participants: Vec<Participant>,
     pub locks_below: Vec<LockBelow>,
-    pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Participant {
     pub state: ParticipantState,
     /// `shared` or `exclusive`, or the modes of a watch.
@@ -79,7 +77,7 @@ base::named_enum! {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct LockBelow {
     pub path: String,
     /// The first, if the lock is shared.
@@ -87,7 +85,7 @@ pub struct LockBelow {
     pub waiting: usize,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Connection {
     pub address: String,
     pub users: Vec<String>,
@@ -95,14 +93,11 @@ pub struct Connection {
 
 /// What one member knows.
 #[derive(Default, Serialize, Deserialize)]
-struct LockReport {
+pub(crate) struct LockReport {
     /// The last transaction that the queue reflects.
     zxid: Zxid,
-    exists: bool,
-    summary: String,
-    /// The front of the queue, in order.
-    contenders: Vec<Participant>,
-    locks_below: Vec<LockBelow>,
+    /// The lock with the front of its queue, and without watchers or clients.
+    lock: Lock,
     /// The sessions of the contenders and of the holders below, if the user may know them.
     owners: Vec<SessionId>,
     /// Without the contenders, who watch each other.
@@ -121,46 +116,36 @@ struct Contender<'a> {
 }
 
 /// Joins the newest queue that a member has with the clients and watchers of all members.
-pub fn gather(members: &dyn Members, path: &str) -> Result<Lock, NoResponse> {
-    let ask = |owners: &[SessionId]| {
-        Responses::<LockReport>::collect(members, AdminCommand::LOCK, &(path, owners))
+pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse> {
+    let mut ask = |sessions| {
+        inquiry.ask::<LockReport>(Query::Lock {
+            path: path.to_owned(),
+            sessions,
+        })
     };
-    let queues = ask(&[])?.reports.into_iter().map(|(_, queue)| queue);
-    let mut queue = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
-    // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
-    let Responses { reports, warnings } = ask(&queue.owners)?;
-
-    let mut participants = queue.contenders;
+    let queues = ask(Vec::new())?.into_iter().map(|queue| queue.record);
+    let newest = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
+    let mut lock = newest.lock;
     let mut clients = BTreeMap::new();
     let mut watcher_count = 0;
-    for (server, report) in reports {
-        let connections = report.clients.into_iter();
-        clients.extend(connections.map(|(session, record)| (session, Sourced { server, record })));
-        participants.extend(report.watchers);
-        watcher_count += report.watcher_count;
+    // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
+    for Sourced { record, server } in ask(newest.owners)? {
+        let connections = record.clients.into_iter();
+        clients.extend(connections.map(|(session, record)| (session, Sourced { record, server })));
+        lock.participants.extend(record.watchers);
+        watcher_count += record.watcher_count;
     }
-    let holders_below = queue.locks_below.iter_mut().map(|lock| &mut lock.holder);
-    for participant in participants.iter_mut().chain(holders_below) {
+    let holders_below = lock.locks_below.iter_mut().map(|lock| &mut lock.holder);
+    for participant in lock.participants.iter_mut().chain(holders_below) {
         let session = participant.session.as_ref();
         participant.client = session.and_then(|session| clients.get(session)).cloned();
     }
-    Ok(Lock {
-        exists: queue.exists,
-        summary: format!("{}, {watcher_count} watching.", queue.summary),
-        participants,
-        locks_below: queue.locks_below,
-        warnings,
-    })
+    lock.summary += &format!(", {watcher_count} watching.");
+    Ok(lock)
 }
 
-pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
-    let (path, sessions) = jute::from_slice(body)?;
-    let report = report(pipeline, path, sessions, ids).map_err(AdminError::Refused)?;
-    Ok(crate::json::encode(report))
-}
-
-/// Also describes the connections of `sessions`. The caller has checked that the user may operate the server.
-fn report(
+/// Describes a lock, and the connections of `sessions`. The caller has checked that the user may operate the server.
+pub(crate) fn report(
     pipeline: &Pipeline,
     path: &str,
     mut sessions: Vec<SessionId>,
@@ -186,12 +171,12 @@ fn report(
     let waiters = queue.len() - holders;
     let mut report = LockReport {
         zxid: tree.applied_zxid(),
-        exists: id.is_some(),
-        summary: match queue.first() {
-            Some(first) => format!("{}: {holders} holding, {waiters} waiting", first.kind()),
-            None => "No contenders".to_owned(),
-        },
         ..LockReport::default()
+    };
+    report.lock.exists = id.is_some();
+    report.lock.summary = match queue.first() {
+        Some(first) => format!("{}: {holders} holding, {waiters} waiting", first.kind()),
+        None => "No contenders".to_owned(),
     };
     let mut watched = vec![path.to_owned()];
     for (position, entry) in queue.iter().take(LISTED_MAX).enumerate() {
@@ -209,7 +194,7 @@ fn report(
                 contender.znode
             ));
         }
-        report.contenders.push(contender);
+        report.lock.participants.push(contender);
     }
     if let Some(id) = id.filter(|_| !is_lock(&queue)) {
         report.add_locks_below(&tree, id, may_read);
@@ -236,7 +221,7 @@ fn report(
 }
 
 impl LockReport {
-    /// Also notes the contender's owner.
+    /// Describes a contender, and notes its owner.
     fn describe(
         &mut self,
         tree: &Tree,
@@ -267,7 +252,7 @@ impl LockReport {
         while let Some(id) = parents.pop_front() {
             let node = tree.node(id);
             work += node.child_count() as usize + tree.acl(node).len();
-            if work > SEARCH_WORK_MAX || self.locks_below.len() == LOCKS_BELOW_MAX {
+            if work > SEARCH_WORK_MAX || self.lock.locks_below.len() == LOCKS_BELOW_MAX {
                 is_complete = false;
                 break;
             }
@@ -282,7 +267,7 @@ impl LockReport {
                     self.describe(tree, first, ParticipantState::Holds, may_read(first.node));
                 let mut path = tree.path_of(id);
                 path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));
-                self.locks_below.push(LockBelow {
+                self.lock.locks_below.push(LockBelow {
                     path,
                     holder,
                     waiting: queue.len() - holders(&queue),
@@ -294,12 +279,12 @@ impl LockReport {
                 parents.extend(inner.map(|(id, _)| id));
             }
         }
-        self.locks_below.sort_by(|a, b| a.path.cmp(&b.path));
-        match (self.locks_below.len(), is_complete) {
+        self.lock.locks_below.sort_by(|a, b| a.path.cmp(&b.path));
+        match (self.lock.locks_below.len(), is_complete) {
             (0, true) => {}
-            (1, true) => self.summary += ", 1 lock below",
-            (count, true) => self.summary += &format!(", {count} locks below"),
-            (count, false) => self.summary += &format!(", {count} or more locks below"),
+            (1, true) => self.lock.summary += ", 1 lock below",
+            (count, true) => self.lock.summary += &format!(", {count} locks below"),
+            (count, false) => self.lock.summary += &format!(", {count} or more locks below"),
         }
     }
 

@@ -1,20 +1,20 @@
-//! What a server says about itself: one record, which the server fills in and the dashboard and the tools read.
+//! Defines the report, in which a server describes itself to the dashboard and the tools.
 //!
 //! | Question | Encoding | Who responds |
 //! |---|---|---|
 //! | `rprt` | one line of JSON | Ferrokeeper |
 //! | `srvr` | `Name: value` lines, with only the [`Summary`] | also Java |
-//! | a status query on the election port | some lines of `srvr`, and a few more | Ferrokeeper members |
+//! | a status query on the election port | the same JSON, with the history and the dashboard's URL | Ferrokeeper members |
 //!
 //! A member that is looking or synchronising grants no session, so none of these needs one. Anybody may therefore read
 //! the report, which must contain no hidden znode path, no address of a client and no file name.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::ids::{Epoch, ServerId, Zxid};
-use base::time::{Millis, WallTime, millis};
+use base::time::Millis;
 use proto::additions::identity::EnsembleId;
 use proto::four_letter::NOT_SERVING;
 use proto::membership::address::listen_address;
@@ -27,10 +27,9 @@ use telemetry::alarms::AlarmKind;
 
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
-/// Limit on the absent members in the response to a status query, whose length is bounded.
-const ABSENCES_MAX: usize = 16;
 
-/// A field that the server does not report is `None` or empty. In JSON, the nested records are flattened.
+/// What a server says about itself. A field that the server does not report is `None` or empty.
+/// In JSON, the nested records are flattened.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -161,10 +160,10 @@ pub struct ProcessReport {
     /// Whether the plaintext port is closed. `None` without a TLS port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_tls_only: Option<bool>,
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
     /// The dashboard's URL.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub dashboard: Option<String>,
 }
 
@@ -181,10 +180,10 @@ pub struct MemberReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
     pub client_addresses: Vec<Announced>,
-    /// The members that this member has lost contact with, and when, by the reader's clock.
-    #[serde(skip)]
-    pub absences: Vec<(ServerId, WallTime)>,
-    #[serde(skip)]
+    /// The members that this member has lost contact with, and how long ago, because the members' clocks may differ.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub absences: Vec<(ServerId, Millis)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryReport>,
 }
 
@@ -193,7 +192,8 @@ pub struct MemberReport {
 pub struct Summary {
     /// With the revision and the date of the build.
     pub version: Option<String>,
-    pub mode: Mode,
+    /// `None` while the server does not serve.
+    pub role: Option<Role>,
     pub zxid: Zxid,
     /// Java counts the root twice: a fresh server has 5.
     pub nodes: u64,
@@ -223,36 +223,13 @@ base::named_enum! {
     }
 }
 
-/// Names are text, because a later release may add alarms. Displays as a line of `alrm`.
+/// An alarm in a report, which displays as a line of `alrm`. Names are text, because a later release may add alarms.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Alarm {
     pub name: String,
     pub severity: String,
     pub since: String,
     pub text: String,
-}
-
-impl Alarm {
-    pub(crate) fn named(name: &str) -> Alarm {
-        let kind = AlarmKind::parse(name);
-        Alarm {
-            name: name.to_owned(),
-            severity: kind.map_or("", |kind| kind.severity().name()).to_owned(),
-            ..Alarm::default()
-        }
-    }
-
-    pub fn parse(line: &str) -> Option<Alarm> {
-        let (head, text) = line.strip_prefix("Alarm: ")?.split_once(": ")?;
-        let (name, rest) = head.split_once(' ')?;
-        let (severity, since) = rest.split_once(" since ")?;
-        Some(Alarm {
-            name: name.to_owned(),
-            severity: severity.to_owned(),
-            since: since.to_owned(),
-            text: text.to_owned(),
-        })
-    }
 }
 
 impl Display for Alarm {
@@ -283,68 +260,33 @@ impl Report {
         RoleFields::from(self.by_role).role
     }
 
-    pub(crate) fn mode(&self) -> Option<Mode> {
-        Some(self.summary.as_ref()?.mode)
-    }
-
+    /// Names the role of a server that serves, and otherwise its progress towards one.
     pub(crate) fn mode_name(&self) -> &'static str {
-        self.mode()
-            .map_or(ServerState::NotServing.name(), Mode::name)
+        match self.state {
+            ServerState::NotServing | ServerState::ReadOnly => self.state.name(),
+            ServerState::Syncing => Mode::Joining.name(),
+            _ => self.role().map_or(Mode::Looking, Mode::Serving).name(),
+        }
     }
 
-    /// This server's response to a status query.
-    pub(crate) fn to_lines(&self) -> String {
-        let Report {
-            process,
-            member,
-            state,
-            ..
-        } = self;
-        let version = base::version::FULL;
-        let zxid = self.zxid.unwrap_or_default();
-        let mut text = format!("Zookeeper version: {version}\nZxid: {zxid}\n");
-        text += &format!("Mode: {}\nState: {state}\n", self.mode_name());
-        text += &format!("Log wait: {}\n", process.log_wait.0.as_millis());
-        text.extend(self.epoch.map(|epoch| format!("Epoch: {}\n", epoch.0)));
-        text.extend(process.write_us.iter().map(|us| format!("Write: {us}\n")));
-        text.extend(process.fsync_us.iter().map(|us| format!("Fsync: {us}\n")));
-        if let Some((id, instance)) = member.id.zip(process.instance) {
-            text += &format!("Process: {id} {instance}\n");
-        }
-        if let Some((free, total)) = process.disk_space() {
-            text += &format!("Disk: {free} {total}\n");
-        }
-        if let Some(url) = &process.dashboard {
-            text += &format!("Dashboard: {url}\n");
-        }
-        if process.is_drained {
-            text += "Drained: true\n";
-        }
-        for kind in process.alarm_kinds() {
-            text += &format!("Alarm: {kind}\n");
-        }
-        // Ages rather than times, because the members' clocks may differ.
-        for &(id, since) in member.absences.iter().take(ABSENCES_MAX) {
-            text += &format!("Absent: {id} {}\n", (WallTime::now() - since).as_millis());
-        }
-        text.extend(member.history.as_ref().map(HistoryReport::to_string));
-        text
+    /// Parses the response to `rprt` or to a status query. The input is untrusted.
+    pub fn from_json(text: &str) -> Option<Report> {
+        serde_json::from_str(text).ok()
     }
 
-    /// Parses the response to `srvr` or to a status query. The input is untrusted.
-    pub fn from_lines(text: &str) -> Option<Report> {
+    /// Parses the response to `srvr`. The input is untrusted.
+    pub fn from_srvr(text: &str) -> Option<Report> {
         if text.starts_with(NOT_SERVING) {
             return Some(Report::default());
         }
-        let values = |name: &'static str| {
+        let value = |name: &str| {
             text.lines()
-                .filter_map(move |line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+                .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
         };
-        let value = |name| values(name).next();
         let number = |name| value(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let summary = Summary {
             version: value("Zookeeper version").map(str::to_owned),
-            mode: Mode::parse(value("Mode")?)?,
+            role: Some(Role::parse(value("Mode")?)?),
             zxid: parse_zxid(value("Zxid")?)?,
             nodes: number("Node count"),
             connections: number("Connections"),
@@ -352,38 +294,13 @@ impl Report {
             received: number("Received"),
             long_nodes: number(LONG_NODES),
         };
-        let (id, instance) = value("Process").and_then(pair).unzip();
-        let (disk_free_bytes, disk_total_bytes) = value("Disk").and_then(pair).unzip();
-        let absence =
-            |(id, age): (_, i64)| (age >= 0).then(|| (ServerId(id), WallTime::now() - millis(age)));
-        let absences = values("Absent").filter_map(pair).filter_map(absence);
-        let numbers = |name| Vec::from_iter(values(name).filter_map(|text| text.parse().ok()));
-        let brief = Report::from(summary);
-        Some(Report {
-            state: value("State").map_or(brief.state, |name| {
-                ServerState::parse(name).unwrap_or_default()
-            }),
-            epoch: value("Epoch").map_or(brief.epoch, |text| text.parse().ok().map(Epoch)),
-            process: ProcessReport {
-                instance,
-                disk_free_bytes,
-                disk_total_bytes,
-                log_wait: Millis(Duration::from_millis(number("Log wait"))),
-                write_us: numbers("Write"),
-                fsync_us: numbers("Fsync"),
-                alarms: values("Alarm").map(Alarm::named).collect(),
-                is_drained: value("Drained") == Some("true"),
-                dashboard: value("Dashboard").map(str::to_owned),
-                ..ProcessReport::default()
-            },
-            member: MemberReport {
-                id: id.map(ServerId),
-                absences: absences.collect(),
-                history: HistoryReport::find(text),
-                ..MemberReport::default()
-            },
-            ..brief
-        })
+        Some(summary.into())
+    }
+}
+
+impl Summary {
+    pub fn mode_name(&self) -> &'static str {
+        self.role.map_or(Mode::Looking, Mode::Serving).name()
     }
 }
 
@@ -405,7 +322,7 @@ impl From<Summary> for Report {
             Some((_, own)) => (own.split(',').next(), false),
             None => (full.split(['-', ',']).next(), true),
         };
-        let role = summary.mode.role();
+        let role = summary.role;
         let state = match role {
             None => ServerState::NotServing,
             Some(Role::ReadOnly) => ServerState::ReadOnly,
@@ -427,11 +344,6 @@ impl From<Summary> for Report {
             ..Report::default()
         }
     }
-}
-
-fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
-    let (first, second) = text.split_once(' ')?;
-    first.parse().ok().zip(second.parse().ok())
 }
 
 fn parse_zxid(text: &str) -> Option<Zxid> {
@@ -469,14 +381,14 @@ mod tests {
     fn java_is_read_from_srvr() {
         let srvr = "Zookeeper version: 3.9.5-abc, built on x\nReceived: 9\nConnections: 3\nZxid: 0x200000005\n\
                     Mode: leader\n";
-        let report = Report::from_lines(srvr).unwrap();
+        let report = Report::from_srvr(srvr).unwrap();
         assert!(report.is_java && report.is_in_quorum() && report.version == "3.9.5");
         assert_eq!((report.clients, report.epoch), (Some(2), Some(Epoch(2))));
         assert_eq!(
-            Report::from_lines(NOT_SERVING).unwrap().state,
+            Report::from_srvr(NOT_SERVING).unwrap().state,
             ServerState::NotServing
         );
-        assert!(Report::from_lines("HTTP/1.1 400 Bad Request").is_none());
+        assert!(Report::from_srvr("HTTP/1.1 400 Bad Request").is_none());
     }
 
     #[test]
@@ -503,13 +415,41 @@ mod tests {
             let report: Report = serde_json::from_str(&json.to_string()).unwrap();
             assert_eq!(serde_json::json!(report), json);
         }
-        let lines = format!(
-            "Zookeeper version: {}\nZxid: 0x1\nMode: looking\nState: looking\nLog wait: 3\nEpoch: 2\n\
-             Write: 900\nWrite: 700\nFsync: 400\nProcess: 1 7\nDisk: 5 10\n\
-             Dashboard: https://[::]:8080/\nDrained: true\nAlarm: no_quorum\n",
-            base::version::FULL
-        );
-        assert_eq!(Report::from_lines(&lines).unwrap().to_lines(), lines);
+        json["write_us"] = [900, 700].into();
+        json["fsync_us"] = [400].into();
+        json["dashboard"] = "https://[::]:8080/".into();
+        json["is_drained"] = true.into();
+        json["absences"] = [[2, 1000]].into();
+        let report: Report = serde_json::from_str(&json.to_string()).unwrap();
+        assert_eq!(serde_json::json!(report), json);
+    }
+
+    #[test]
+    fn history_survives_a_round_trip_unless_an_epoch_is_too_large() {
+        let mut report = Report {
+            zxid: Some(Zxid(1)),
+            ..Report::default()
+        };
+        report.member.history = Some(HistoryReport {
+            is_serving: false,
+            is_unused: true,
+            is_damaged: true,
+            accepted_epoch: Epoch(3),
+            current_epoch: Epoch(2),
+            last: Zxid::new(Epoch(2), 7),
+            voters: vec![ServerId(1), ServerId(4)],
+            record: proto::additions::identity::MemberRecord {
+                is_recovering: true,
+                ..Default::default()
+            },
+        });
+        let history = |text: &str| Report::from_json(text)?.member.history;
+        let response = serde_json::to_string(&report).unwrap();
+        assert_eq!(history(&response), report.member.history);
+        let huge_epoch = response.replace("epoch\":3", "epoch\":9223372036854775807");
+        for text in ["", "{}", &huge_epoch] {
+            assert_eq!(history(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What was slow, and why: a server's slow log as one user may see it, for `ferrokeeper slow` and the dashboard.
+//! Merges the members' slow logs and names the likely cause, for `ferrokeeper slow` and the dashboard.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 use base::time::WallTime;
 use datatree::auth::Id;
 use pipeline::Pipeline;
-use proto::additions::admin::{AdminCommand, AdminError};
 use serde::{Deserialize, Serialize};
 use telemetry::events::EventRecord;
 use telemetry::slow_log::{Cause, SlowRequest};
 
 use crate::access::history_filter;
-use crate::ensemble::responses::{Members, NoResponse, Responses, Sourced};
 use crate::events::{self, Line};
+use crate::query::{Inquiry, NoResponse, Query, Sourced, sourced};
 
 /// Keeps a response below a client's `jute.maxbuffer`.
 const REQUESTS_MAX: usize = 100;
 
-#[derive(Debug, Serialize, Deserialize)]
-struct SlowReport {
+/// One member's slow log, as one user may see it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SlowReport {
     /// The slowest requests.
     requests: Vec<SlowRequest>,
     /// Includes the requests that are not listed.
     counts: BTreeMap<Cause, u64>,
     /// The reason for the election that delayed a request longest.
     election: Option<String>,
-    /// A request that arrives during a pause is read afterwards, and so does not seem slow.
+    /// The member's pauses. A request that arrives during a pause is read afterwards, and so does not seem slow.
     pauses: Vec<EventRecord>,
 }
 
@@ -37,41 +37,36 @@ pub struct SlowRequests {
     pub requests: Vec<Sourced<SlowRequest>>,
     pub pauses: Vec<Line>,
     pub summary: String,
-    pub warnings: Vec<String>,
 }
 
-pub fn gather(members: &dyn Members, since: WallTime) -> Result<SlowRequests, NoResponse> {
-    let Responses { reports, warnings } =
-        Responses::<SlowReport>::collect(members, AdminCommand::SLOW, &since)?;
-    let pauses = reports
-        .iter()
-        .map(|(server, report)| (*server, report.pauses.clone()));
+pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests, NoResponse> {
+    let mut requests = Vec::new();
+    let mut pauses = Vec::new();
+    let mut counts = BTreeMap::new();
+    let mut election = None;
+    for Sourced { record, server } in inquiry.ask::<SlowReport>(Query::Slow { since })? {
+        requests.extend(sourced(server, record.requests));
+        pauses.extend(sourced(server, record.pauses));
+        election = election.or(record.election);
+        for (cause, count) in record.counts {
+            *counts.entry(cause).or_default() += count;
+        }
+    }
+    requests.sort_by_key(|request| Reverse(request.record.waited));
     let pauses = events::merge(pauses);
-    let mut summary = summary(reports.iter().map(|(_, report)| report));
+    let mut summary = summary(counts, election.as_deref());
     if let Some(pause) = events::longest_pause(&pauses) {
         summary += &format!(" {pause}");
     }
-    let mut requests = Vec::new();
-    for (server, report) in reports {
-        let records = report.requests.into_iter();
-        requests.extend(records.map(|record| Sourced { server, record }));
-    }
-    requests.sort_by_key(|request| Reverse(request.record.waited));
     Ok(SlowRequests {
         requests,
         pauses,
         summary,
-        warnings,
     })
 }
 
-pub(crate) fn execute(pipeline: &Pipeline, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
-    let report = report(pipeline, jute::from_slice(body)?, ids);
-    Ok(crate::json::encode(report))
-}
-
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
-fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowReport {
+pub(crate) fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowReport {
     let mut requests = pipeline.context.slow_log.requests();
     let mut counts = BTreeMap::new();
     requests.retain(|request| request.time >= since);
@@ -106,13 +101,7 @@ fn election_before(pipeline: &Pipeline, time: WallTime) -> Option<String> {
 }
 
 /// A sentence about the cause that delayed the most requests.
-fn summary<'a>(reports: impl IntoIterator<Item = &'a SlowReport>) -> String {
-    let mut counts = BTreeMap::<Cause, u64>::new();
-    let reports = Vec::from_iter(reports);
-    let election = reports.iter().find_map(|report| report.election.as_deref());
-    for (cause, count) in reports.iter().flat_map(|report| &report.counts) {
-        *counts.entry(*cause).or_default() += count;
-    }
+fn summary(counts: BTreeMap<Cause, u64>, election: Option<&str>) -> String {
     let all: u64 = counts.values().sum();
     let Some((cause, count)) = counts.into_iter().max_by_key(|(_, count)| *count) else {
         return "No wait above slowRequest.thresholdMs is on record for this period.".to_owned();

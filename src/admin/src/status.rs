@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use base::ids::{ServerId, Zxid};
-use base::time::{Millis, WallTime};
+use base::time::Millis;
 use config::{Config, MetricsProvider};
 use pipeline::Pipeline;
 use pipeline::role::Role as PipelineRole;
@@ -21,8 +21,7 @@ use crate::backup::Backup;
 use crate::clients::RecentRequests;
 use crate::pools::Pools;
 use crate::report::{
-    Alarm, Announced, MemberReport, Mode, ProcessReport, Report, Role, RoleFields, ServerState,
-    Summary,
+    Alarm, Announced, MemberReport, ProcessReport, Report, Role, RoleFields, ServerState, Summary,
 };
 
 /// The Java server's default trace mask.
@@ -104,20 +103,15 @@ impl Status {
         }
     }
 
-    /// `role` is what the caller has seen, so that one response does not mix two roles.
+    /// Reads the figures of `srvr`. `role` is what the caller has seen, so that one response does not mix two roles.
     pub(crate) fn summary(&self, role: Option<Role>) -> Summary {
-        let mode = match role {
-            Some(role) => Mode::Serving(role),
-            None if self.peer().is_some_and(|peer| peer.leader.is_some()) => Mode::Joining,
-            None => Mode::Looking,
-        };
         let tree = self.pipeline.tree();
         let zxid = tree.last_zxid();
         let nodes = tree.node_count() as u64 + 1;
         drop(tree);
         Summary {
             version: Some(base::version::FULL.to_owned()),
-            mode,
+            role,
             zxid,
             nodes,
             connections: self.pipeline.connections.count() as u64,
@@ -127,49 +121,13 @@ impl Status {
         }
     }
 
-    /// What a status query on the election port gets. Does not walk the connections, and checks no ACL.
-    pub(crate) fn brief_report(&self, role: Option<Role>) -> Report {
-        let disks = self
-            .directories()
-            .into_iter()
-            .filter_map(|dir| disk_space(&dir.join(storage::java::VERSION_DIR)));
-        let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
-        let absences = self.member.iter().flat_map(|member| member.absences());
-        let since = |(id, age): (_, Duration)| (id, WallTime::now() - age);
-        let alarms = self.pipeline.alarms.list();
-        let position = self.member.as_ref().map(|member| member.position());
-        Report {
-            state: self.state(role, position.as_ref()),
-            epoch: position.and_then(|position| position.epoch),
-            process: ProcessReport {
-                instance: Some(self.instance),
-                disk_free_bytes,
-                disk_total_bytes,
-                log_wait: Millis(self.pipeline.sync.is_busy_for()),
-                write_us: self.pipeline.stats.recent_writes.means_us(),
-                fsync_us: self.pipeline.stats.recent_syncs.means_us(),
-                alarms: alarms
-                    .iter()
-                    .map(|alarm| Alarm::named(alarm.kind.name()))
-                    .collect(),
-                is_drained: self.pipeline.context.drain.is_on(),
-                dashboard: self.dashboard.get().cloned(),
-                ..ProcessReport::default()
-            },
-            member: MemberReport {
-                id: self.member_id(),
-                absences: absences.map(since).collect(),
-                ..MemberReport::default()
-            },
-            ..self.summary(role).into()
-        }
-    }
-
-    /// Everything but the history, for which the log must be read.
+    /// Describes this server, except for the history and the dashboard's URL, which only a status query gets.
     pub(crate) fn report(&self) -> Report {
         let pipeline = &self.pipeline;
         let position = self.member.as_ref().map(|member| member.position());
-        let mut report = self.brief_report(self.role());
+        let role = self.role();
+        let mut report = Report::from(self.summary(role));
+        report.state = self.state(role, position.as_ref());
         // Without Java's second root.
         report.nodes = report.nodes.map(|nodes| nodes - 1);
         let connections = pipeline.connections.all();
@@ -177,13 +135,25 @@ impl Status {
         report.clients = Some(clients.count() as u64);
         let memory = &pipeline.sample_memory().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
+        let disks = self
+            .directories()
+            .into_iter()
+            .filter_map(|dir| disk_space(&dir.join(storage::java::VERSION_DIR)));
+        let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
         report.process = ProcessReport {
+            instance: Some(self.instance),
+            disk_free_bytes,
+            disk_total_bytes,
+            log_wait: Millis(pipeline.sync.is_busy_for()),
+            write_us: pipeline.stats.recent_writes.means_us(),
+            fsync_us: pipeline.stats.recent_syncs.means_us(),
+            is_drained: pipeline.context.drain.is_on(),
             outage: self.outage(),
             memory_used_bytes: Some(memory.used() as u64),
             memory_limit_bytes: Some(memory.limit() as u64),
             alarms: self.alarms(),
             is_tls_only: has_secure.then_some(!has_plain),
-            ..report.process
+            dashboard: None,
         };
         if let Some((member, position)) = self.member.as_ref().zip(position) {
             let fields = RoleFields {
@@ -198,12 +168,16 @@ impl Status {
                 plain: at.plain,
                 secure: at.secure,
             });
+            let absences = member.absences().into_iter();
+            report.epoch = position.epoch;
             report.member = MemberReport {
+                id: self.member_id(),
+                absences: absences.map(|(id, age)| (id, Millis(age))).collect(),
                 ensemble: position.ensemble,
                 reconfig_enabled: Some(position.is_reconfig_enabled),
                 membership: Some(position.membership),
                 client_addresses: addresses.collect(),
-                ..report.member
+                history: None,
             };
         }
         report
@@ -229,12 +203,13 @@ impl Status {
         }
     }
 
-    /// With the descriptions that a stranger may see.
+    /// Lists the alarms, with the descriptions that a stranger may see.
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let alarms = self.pipeline.alarms.list().into_iter().map(|alarm| Alarm {
             since: alarm.since.to_string(),
             text: alarm.describe(|path| is_public(&self.pipeline, path)),
-            ..Alarm::named(alarm.kind.name())
+            name: alarm.kind.to_string(),
+            severity: alarm.kind.severity().to_string(),
         });
         alarms.collect()
     }

@@ -40,6 +40,14 @@ pub fn parse(text: &str, mut complain: impl FnMut(String)) -> Option<Acl<'static
     Some(entry(scheme, id, perms))
 }
 
+/// Parses one entry, and fails where [`parse`] would only complain.
+pub fn parse_strictly(text: &str) -> Result<Acl<'static>, String> {
+    let mut complaint = None;
+    let entry = parse(text, |why| complaint = Some(why));
+    let entry = entry.filter(|_| complaint.is_none());
+    entry.ok_or_else(|| complaint.unwrap_or_default())
+}
+
 /// Parses entries that are separated by commas.
 pub fn parse_list(text: &str, mut complain: impl FnMut(String)) -> Vec<Acl<'static>> {
     let parse = |entry| parse(entry, &mut complain);

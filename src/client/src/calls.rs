@@ -59,16 +59,12 @@ impl Client {
 
     /// The path as the server sees it.
     pub fn prepend_chroot(&self, path: &str) -> String {
-        match (&self.chroot, path) {
-            (None, path) => path.to_owned(),
-            (Some(chroot), "/") => chroot.clone(),
-            (Some(chroot), path) => format!("{chroot}{path}"),
-        }
+        self.servers.absolute(path)
     }
 
     /// Strips the chroot from a server path.
     pub(super) fn strip_chroot(&self, path: &str) -> String {
-        let chroot = self.chroot.as_deref().unwrap_or_default();
+        let chroot = self.servers.chroot.as_deref().unwrap_or_default();
         path.strip_prefix(chroot).unwrap_or(path).to_owned()
     }
 

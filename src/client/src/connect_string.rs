@@ -38,6 +38,15 @@ impl ConnectString {
         }
     }
 
+    /// Returns a client's path as the server sees it.
+    pub fn absolute(&self, path: &str) -> String {
+        match (&self.chroot, path) {
+            (None, path) => path.to_owned(),
+            (Some(chroot), "/") => chroot.clone(),
+            (Some(chroot), path) => format!("{chroot}{path}"),
+        }
+    }
+
     /// A server's path as this client sees the path. `None` for a path outside the chroot.
     pub fn relative(&self, path: &str) -> Option<String> {
         match path.strip_prefix(self.chroot.as_deref().unwrap_or_default())? {
@@ -159,5 +168,13 @@ mod tests {
         for text in ["", "/x", ",", "a:x", "a:65536", ":1", "a/x/", "a//x"] {
             assert!(ConnectString::parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn chroot_is_stripped() {
+        let servers = ConnectString::parse("a/c").expect("it is valid");
+        assert_eq!(servers.relative("/c").as_deref(), Some("/"));
+        assert_eq!(servers.relative("/c/a").as_deref(), Some("/a"));
+        assert_eq!(servers.relative("/config/a"), None);
     }
 }

@@ -116,7 +116,7 @@ pub struct Client {
     shared: Arc<Shared>,
     requests: Option<mpsc::Sender<QueuedRequest>>,
     thread: Option<JoinHandle<()>>,
-    chroot: Option<String>,
+    servers: ConnectString,
     by_tls: bool,
 }
 
@@ -132,12 +132,12 @@ impl Client {
     }
 
     fn begin_with(options: Options, listener: Listener, password: &[u8]) -> io::Result<Client> {
-        let chroot = options.servers.chroot.clone();
+        let servers = options.servers.clone();
         let by_tls = options.tls.is_some();
         let shared = Arc::new(Shared {
             state: Mutex::new(ClientState::Connecting),
             session_id: Mutex::new(SessionId::NONE),
-            watches: Mutex::new(Watches::new(chroot.clone())),
+            watches: Mutex::default(),
             listener,
             last_failure: Mutex::new(None),
             closing: Notify::new(),
@@ -158,7 +158,7 @@ impl Client {
             shared,
             requests: Some(requests),
             thread: Some(thread),
-            chroot,
+            servers,
             by_tls,
         })
     }

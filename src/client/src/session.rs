@@ -163,7 +163,12 @@ impl Session {
 
     /// `path` includes the chroot.
     fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: Zxid) {
-        let path = path.map(|path| self.shared.watches.lock().shown(path).to_owned());
+        let path = path.map(|path| {
+            self.options
+                .servers
+                .relative(path)
+                .unwrap_or(path.to_owned())
+        });
         (self.shared.listener)(WatchedEvent {
             state,
             kind,

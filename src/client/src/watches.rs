@@ -33,19 +33,12 @@ pub(crate) enum Registration {
     },
 }
 
+#[derive(Default)]
 pub(crate) struct Watches {
-    chroot: Option<String>,
     sets: [BTreeSet<String>; 5],
 }
 
 impl Watches {
-    pub(crate) fn new(chroot: Option<String>) -> Watches {
-        Watches {
-            chroot,
-            sets: Default::default(),
-        }
-    }
-
     fn set(&mut self, kind: WatchKind) -> &mut BTreeSet<String> {
         &mut self.sets[kind as usize]
     }
@@ -113,15 +106,6 @@ impl Watches {
         is_watched || (is_below && kind != EventType::NODE_CHILDREN_CHANGED)
     }
 
-    /// The path without the chroot.
-    pub(crate) fn shown<'a>(&self, path: &'a str) -> &'a str {
-        match self.chroot.as_ref().and_then(|top| path.strip_prefix(top)) {
-            Some("") => "/",
-            Some(inside) if inside.starts_with('/') => inside,
-            _ => path,
-        }
-    }
-
     /// The packets that re-register the watches on a new connection.
     pub(crate) fn set_watches_packets(&self, zxid: Zxid) -> Vec<SetWatches2<'static>> {
         let mut packets = Vec::new();
@@ -167,7 +151,7 @@ mod tests {
 
     #[test]
     fn standard_watch_fires_once() {
-        let mut watches = Watches::new(None);
+        let mut watches = Watches::default();
         add(&mut watches, WatchKind::Data, "/a");
         assert!(!watches.fire(EventType::NODE_CHILDREN_CHANGED, "/a"));
         assert!(!watches.fire(EventType::NODE_DATA_CHANGED, "/b"));
@@ -177,7 +161,7 @@ mod tests {
 
     #[test]
     fn persistent_and_recursive_watches_keep_firing() {
-        let mut watches = Watches::new(None);
+        let mut watches = Watches::default();
         add(&mut watches, WatchKind::Persistent, "/p");
         add(&mut watches, WatchKind::Recursive, "/r");
         for _ in 0..2 {
@@ -192,7 +176,7 @@ mod tests {
 
     #[test]
     fn removal_reports_removed_watches() {
-        let mut watches = Watches::new(None);
+        let mut watches = Watches::default();
         let remove = |local| Registration::Remove {
             kinds: &[WatchKind::Data, WatchKind::Exists, WatchKind::Children],
             path: "/a".to_owned(),
@@ -220,7 +204,7 @@ mod tests {
 
     #[test]
     fn set_watches_packets_are_bounded() {
-        let mut watches = Watches::new(None);
+        let mut watches = Watches::default();
         assert!(watches.set_watches_packets(Zxid(7)).is_empty());
         let long = "x".repeat(1000);
         for i in 0..300 {
@@ -233,13 +217,5 @@ mod tests {
         assert_eq!(packets.iter().map(paths).sum::<usize>(), 300);
         let last = packets.last().unwrap();
         assert_eq!(last.persistent_recursive_watches.as_ref().unwrap().len(), 1);
-    }
-
-    #[test]
-    fn chroot_is_stripped() {
-        let watches = Watches::new(Some("/c".to_owned()));
-        assert_eq!(watches.shown("/c"), "/");
-        assert_eq!(watches.shown("/c/a"), "/a");
-        assert_eq!(watches.shown("/config/a"), "/config/a");
     }
 }

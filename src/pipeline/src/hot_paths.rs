@@ -43,7 +43,7 @@ pub struct HotPaths {
     intervals: Mutex<VecDeque<Interval>>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct HotPath {
     /// `/parent/*` stands for children that are too many, or too rarely requested, to be listed one by one.
     pub path: Box<str>,

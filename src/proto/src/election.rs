@@ -17,9 +17,8 @@ pub const ANONYMOUS: ServerId = ServerId(i64::MAX);
 /// Sent instead of the initial message to query another server's status. Servers without this extension see an unknown
 /// protocol version.
 pub const QUESTION: [u8; 8] = *b"\xffhow are";
-/// Sent instead of the initial message to relay a request: see `net::election::relay`.
-pub const OFFER: [u8; 8] = *b"\xffoffer  ";
-pub const FETCH: [u8; 8] = *b"\xfffetch  ";
+/// Sent instead of the initial message to relay a dashboard's query: see `net::election::ask`.
+pub const RELAY: [u8; 8] = *b"\xffrelay  ";
 
 /// The initial message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

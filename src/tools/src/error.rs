@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
+use admin::query::NoResponse;
+
 pub(crate) const FAILED: u8 = 1;
 pub(crate) const WRONG: u8 = 2;
 
@@ -58,6 +60,13 @@ impl Error {
 impl From<String> for Error {
     fn from(text: String) -> Error {
         Error::failed(text)
+    }
+}
+
+impl From<NoResponse> for Error {
+    fn from(error: NoResponse) -> Error {
+        let lines = Vec::from_iter(error.0.iter().map(|line| crate::text::escaped(line)));
+        Error::failed(lines.join("\n"))
     }
 }
 

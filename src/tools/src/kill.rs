@@ -4,8 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use admin::ensemble::in_parallel;
-use admin::ensemble::responses::AskError;
-use admin::ensemble::survey::{Member, Survey};
+use admin::ensemble::survey::{AskError, Member, Survey};
 use admin::report::Role;
 use base::ids::SessionId;
 use clap::Args;

@@ -8,25 +8,21 @@ mod bench;
 mod chown;
 mod data;
 mod dev;
+mod diagnose;
 mod digest;
 pub mod ensemble;
 mod error;
-mod events;
 mod export;
 mod history;
 mod install;
 mod kill;
 mod leader;
-mod lock;
 mod log_level;
 mod output;
 mod progress;
 pub mod recover;
 mod remote;
-mod responses;
-mod session;
 pub mod shell;
-mod slow;
 mod staging;
 mod status;
 #[cfg(test)]
@@ -71,17 +67,17 @@ pub enum Tool {
     /// Make the digest of a password, for superDigest or an ACL
     Digest(digest::DigestArgs),
     /// Show why a session ended and whose it was, or list the sessions that expired
-    Session(Box<session::SessionArgs>),
+    Session(Box<diagnose::SessionArgs>),
     /// Show the busiest clients, hosts and paths of all members
     Top(Box<top::TopArgs>),
     /// Show the log level of the members, or raise it for a limited time
     LogLevel(Box<log_level::LogLevelArgs>),
     /// Show who holds a lock, who waits for the lock, and who watches the path
-    Lock(Box<lock::LockArgs>),
+    Lock(Box<diagnose::LockArgs>),
     /// Show the elections, pauses and alarms of all members, in the order of time
-    Events(Box<events::EventsArgs>),
+    Events(Box<diagnose::EventsArgs>),
     /// Show which requests were slow, and what they waited for
-    Slow(Box<slow::SlowArgs>),
+    Slow(Box<diagnose::SlowArgs>),
     /// Measure, search, dump and load subtrees, of a server or of a backup
     #[command(subcommand)]
     Tree(Box<tree::TreeTool>),
@@ -127,12 +123,12 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Recover(arguments) => recover::files::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::History(arguments) => history::run(arguments, environment),
-        Tool::Session(arguments) => session::run(arguments, environment),
+        Tool::Session(arguments) => diagnose::session(arguments, environment),
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),
-        Tool::Lock(arguments) => lock::run(arguments, environment),
-        Tool::Events(arguments) => events::run(arguments, environment),
-        Tool::Slow(arguments) => slow::run(arguments, environment),
+        Tool::Lock(arguments) => diagnose::lock(arguments, environment),
+        Tool::Events(arguments) => diagnose::events(arguments, environment),
+        Tool::Slow(arguments) => diagnose::slow(arguments, environment),
         Tool::Tree(tool) => tree::run(tool, environment),
         Tool::Ensemble(arguments) => ensemble::run(arguments, environment),
     }

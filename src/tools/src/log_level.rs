@@ -118,8 +118,8 @@ fn ask(remote: &Remote, member: &Member, request: &LogLevelRequest) -> Result<Lo
     if member.is_java() {
         bail!("a Java server takes its log level from logback.xml");
     }
-    let address = member.serving_address().map_err(Error::failed)?;
-    let client = remote.session_at(std::slice::from_ref(address))?;
+
+    let client = remote.admin_session(member).map_err(Error::failed)?;
     let response = client.ask(AdminCommand::LOG_LEVEL, request);
     response.map_err(Error::failed)
 }
@@ -138,7 +138,7 @@ fn describe(state: &LogLevelResponse) -> String {
 }
 
 fn json(member: &Member, result: &Result<LogLevelResponse>) -> Value {
-    let id = member.id.map(|id| id.0);
+    let id = member.id;
     match result {
         Ok(state) => json!({
             "id": id,

@@ -8,9 +8,9 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use admin::ensemble::responses::AskError;
-use admin::ensemble::survey::Member;
+use admin::ensemble::survey::{AskError, Member};
 pub(crate) use admin::ensemble::{Address, in_parallel};
+use admin::query::Query;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, ValueHint};
@@ -20,8 +20,10 @@ use client::tls::{ClientTls, Properties};
 use client::{Client, ClientState, Listener, Options, four_letter};
 use config::Config;
 use proto::ErrorCode;
+use proto::additions::admin::AdminCommand;
 use proto::four_letter::Command;
 use proto::membership::Membership;
+use serde::de::DeserializeOwned;
 
 use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
@@ -387,6 +389,12 @@ impl Remote {
             self.members_tls.clone()
         }
     }
+}
+
+/// Sends a query to the member at which the client has its session.
+pub(crate) fn query<T: DeserializeOwned>(client: &Client, query: &Query) -> Result<T, AskError> {
+    let response = client.admin(AdminCommand::QUERY, &serde_json::to_vec(query)?)?;
+    Ok(serde_json::from_slice(&response)?)
 }
 
 fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {

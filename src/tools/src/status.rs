@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use admin::report::{Alarm, LONG_NODES, Report};
+use admin::report::{LONG_NODES, Report};
 use clap::Args;
 use client::four_letter;
 use client::tls::ClientTls;
@@ -86,17 +86,21 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
     }
     let ask = |command| four_letter::ask((host, port), tls, command);
     let srvr = ask(Command::Srvr);
-    let report = srvr.as_deref().ok().and_then(Report::from_lines);
+    let report = srvr.as_deref().ok().and_then(Report::from_srvr);
     // Java logs a warning about a command that it does not know.
-    let alrm = match &report {
-        Some(report) if !report.is_java => ask(Command::Alrm).unwrap_or_default(),
+    let ask_ours = |command| match &report {
+        Some(report) if !report.is_java => ask(command).unwrap_or_default(),
         _ => String::new(),
     };
-    let alarms = Vec::from_iter(alrm.lines().filter_map(Alarm::parse));
+    let full = Report::from_json(&ask_ours(Command::Rprt));
+    let alarms = full.unwrap_or_default().process.alarms;
     let alarm_lines = String::from_iter(alarms.iter().map(|alarm| format!("\n{alarm}")));
     let Some(summary) = report.as_ref().and_then(|report| report.summary.as_ref()) else {
-        let why = match report {
-            Some(_) => format!("Error contacting service: {}.", four_letter::outage(&alrm)),
+        let why = match &report {
+            Some(_) => format!(
+                "Error contacting service: {}.",
+                four_letter::outage(&ask_ours(Command::Alrm))
+            ),
             None => explain(srvr, (host, port), is_secure),
         };
         if !json {
@@ -108,7 +112,7 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
     if json {
         let line = json!({
             "server": format!("{host}:{port}"),
-            "mode": summary.mode.name(),
+            "mode": summary.mode_name(),
             "version": summary.version,
             "zxid": summary.zxid.to_string(),
             "connections": summary.connections.to_string(),
@@ -125,7 +129,7 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
         writeln!(
             out,
             "Mode: {}{long_nodes}{alarm_lines}",
-            summary.mode.name()
+            summary.mode_name()
         )?;
     }
     Ok(None)

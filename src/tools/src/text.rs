@@ -19,6 +19,11 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{value:.decimals$} {unit}")
 }
 
+/// A table's cell for a value that may be missing.
+pub(crate) fn cell(value: Option<impl ToString>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
 /// Aligned columns under a line of headings. `Display` ends each line with a newline.
 pub(crate) struct Table {
     is_right_aligned: Vec<bool>,

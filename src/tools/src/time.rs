@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin::events::Period;
+use admin::query::Period;
 use base::time::WallTime;
 use base::timestamp;
 use clap::Args;
@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15:04, 15m, 2h or 3d \
                      ago, or milliseconds since 1970";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct PeriodArgs {
     /// Only since this time: 2026-11-21T15:04:05, 15:04, or 15m, 2h, 3d ago
     #[arg(long, value_name = "TIME", value_parser = parse)]

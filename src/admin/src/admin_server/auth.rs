@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use config::ClientAuth;
-use datatree::access::{Forbidden, NEEDS_SUPER_USER};
+use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
 use datatree::auth::{AuthOutcome, Id, Providers, scheme};
 use net::http::{HttpRequest, StatusCode};
 use security::tls::names;
+use serde::{Deserialize, Serialize};
 
 use crate::access;
 use crate::status::Status;
@@ -36,10 +37,53 @@ impl Denied {
     }
 }
 
-pub(super) fn identities(status: &Status, request: &HttpRequest) -> Result<Vec<Id>, Denied> {
+/// The user of an HTTP request.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Viewer {
+    /// The user's address, which only decides whose turn it is in a pool. An `ip` identity is among `ids`.
+    pub remote: IpAddr,
+    has_certificate: bool,
+    pub ids: Vec<Id>,
+}
+
+impl Viewer {
+    /// Authenticates the user. A request without the header has no identities.
+    pub(super) fn of(status: &Status, request: &HttpRequest) -> Result<Viewer, Denied> {
+        let ids = match request.head.header("authorization") {
+            None => Vec::new(),
+            Some(given) => identities(status, request, given)?,
+        };
+        Ok(Viewer {
+            remote: request.remote.ip(),
+            has_certificate: !request.certificates.is_empty(),
+            ids,
+        })
+    }
+
+    /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
+    pub(super) fn could_use_client_port(&self, status: &Status) -> bool {
+        let [plain_port, _] = status.client_ports();
+        let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
+        let needs_certificate =
+            only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
+        let passes_tls = self.has_certificate || !needs_certificate;
+        access::is_super(&self.ids) || passes_tls && access::is_served(&status.pipeline, &self.ids)
+    }
+
+    pub(super) fn authorize(&self, status: &Status, right: Right) -> Result<(), Forbidden> {
+        if !self.could_use_client_port(status) {
+            return Err(Forbidden::NoAdministrator);
+        }
+        status
+            .pipeline
+            .user(&self.ids)
+            .authorize(right, status.pipeline.tree())
+    }
+}
+
+fn identities(status: &Status, request: &HttpRequest, given: &str) -> Result<Vec<Id>, Denied> {
     let providers = &status.pipeline.rules().providers;
-    let given = request.head.header("authorization");
-    let given = given.ok_or(Denied::Missing)?;
+
     let (scheme, credential) = parts(given).ok_or(Denied::NotAuthenticated)?;
     let ids = match scheme {
         scheme::X509 if providers.has_scheme(scheme) => {
@@ -63,15 +107,6 @@ pub(super) fn identities(status: &Status, request: &HttpRequest) -> Result<Vec<I
         return Err(Denied::NotAuthenticated);
     }
     Ok(ids)
-}
-
-/// Whether this user could connect to a client port. No one else may read or write data over HTTP.
-pub(super) fn could_use_client_port(status: &Status, has_certificate: bool, ids: &[Id]) -> bool {
-    let [plain_port, _] = status.client_ports();
-    let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
-    let needs_certificate = only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
-    let passes_tls = has_certificate || !needs_certificate;
-    access::is_super(ids) || passes_tls && access::is_served(&status.pipeline, ids)
 }
 
 /// Splits the header into a scheme and an optional credential, separated by one space.

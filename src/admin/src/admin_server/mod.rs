@@ -257,13 +257,13 @@ impl AdminServer {
     }
 
     async fn authorize(&self, request: &HttpRequest, right: Right) -> Result<(), Denied> {
-        let pipeline = self.status.pipeline.clone();
-        let ids = auth::identities(&self.status, request)?;
-        let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
-        if !auth::could_use_client_port(&self.status, !request.certificates.is_empty(), &ids) {
-            return refused;
+        let status = self.status.clone();
+        let viewer = auth::Viewer::of(&status, request)?;
+        if viewer.ids.is_empty() {
+            return Err(Denied::Missing);
         }
-        let check = move || pipeline.user(&ids).authorize(right, pipeline.tree());
+        let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
+        let check = move || viewer.authorize(&status, right);
         let pool = &self.status.pools.cheap;
         let checked = pool.run(request.remote.ip(), check).await;
         checked.map_or(refused, |result| result.map_err(Denied::Forbidden))
@@ -358,14 +358,12 @@ impl AdminServer {
             Err(e) => {
                 metrics.restore_error_count.increment();
                 tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
-                if e.kind() == std::io::ErrorKind::OutOfMemory {
-                    return bare(
-                        StatusCode::INTERNAL_SERVER_ERROR,
-                        command.name(),
-                        Some(&e.to_string()),
-                    );
-                }
-                bare_response(StatusCode::INTERNAL_SERVER_ERROR)
+                let why = (e.kind() == std::io::ErrorKind::OutOfMemory).then(|| e.to_string());
+                bare(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    command.name(),
+                    why.as_deref(),
+                )
             }
         }
     }

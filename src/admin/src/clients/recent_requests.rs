@@ -1,4 +1,4 @@
-//! A client's recent request count is the current total minus the total one to two minutes ago.
+//! Measures each client's recent rate of requests: the current total minus the total one to two minutes ago.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;

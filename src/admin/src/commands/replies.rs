@@ -12,7 +12,7 @@ use pipeline::connection::client::Client;
 use proto::membership::{HostText, PeerAddress};
 use serde::Serialize;
 use serde_json::{Value, json};
-use telemetry::{metrics, process};
+use telemetry::process;
 
 use crate::gauges;
 use crate::json::merged;
@@ -169,10 +169,7 @@ pub(super) fn monitor(status: &Status, _: &Arguments) -> Value {
     if let Some(peer) = status.peer() {
         out["peer_state"] = peer.peer_state().into();
     }
-    let mut sink = |name: &str, value| match value {
-        metrics::Value::Int(value) => out[name] = value.into(),
-        metrics::Value::Float(value) => out[name] = value.into(),
-    };
+    let mut sink = |name: &str, value| out[name] = json!(value);
     gauges::monitor(status, &status.summary(role), &mut sink);
     out
 }
@@ -284,12 +281,12 @@ pub(super) fn watches_by_path(status: &Status, _: &Arguments) -> Value {
     Value::from_iter([("path_to_session_ids", grouped(groups, WATCHES_MAX))])
 }
 
-/// An object that maps each heading to its items, with at most `left` items in all.
 /// Java's AdminServer shows session ids in decimal, also as keys.
 fn in_decimal<T>((session, items): (SessionId, T)) -> (i64, T) {
     (session.0, items)
 }
 
+/// An object that maps each heading to its items, with at most `left` items in all.
 fn grouped(
     groups: impl IntoIterator<Item = (impl ToString, Vec<impl Serialize>)>,
     mut left: usize,

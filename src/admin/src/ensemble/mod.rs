@@ -1,8 +1,7 @@
-//! The ensemble as a whole: the code that the command line and the dashboard share to ask all members, and to judge
-//! their reports. Knows no network: the tools ask on the client port, and the dashboard on the election port.
+//! Finds the members of an ensemble, and judges the ensemble's health by their reports. The tools and the dashboard share
+//! this code, which knows no network: the tools ask on the client port, and the dashboard on the election port.
 
 mod directory;
-pub mod responses;
 pub mod survey;
 pub mod verdict;
 

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use base::ids::{ServerId, Zxid};
+use proto::additions::admin::AdminError;
 use proto::membership::Membership;
 
 use super::directory::Directory;
-use super::responses::AskError;
 use super::{Address, in_parallel};
-use crate::events::server_name;
 use crate::report::{Report, Role, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
@@ -46,6 +45,25 @@ pub enum NoReport {
     OtherServer(ServerId),
     #[error("a member of another ensemble responds")]
     OtherEnsemble,
+}
+
+/// Why one member has not executed an administrative request.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    #[error(transparent)]
+    NoReport(#[from] NoReport),
+    #[error("does not serve clients ({0})")]
+    NotServing(ServerState),
+    #[error("a Java server cannot answer this question")]
+    Java,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    #[error(transparent)]
+    Request(#[from] AdminError),
+    #[error(transparent)]
+    Response(#[from] serde_json::Error),
 }
 
 /// Asks single servers, at their client ports.
@@ -154,6 +172,10 @@ impl Member {
     pub fn is_java(&self) -> bool {
         self.reported().is_some_and(|report| report.is_java)
     }
+}
+
+pub(crate) fn server_name(server: Option<ServerId>) -> String {
+    server.map_or_else(|| "the server".to_owned(), |id| format!("server {id}"))
 }
 
 impl Survey {

@@ -145,7 +145,7 @@ fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut Stri
     writeln!(out, "Connections: {}", summary.connections)?;
     writeln!(out, "Outstanding: {}", summary.outstanding)?;
     writeln!(out, "Zxid: {}", summary.zxid)?;
-    writeln!(out, "Mode: {}", summary.mode.name())?;
+    writeln!(out, "Mode: {}", summary.mode_name())?;
     writeln!(out, "Node count: {}", summary.nodes)?;
     if let Some([last, min, max]) = status.proposal_sizes() {
         writeln!(out, "Proposal sizes last/min/max: {last}/{min}/{max}")?;
@@ -331,7 +331,7 @@ pub(super) fn watches(
 fn monitor(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result {
     let summary = status.summary(role);
     writeln!(out, "zk_version\t{}", version::FULL)?;
-    writeln!(out, "zk_server_state\t{}", summary.mode.name())?;
+    writeln!(out, "zk_server_state\t{}", summary.mode_name())?;
     if let Some(peer) = status.peer() {
         writeln!(out, "zk_peer_state\t{}", peer.peer_state())?;
     }

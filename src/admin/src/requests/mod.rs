@@ -7,7 +7,6 @@ pub mod backup;
 mod drain;
 mod kill;
 mod log_level;
-mod top;
 
 use std::sync::{Arc, Weak};
 
@@ -18,11 +17,16 @@ use pipeline::admin::{AdminRequest, Administration};
 use pipeline::job::{self, Job};
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use self::backup::RemoteBackups;
+use crate::query::Query;
 use crate::status::Status;
-use crate::{clients, events, lock, sessions, slow};
+use crate::{clients, lock, sessions, slow};
+
+/// Limit on a query, which is parsed before its sender is authorized.
+const QUERY_BYTES_MAX: usize = 64 << 10;
 
 const KILL_STEPS: [AdminCommand; 3] = [
     AdminCommand::REVOKE_SESSION,
@@ -57,19 +61,27 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
     let Some(status) = status.upgrade() else {
         return;
     };
-    let pool = pool_for(&status, request.command);
+    let is_query = request.command == AdminCommand::QUERY && request.body.len() <= QUERY_BYTES_MAX;
+    let query = is_query
+        .then(|| serde_json::from_slice(&request.body).ok())
+        .flatten();
+    let pool = match &query {
+        Some(query) => pool_for(&status, query),
+        None if request.command == AdminCommand::BACKUP => status.pools.expensive.clone(),
+        None => status.pools.cheap.clone(),
+    };
     let remote = request.client.remote.ip();
     let respond = move || {
-        let result = execute(&status, &backups, &request);
+        let result = execute(&status, &backups, &request, query);
         status.pipeline.complete_admin(&request.client, &result);
     };
     // Fails only while the server stops, which closes the connection.
     let _ = pool.run(remote, respond).await;
 }
 
-pub(crate) fn pool_for(status: &Status, command: AdminCommand) -> Arc<FairSemaphore> {
-    match command {
-        AdminCommand::BACKUP | AdminCommand::SESSION => status.pools.expensive.clone(),
+pub(crate) fn pool_for(status: &Status, query: &Query) -> Arc<FairSemaphore> {
+    match query {
+        Query::FindSessions { .. } | Query::ClientLog { .. } => status.pools.expensive.clone(),
         _ => status.pools.cheap.clone(),
     }
 }
@@ -78,6 +90,7 @@ fn execute(
     status: &Status,
     backups: &RemoteBackups,
     request: &AdminRequest,
+    query: Option<Query>,
 ) -> Result<Vec<u8>, AdminError> {
     let right = match request.command {
         AdminCommand::BACKUP => Right::ReadHistory,
@@ -97,29 +110,30 @@ fn execute(
     })?;
     match request.command {
         AdminCommand::BACKUP => backups.execute(status, request, applied),
-        AdminCommand::TOP => top::execute(&status.pipeline, request),
+        AdminCommand::QUERY => {
+            let query = query.ok_or(AdminError::Code(ErrorCode::MARSHALLING_ERROR))?;
+            let response = answer(status, query, &request.ids).map_err(AdminError::Refused)?;
+            Ok(response.to_string().into())
+        }
         AdminCommand::REBALANCE => drain::rebalance(&status.pipeline, request),
         AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         command if KILL_STEPS.contains(&command) => kill::execute(&status.pipeline, request),
-        command => query(status, command, &request.body, &request.ids),
+        _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
     }
 }
 
-/// The commands that change nothing, and that the dashboard sends too. The caller has checked [`Right::Operate`].
-pub(crate) fn query(
-    status: &Status,
-    command: AdminCommand,
-    body: &[u8],
-    ids: &[Id],
-) -> Result<Vec<u8>, AdminError> {
-    match command {
-        AdminCommand::SESSION => sessions::execute(status, body, ids),
-        AdminCommand::CLIENTS => clients::execute(status, body),
-        AdminCommand::EVENTS => Ok(events::execute(&status.pipeline)),
-        AdminCommand::LOCK => lock::execute(&status.pipeline, body, ids),
-        AdminCommand::SLOW => slow::execute(&status.pipeline, body, ids),
-        _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
-    }
+/// Answers a query from a tool or a dashboard, or says why not. The caller has checked [`Right::Operate`].
+pub(crate) fn answer(status: &Status, query: Query, ids: &[Id]) -> Result<Value, String> {
+    let pipeline = &status.pipeline;
+    Ok(match query {
+        Query::Events => json!(pipeline.context.events.list()),
+        Query::Slow { since } => json!(slow::report(pipeline, since, ids)),
+        Query::Lock { path, sessions } => json!(lock::report(pipeline, &path, sessions, ids)?),
+        Query::FindSessions { who, period } => json!(sessions::find(status, &who, period)),
+        Query::ClientLog { sessions } => json!(sessions::entries(status, &sessions, ids)),
+        Query::Clients { order, offset } => json!(clients::ranking(status, &order, offset.into())),
+        Query::Top { from, window } => json!(clients::top::list(pipeline, from, window.0, ids)),
+    })
 }

@@ -1,5 +1,5 @@
-//! "Why did this session end, and whose was it?" This module searches one member's client log, and [`explain`] judges
-//! the entries of one member or of several. Java has no counterpart.
+//! Explains why a session ended, and whose it was. Each member searches its client log, and [`explain`] judges the
+//! entries of all members. Java has no counterpart.
 //!
 //! A question takes two rounds, because only the members that had a session's connections know its address and users:
 //! the first yields session ids, and the second what each member knows about those sessions.
@@ -14,14 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::SessionId;
 use base::time::{SessionTime, WallTime};
 use datatree::auth::Id;
-use proto::additions::admin::{AdminCommand, AdminError};
 pub use report::{Evidence, SessionReport, explain};
 use serde::{Deserialize, Serialize};
 use telemetry::client_log::{ClientEvent, ClientLogEntry, ConnectionState, SessionState};
 
 use crate::access::history_filter;
-use crate::ensemble::responses::{Members, NoResponse, Responses};
-use crate::events::Period;
+use crate::query::{Inquiry, NoResponse, Period, Query};
 use crate::status::Status;
 
 pub const SESSIONS_MAX: usize = 50;
@@ -29,18 +27,9 @@ pub const SESSIONS_MAX: usize = 50;
 const SESSION_ENTRIES_MAX: usize = 32;
 const SERVER_ENTRIES_MAX: usize = 4096;
 
-#[derive(Serialize, Deserialize)]
-pub struct Request {
-    /// An id, an address or a user; or nothing, for the sessions that expired.
-    pub who: String,
-    pub period: Period,
-    /// Empty in the first round, whose response is a list of matches. The second gets a list of [`ClientLogEntry`].
-    pub sessions: Vec<SessionId>,
-}
-
-/// A greater match is more likely the session in question.
+/// A session that fits the question. A greater match is more likely the session in question.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Match {
+pub(crate) struct Match {
     /// The session is connected, or has lost a connection.
     is_notable: bool,
     #[serde(rename = "unix_ms")]
@@ -48,33 +37,23 @@ struct Match {
     session: SessionId,
 }
 
-/// The sessions that match a question, according to all members.
-#[derive(Serialize)]
-pub struct Sessions {
-    pub sessions: Vec<SessionReport>,
-    pub warnings: Vec<String>,
-}
-
-pub fn gather(members: &dyn Members, mut request: Request) -> Result<Sessions, NoResponse> {
-    let found = Responses::<Vec<Match>>::collect(members, AdminCommand::SESSION, &request)?;
-    let mut matches = Vec::from_iter(found.reports.into_iter().flat_map(|(_, some)| some));
+/// Explains the sessions that [`Query::FindSessions`] finds, the best match first.
+pub fn gather(
+    inquiry: &mut Inquiry<'_>,
+    who: &str,
+    period: Period,
+) -> Result<Vec<SessionReport>, NoResponse> {
+    let who = who.to_owned();
+    let found = inquiry.list(Query::FindSessions { who, period })?;
+    let mut matches = Vec::from_iter(found.into_iter().map(|one| one.record));
     keep_best(&mut matches);
     if matches.is_empty() {
-        return Ok(Sessions {
-            sessions: Vec::new(),
-            warnings: found.warnings,
-        });
+        return Ok(Vec::new());
     }
-    request.sessions = matches.iter().map(|one| one.session).collect();
-    let Responses { reports, warnings } =
-        Responses::<Vec<ClientLogEntry>>::collect(members, AdminCommand::SESSION, &request)?;
-    let mut evidence = Vec::new();
-    for (server, entries) in reports {
-        evidence.extend(entries.into_iter().map(|entry| Evidence { entry, server }));
-    }
-    let report = |one: &Match| explain(one.session, &evidence, !warnings.is_empty());
-    let sessions = matches.iter().map(report).collect();
-    Ok(Sessions { sessions, warnings })
+    let sessions = matches.iter().map(|one| one.session).collect();
+    let evidence = inquiry.list(Query::ClientLog { sessions })?;
+    let report = |one: &Match| explain(one.session, &evidence, !inquiry.warnings.is_empty());
+    Ok(matches.iter().map(report).collect())
 }
 
 /// Keeps the best match of the best [`SESSIONS_MAX`] sessions, the best first.
@@ -84,17 +63,7 @@ fn keep_best(matches: &mut Vec<Match>) {
     matches.retain(|one| seen.len() < SESSIONS_MAX && seen.insert(one.session));
 }
 
-pub(crate) fn execute(status: &Status, body: &[u8], ids: &[Id]) -> Result<Vec<u8>, AdminError> {
-    let asked: Request = jute::from_slice(body)?;
-    let response = if asked.sessions.is_empty() {
-        serde_json::to_vec(&find(status, &asked.who, asked.period))
-    } else {
-        serde_json::to_vec(&entries(status, &asked.sessions, ids))
-    };
-    response.map_err(|e| AdminError::Refused(e.to_string()))
-}
-
-fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
+pub(crate) fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
     let ids = Vec::from_iter(id);
     let mut matches = Vec::new();
@@ -126,7 +95,7 @@ fn is_match(entry: &ClientLogEntry, who: &str) -> bool {
 }
 
 /// The entries of these sessions and of the server, without the paths that these identities could not discover.
-fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<ClientLogEntry> {
+pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<ClientLogEntry> {
     let sessions = &sessions[..sessions.len().min(SESSIONS_MAX)];
     let mut by_session = BTreeMap::<SessionId, BTreeSet<ClientLogEntry>>::new();
     for entry in scan(status, sessions) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use base::ids::{ServerId, SessionId};
+use base::ids::SessionId;
 use base::time::WallTime;
 use serde::Serialize;
 use telemetry::client_log::{
@@ -12,18 +12,14 @@ use telemetry::client_log::{
 };
 
 use super::verdict::{Facts, verdict};
-use crate::events::server_name;
+use crate::ensemble::survey::server_name;
+use crate::query::Sourced;
 
 /// How many of the servers' own events a history shows.
 const SERVER_EVENTS_MAX: usize = 12;
 
 /// An entry, and the member that has recorded the entry.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub struct Evidence {
-    pub entry: ClientLogEntry,
-    /// `None` for a standalone server.
-    pub server: Option<ServerId>,
-}
+pub type Evidence = Sourced<ClientLogEntry>;
 
 #[derive(Serialize)]
 pub struct SessionReport {
@@ -50,20 +46,20 @@ pub struct HistoryLine {
     pub text: String,
 }
 
-/// `is_partial`: the entries of some members are missing.
+/// Tells the history of a session, and judges its end. With `is_partial`, the entries of some members are missing.
 pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> SessionReport {
-    let of = |session| all.iter().filter(move |one| one.entry.session == session);
-    let records = of(session).filter_map(|one| match &one.entry.event {
+    let of = |session| all.iter().filter(move |one| one.record.session == session);
+    let records = of(session).filter_map(|one| match &one.record.event {
         ClientEvent::Session(record) => Some((record, one)),
         _ => None,
     });
-    let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.entry.time)));
+    let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.record.time)));
     let record = best.map(|(record, _)| record.clone()).unwrap_or_default();
     let end = best
         .unzip()
         .1
         .filter(|_| record.state != SessionState::Alive);
-    let ended_at = end.map(|one| one.entry.time);
+    let ended_at = end.map(|one| one.record.time);
 
     let connections = connections(of(session));
     let last = connections.last().copied();
@@ -73,29 +69,29 @@ pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> Sessio
         timeout: record.timeout.0,
         ended_at: ended_at.unwrap_or_default(),
         last,
-        is_killed: of(session).any(|one| matches!(one.entry.event, ClientEvent::Killed(_))),
-        has_returned: of(session).any(|one| one.entry.event == ClientEvent::Refused),
+        is_killed: of(session).any(|one| matches!(one.record.event, ClientEvent::Killed(_))),
+        has_returned: of(session).any(|one| one.record.event == ClientEvent::Refused),
         of_servers: of(SessionId::NONE).collect(),
         is_partial,
     });
 
     let is_record =
         |event: &ClientEvent| matches!(event, ClientEvent::Connection(_) | ClientEvent::Session(_));
-    let mut shown = BTreeSet::from_iter(of(session).filter(|one| !is_record(&one.entry.event)));
+    let mut shown = BTreeSet::from_iter(of(session).filter(|one| !is_record(&one.record.event)));
     shown.extend(connections.into_iter().chain(end));
-    let first_at = shown.first().map(|one| one.entry.time);
+    let first_at = shown.first().map(|one| one.record.time);
     let silent_since = heard_at.map(|heard_at| heard_at - record.timeout.0);
     let meanwhile = BTreeSet::from_iter(of(SessionId::NONE).filter(|one| {
-        Some(one.entry.time) >= silent_since.max(first_at)
+        Some(one.record.time) >= silent_since.max(first_at)
             && ended_at.is_none_or(|end| one.began_at() <= end)
     }));
     shown.extend(meanwhile.into_iter().rev().take(SERVER_EVENTS_MAX));
 
-    let admitted = of(session).filter(|one| one.entry.event != ClientEvent::Refused);
-    let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.entry.users));
+    let admitted = of(session).filter(|one| one.record.event != ClientEvent::Refused);
+    let users = BTreeSet::from_iter(admitted.flat_map(|one| &one.record.users));
     SessionReport {
         session: session.to_string(),
-        address: last.and_then(|one| one.entry.address),
+        address: last.and_then(|one| one.record.address),
         users: users.into_iter().cloned().collect(),
         record,
         heard_at,
@@ -110,12 +106,12 @@ pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> Sessio
 fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evidence> {
     let mut connections = BTreeMap::new();
     for one in entries {
-        let since = match one.entry.event {
-            ClientEvent::Connected => one.entry.time,
+        let since = match one.record.event {
+            ClientEvent::Connected => one.record.time,
             ClientEvent::Connection(record) => record.since,
             _ => continue,
         };
-        let key = (since, one.entry.address);
+        let key = (since, one.record.address);
         let best = connections.entry(key).or_insert(one);
         if one.connection() > best.connection() {
             *best = one;
@@ -126,21 +122,21 @@ fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evide
 
 impl Evidence {
     pub(super) fn connection(&self) -> Option<ConnectionRecord> {
-        match self.entry.event {
+        match self.record.event {
             ClientEvent::Connection(record) => Some(record),
             _ => None,
         }
     }
 
     pub(super) fn began_at(&self) -> WallTime {
-        match self.entry.event {
-            ClientEvent::Outage(_, length) => self.entry.time - length.0,
-            _ => self.entry.time,
+        match self.record.event {
+            ClientEvent::Outage(_, length) => self.record.time - length.0,
+            _ => self.record.time,
         }
     }
 
     pub(super) fn line(&self) -> Option<HistoryLine> {
-        let entry = &self.entry;
+        let entry = &self.record;
         let server = server_name(self.server);
         let text = match &entry.event {
             ClientEvent::Connected => format!("{} connected to {server}", entry.address?),

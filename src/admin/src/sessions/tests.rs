@@ -15,7 +15,7 @@ fn at(second: i64, server: i64, session: i64, event: ClientEvent) -> Evidence {
     );
     entry.address = Some(([10, 0, 0, 7], 4711).into());
     Evidence {
-        entry,
+        record: entry,
         server: Some(ServerId(server)),
     }
 }

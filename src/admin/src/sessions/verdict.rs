@@ -6,7 +6,7 @@ use base::time::WallTime;
 use telemetry::client_log::{ClientEvent, ConnectionRecord, ConnectionState, Outage, SessionState};
 
 use super::report::Evidence;
-use crate::events::server_name;
+use crate::ensemble::survey::server_name;
 
 /// How long a server may take to notice an event: a closed socket after an outage, or a session's deadline.
 const SLACK: Duration = Duration::from_secs(2);
@@ -67,14 +67,14 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
 fn overdue(facts: &Facts<'_>) -> Option<Duration> {
     let last = facts.last?;
     let connection = last.connection()?;
-    let silence = last.entry.time - connection.heard_at;
+    let silence = last.record.time - connection.heard_at;
     let is_overdue = connection.state == ConnectionState::Open && silence > facts.timeout / 2;
     is_overdue.then_some(silence)
 }
 
 fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
     let last = facts.last?;
-    let outlived = facts.ended_at - last.entry.time;
+    let outlived = facts.ended_at - last.record.time;
     if facts.is_partial && outlived > facts.timeout * 3 / 2 + SLACK {
         // Some other connection has probably kept the session alive.
         return None;
@@ -88,33 +88,33 @@ fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
 /// A server that stops records no end for its connections.
 fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     let is_start =
-        |one: &&&Evidence| one.server == last.server && one.entry.event == ClientEvent::Started;
+        |one: &&&Evidence| one.server == last.server && one.record.event == ClientEvent::Started;
     let start = facts.of_servers.iter().find(is_start)?;
     let text = format!(
         "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
         server_name(last.server)
     );
-    (start.entry.time > last.entry.time).then_some(("member_stopped", text))
+    (start.record.time > last.record.time).then_some(("member_stopped", text))
 }
 
 /// An outage is to blame if the connection was lost in the outage, and late enough for a client to give up.
 fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -> Option<Verdict> {
     use ConnectionState::{Closed, NoQuorum, Reset};
-    let lost_at = last.entry.time.min(facts.ended_at);
+    let lost_at = last.record.time.min(facts.ended_at);
     let was_given_up = matches!(connection.state, Closed | Reset | NoQuorum);
     let outages = facts.of_servers.iter().filter_map(|one| {
-        let ClientEvent::Outage(outage, _) = one.entry.event else {
+        let ClientEvent::Outage(outage, _) = one.record.event else {
             return None;
         };
         let patient_until = one.began_at() + facts.timeout / 3;
         let is_here = one.server == last.server;
-        let period = patient_until..=one.entry.time + SLACK;
+        let period = patient_until..=one.record.time + SLACK;
         let is_affected = if was_given_up {
             is_here || connection.was_waiting
         } else {
-            is_here && outage == Outage::Pause && lost_at <= one.entry.time
+            is_here && outage == Outage::Pause && lost_at <= one.record.time
         };
-        let is_cause = is_affected && patient_until <= one.entry.time && period.contains(&lost_at);
+        let is_cause = is_affected && patient_until <= one.record.time && period.contains(&lost_at);
         is_cause.then_some((outage, one))
     });
     let (outage, evidence) = outages.min()?;
@@ -138,7 +138,7 @@ fn of_connection(
 ) -> Option<Verdict> {
     use ConnectionState::*;
     // Clients send a ping after a third of the timeout.
-    let was_overdue = last.entry.time - connection.heard_at > facts.timeout / 2;
+    let was_overdue = last.record.time - connection.heard_at > facts.timeout / 2;
     let (cause, whose, conclusion) = match connection.state {
         Open | Moved | SessionClosed => return None,
         Silent => (

@@ -66,7 +66,9 @@ pub mod scheme {
 pub(crate) const ANYONE: &str = "anyone";
 
 /// An identity of a connection.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct Id {
     pub scheme: Box<str>,
     pub id: Box<str>,

@@ -1,20 +1,25 @@
-//! Queries a member's status over the election port. Every member has that port, regardless of client ports, and the
-//! query requires authentication if elections do. A Java server does not understand the query: it closes the connection
-//! and logs an error.
+//! Asks another member one question on its election port, which every member has, whatever its client ports are.
+//!
+//! A connection carries one question in place of the greeting, and the response ends with the connection. [`QUESTION`]
+//! asks for the member's status. [`RELAY`] is followed by one line, a request that this module does not interpret. Both
+//! use TLS and SASL if elections do. A Java server understands neither: it closes the connection and logs an error.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use base::ids::ServerId;
-use bytes::{Buf, BytesMut};
-use proto::election::QUESTION;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::BytesMut;
+use proto::election::{QUESTION, RELAY};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::{ElectionNet, ElectionNetConfig, Shared, dial};
 use crate::peer_stream::PeerStream;
 use crate::reach::Tries;
 
-const RESPONSE_BYTES_MAX: u64 = 4096;
+/// Limit on a relayed request. Each holds a handshake slot, so the slots bound the memory of all.
+const REQUEST_BYTES_MAX: u64 = 64 << 10;
+const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 /// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are needed to send
 /// snapshots and histories to learners.
 pub(super) const ANSWERING_MAX: usize = 1;
@@ -22,11 +27,20 @@ pub(super) const ANSWERING_MAX: usize = 1;
 /// Generates this server's status text. May block.
 pub type About = dyn Fn() -> String + Send + Sync;
 
+/// Executes another member's relayed request, and returns the response.
+pub type Executor = dyn Fn(String) -> Pin<Box<dyn Future<Output = String> + Send>> + Send + Sync;
+
 impl ElectionNet {
     /// Sets the callback that answers status queries.
     pub fn respond_with(&self, about: Arc<About>) {
         let is_first = self.shared.about.set(about).is_ok();
         assert!(is_first, "the status callback is set only once");
+    }
+
+    /// Sets the callback that executes relayed requests.
+    pub fn execute_relayed_with(&self, executor: Arc<Executor>) {
+        let is_first = self.shared.executor.set(executor).is_ok();
+        assert!(is_first, "the executor is set only once");
     }
 
     /// Whether there is an election connection to the member. The connection stays open as long as both servers run.
@@ -38,7 +52,13 @@ impl ElectionNet {
     /// configured addresses. The caller must apply a timeout.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
         let addresses = self.shared.configs.lock().addresses(member);
-        ask_at(&self.shared.config, &addresses).await
+        exchange(&self.shared.config, &addresses, QUESTION, "").await
+    }
+
+    /// Has a configured member execute a request of one line. The caller must apply a timeout, and limit concurrent calls.
+    pub async fn relay(&self, member: ServerId, request: String) -> io::Result<String> {
+        let addresses = self.shared.configs.lock().addresses(member);
+        exchange(&self.shared.config, &addresses, RELAY, &(request + "\n")).await
     }
 }
 
@@ -46,35 +66,31 @@ impl ElectionNetConfig {
     /// Like [`ElectionNet::ask`], for a process that has no election port.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
         let mut addresses = self.adopt(&self.committed, self.last_seen.as_ref());
-        ask_at(self, addresses.entry(member).or_default()).await
+        exchange(self, addresses.entry(member).or_default(), QUESTION, "").await
     }
 }
 
-async fn ask_at(config: &ElectionNetConfig, addresses: &[String]) -> io::Result<String> {
-    let answer = exchange(config, addresses, &QUESTION, RESPONSE_BYTES_MAX).await?;
-    String::from_utf8(answer).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
-}
-
-/// Sends a message in place of the greeting, and reads the response until the connection closes.
-pub(super) async fn exchange(
+/// Sends a question, and reads the response until the connection closes. The body follows the authentication.
+async fn exchange(
     config: &ElectionNetConfig,
     addresses: &[String],
-    message: &[u8],
-    response_bytes_max: u64,
-) -> io::Result<Vec<u8>> {
+    kind: [u8; 8],
+    body: &str,
+) -> io::Result<String> {
     let check = config.reachability_check;
     let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     while let Some((address, connected)) = tries.next().await {
         let answer = async {
             let mut stream = dial::secured(config, address, connected?).await?;
-            stream.write_all(message).await?;
+            stream.write_all(&kind).await?;
             if let Some(auth) = &config.auth {
                 dial::prove(auth, &mut stream, address).await?;
             }
-            let mut answer = Vec::new();
-            let mut stream = stream.take(response_bytes_max);
-            stream.read_to_end(&mut answer).await?;
+            stream.write_all(body.as_bytes()).await?;
+            let mut answer = String::new();
+            let mut stream = stream.take(RESPONSE_BYTES_MAX);
+            stream.read_to_string(&mut answer).await?;
             Ok(answer)
         };
         match answer.await {
@@ -85,21 +101,30 @@ pub(super) async fn exchange(
     Err(last)
 }
 
-/// Responds to the status query at the start of `read`.
+/// Responds to the question at the start of `read`.
 pub(super) async fn answer(
     shared: &Shared,
     mut stream: PeerStream,
     mut read: BytesMut,
     remote: std::net::SocketAddr,
 ) -> io::Result<()> {
-    read.advance(QUESTION.len());
+    let is_relayed = read.split_to(RELAY.len()) == RELAY[..];
     if let Some(auth) = &shared.config.auth {
-        auth.ask(&mut stream, read, remote).await?;
+        read = auth.ask(&mut stream, read, remote).await?;
     }
-    if let Some(about) = shared.about.get().cloned() {
-        let answer = shared.answering.run(remote.ip(), move || about()).await?;
-        stream.write_all(answer.as_bytes()).await?;
-    }
+    let response = match (shared.about.get().cloned(), shared.executor.get()) {
+        (Some(about), _) if !is_relayed => {
+            shared.answering.run(remote.ip(), move || about()).await?
+        }
+        (_, Some(execute)) if is_relayed => {
+            let input = (&read[..]).chain(&mut stream).take(REQUEST_BYTES_MAX);
+            let mut request = String::new();
+            BufReader::new(input).read_line(&mut request).await?;
+            execute(request).await
+        }
+        _ => String::new(),
+    };
+    stream.write_all(response.as_bytes()).await?;
     stream.hang_up(shared.config.handshake_timeout).await;
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use proto::election::{FETCH, Greeting, OFFER, QUESTION};
+use proto::election::{Greeting, QUESTION, RELAY};
 use proto::membership::PeerAddress;
 use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncReadExt;
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peers::Tie;
-use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial, relay};
+use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial};
 use crate::peer_stream::is_probe;
 use crate::{listener, names};
 
@@ -123,11 +123,8 @@ async fn read_greeting(
     let mut stream = shared.config.security.accepted(stream).await?;
     let mut bytes = BytesMut::with_capacity(256);
     let greeting = loop {
-        if bytes.starts_with(&QUESTION) {
+        if bytes.starts_with(&QUESTION) || bytes.starts_with(&RELAY) {
             return ask::answer(shared, stream, bytes, remote).await;
-        }
-        if bytes.starts_with(&OFFER) || bytes.starts_with(&FETCH) {
-            return relay::answer(shared, stream, bytes, remote).await;
         }
         if let Some(greeting) = Greeting::decode(&mut bytes).map_err(io::Error::other)? {
             break greeting;

@@ -13,14 +13,13 @@ mod dial;
 mod inbox;
 mod listen;
 mod peers;
-mod relay;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use ask::About;
+pub use ask::{About, Executor};
 use base::ids::ServerId;
 use base::locks::{Mutex, Rank};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -29,7 +28,6 @@ use peers::Peers;
 pub(crate) use peers::UNLISTED_MAX;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
-pub use relay::Executor;
 use telemetry::logging::RepeatFilter;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -113,7 +111,6 @@ struct Shared {
     /// Limits concurrent calls of `about`.
     answering: FairSemaphore,
     executor: OnceLock<Arc<Executor>>,
-    offers: relay::Offers,
     /// Limits concurrent DNS lookups of host names from greetings.
     lookups: Arc<FairSemaphore>,
     /// The runtime on which all election tasks are spawned, since any thread may send a message.
@@ -165,7 +162,6 @@ impl ElectionNet {
             about: OnceLock::new(),
             answering: FairSemaphore::new(ask::ANSWERING_MAX, 0),
             executor: OnceLock::new(),
-            offers: Mutex::default(),
             lookups: Arc::new(FairSemaphore::new(dial::LOOKUPS_MAX, dial::LOOKUPS_MAX)),
             runtime: Handle::current(),
             config,

@@ -380,6 +380,19 @@ async fn status_query_is_independent_of_the_election_connection() {
 }
 
 #[tokio::test]
+async fn relayed_request_is_executed_by_the_other_member() {
+    let committed = membership(&ports::<2>());
+    let (one, _inbox) = start(1, &committed).await;
+    let (two, _inbox) = start(2, &committed).await;
+    two.execute_relayed_with(Arc::new(|request| {
+        Box::pin(async move { request.to_uppercase() })
+    }));
+    // Longer than what is read with the first bytes.
+    let response = one.relay(ServerId(2), "a".repeat(10_000)).await.unwrap();
+    assert_eq!(response.trim_end(), "A".repeat(10_000));
+}
+
+#[tokio::test]
 async fn abandoned_status_queries_leave_no_work_queued() {
     let (net, _inbox) = start(1, &membership(&ports::<1>())).await;
     let answers = Arc::new(tokio::sync::Mutex::new(0));

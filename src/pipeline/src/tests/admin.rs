@@ -28,7 +28,7 @@ fn admin(xid: i32, body: &[u8]) -> Vec<u8> {
     let op = OpCode::ADMIN;
     framed(|out| {
         put(out, &RequestHeader { xid, op });
-        put(out, &AdminCommand::TOP);
+        put(out, &AdminCommand::QUERY);
         out.extend_from_slice(body);
     })
 }

@@ -6,7 +6,6 @@
 
 use std::fmt;
 
-use base::ids::SessionId;
 use serde::{Deserialize, Serialize};
 
 use crate::ErrorCode;
@@ -16,31 +15,18 @@ use crate::ErrorCode;
 pub struct AdminCommand(pub i32);
 
 impl AdminCommand {
-    /// Lists connections and hot paths: [`TopRequest`] and [`TopResponse`].
-    pub const TOP: AdminCommand = AdminCommand(1);
-    /// Reads or changes the log level: [`LogLevelRequest`] and [`LogLevelResponse`].
+    /// An `admin::query::Query`. The request and the response are JSON.
+    pub const QUERY: AdminCommand = AdminCommand(1);
+    /// [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
     /// Drains a member, or ends the drain, with the records of [`crate::additions::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
     pub const BACKUP: AdminCommand = AdminCommand(4);
     /// Reads the settings. No body. The response is the text of zoo.cfg, without secrets.
     pub const SETTINGS: AdminCommand = AdminCommand(5);
-    /// Looks up sessions. The body is the request of `admin::sessions`, and the response is JSON.
-    pub const SESSION: AdminCommand = AdminCommand(6);
-    /// Describes a lock. The body is a path, and a vector of sessions whose connections to describe too. The response
-    /// is a `LockReport` in JSON.
-    pub const LOCK: AdminCommand = AdminCommand(7);
-    /// Reads the slow log. The body is the earliest time of interest, in Unix milliseconds. The response is a
-    /// `SlowReport` in JSON.
-    pub const SLOW: AdminCommand = AdminCommand(8);
-    /// Closes a member's surplus connections: [`crate::additions::drain::RebalanceRequest`], and its response.
+    /// [`crate::additions::drain::RebalanceRequest`], and its response.
     pub const REBALANCE: AdminCommand = AdminCommand(9);
-    /// Ranks the member's clients. The body is the name of an order and the offset of a page, and the response is JSON.
-    pub const CLIENTS: AdminCommand = AdminCommand(11);
-    /// No body. The response is a list of `telemetry::events::EventRecord` in JSON.
-    pub const EVENTS: AdminCommand = AdminCommand(12);
-    /// Revokes the session in the body. The response is its timeout in milliseconds, or -1 if the leader knows no such
-    /// session.
+    /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
     /// Disconnects the session in the body. The response is whether this member had its connection, or has ended it as
     /// a local session.
@@ -107,45 +93,6 @@ pub fn read_response(mut response: &[u8]) -> Result<Vec<u8>, AdminError> {
         let why = String::from_utf8_lossy(response);
         Err(AdminError::Refused(why.into_owned()))
     }
-}
-
-/// Asks for one page of a server's connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopRequest {
-    /// Where the page starts: zero, or `next` of the previous page.
-    pub from: i64,
-    /// The period over which the rates of paths are averaged.
-    pub window_ms: i64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopResponse {
-    pub connections: Vec<TopConnection>,
-    /// Where the next page starts. Zero on the last page.
-    pub next: i64,
-    /// Only on the first page.
-    pub paths: Vec<TopPath>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopConnection {
-    /// The client's IP address and port.
-    pub address: String,
-    pub session: SessionId,
-    pub users: Vec<String>,
-    /// Requests since the connection was opened, or since `crst`.
-    pub received: i64,
-    pub queued: i64,
-    pub watches: i64,
-    pub ephemerals: i64,
-}
-
-/// The request rates of one path. They are per minute, because jute has no fractions here.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopPath {
-    pub path: String,
-    pub reads_per_minute: i64,
-    pub writes_per_minute: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

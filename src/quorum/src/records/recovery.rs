@@ -4,14 +4,14 @@
 //! Empty members that start before the recovered one may form a new ensemble. As long as no client has changed a znode
 //! there, nothing is lost by giving that ensemble up. A member that was away meanwhile follows the others later.
 
-use std::fmt;
-
 use base::ids::{Epoch, ServerId, Zxid};
 use datatree::tree::quota::QUOTA_ROOT;
 use proto::OpCode;
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::Notification;
 use proto::txn::{MultiTxn, TxnHeader};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zab::Peer;
 use zab::identity::Exclusion;
 
@@ -21,59 +21,37 @@ use super::Records;
 /// notification or a status query waits for the log.
 const TAIL_TXNS_MAX: usize = 10_000;
 
-/// What a member tells about its history, as `key=value` lines in the response to a status query.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What a member tells about its history, in the response to a status query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryReport {
     pub is_serving: bool,
     /// No client has ever changed a znode.
     pub is_unused: bool,
     /// The report describes interim stores. The damaged files may have any amount of data.
     pub is_damaged: bool,
+    #[serde(deserialize_with = "epoch")]
     pub accepted_epoch: Epoch,
+    #[serde(deserialize_with = "epoch")]
     pub current_epoch: Epoch,
     /// The end of the log, committed or not.
     pub last: Zxid,
     pub voters: Vec<ServerId>,
+    #[serde(serialize_with = "encode", deserialize_with = "decode")]
     pub record: MemberRecord,
 }
 
-impl fmt::Display for HistoryReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let voters: Vec<String> = self.voters.iter().map(ServerId::to_string).collect();
-        writeln!(f, "serving={}", self.is_serving)?;
-        writeln!(f, "unused={}", self.is_unused)?;
-        writeln!(f, "damaged={}", self.is_damaged)?;
-        writeln!(f, "accepted-epoch={}", self.accepted_epoch)?;
-        writeln!(f, "current-epoch={}", self.current_epoch)?;
-        writeln!(f, "last-zxid={}", self.last.0)?;
-        writeln!(f, "voters={}", voters.join(","))?;
-        f.write_str(&self.record.encode())
-    }
+/// Rejects an epoch that does not fit into a zxid.
+fn epoch<'de, D: Deserializer<'de>>(input: D) -> Result<Epoch, D::Error> {
+    Ok(Epoch(i32::deserialize(input)?.into()))
 }
 
-impl HistoryReport {
-    /// Parses the report in the response to a status query. `None` if there is no valid report.
-    pub fn find(response: &str) -> Option<HistoryReport> {
-        let is_pair = |line: &&str| line.contains('=') && !line.contains(' ');
-        let lines: Vec<&str> = response.lines().filter(is_pair).collect();
-        let value = |key: &str| {
-            let mut lines = lines.iter();
-            lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
-        };
-        let epoch = |key| Some(Epoch(value(key)?.parse::<i32>().ok()?.into()));
-        let voters = value("voters")?.split_terminator(',');
-        let voters = voters.map(|id| id.parse().ok().map(ServerId));
-        Some(HistoryReport {
-            is_serving: value("serving")?.parse().ok()?,
-            is_unused: value("unused")?.parse().ok()?,
-            is_damaged: value("damaged") == Some("true"),
-            accepted_epoch: epoch("accepted-epoch")?,
-            current_epoch: epoch("current-epoch")?,
-            last: Zxid(value("last-zxid")?.parse().ok()?),
-            voters: voters.collect::<Option<_>>()?,
-            record: MemberRecord::decode(&lines.join("\n"))?,
-        })
-    }
+fn encode<S: Serializer>(record: &MemberRecord, out: S) -> Result<S::Ok, S::Error> {
+    record.encode().serialize(out)
+}
+
+fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<MemberRecord, D::Error> {
+    MemberRecord::decode(&String::deserialize(input)?)
+        .ok_or_else(|| D::Error::custom("invalid member record"))
 }
 
 /// The sender's identity, if an unused ensemble has to yield to the sender.
@@ -160,28 +138,5 @@ mod tests {
         };
         assert!(changes_no_znode(&multi(OpCode::CHECK)));
         assert!(!changes_no_znode(&multi(OpCode::CREATE)));
-    }
-
-    #[test]
-    fn report_is_found_among_other_lines() {
-        let report = HistoryReport {
-            is_serving: false,
-            is_unused: true,
-            is_damaged: true,
-            accepted_epoch: Epoch(3),
-            current_epoch: Epoch(2),
-            last: Zxid::new(Epoch(2), 7),
-            voters: vec![ServerId(1), ServerId(4)],
-            record: MemberRecord {
-                is_recovering: true,
-                ..MemberRecord::default()
-            },
-        };
-        let response = format!("Mode: looking\n{report}Dashboard: http://a/?b=c\n");
-        assert_eq!(HistoryReport::find(&response), Some(report));
-        let huge_epoch = response.replace("epoch=3", "epoch=9223372036854775807");
-        for text in ["", "Mode: looking\n", &huge_epoch] {
-            assert_eq!(HistoryReport::find(text), None, "{text}");
-        }
     }
 }

@@ -20,7 +20,7 @@ base::named_enum! {
     }
 }
 
-/// What `srvr` calls the mode. Only a status query gets a response while the server does not serve.
+/// A member's role, or its progress towards one, as the dashboard shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Serving(Role),
@@ -36,12 +36,6 @@ impl Mode {
             Mode::Joining => "joining",
             Mode::Looking => "looking",
         }
-    }
-
-    pub fn parse(name: &str) -> Option<Mode> {
-        let mut others = [Mode::Joining, Mode::Looking].into_iter();
-        let serving = Role::parse(name).map(Mode::Serving);
-        serving.or(others.find(|mode| mode.name() == name))
     }
 
     pub fn role(self) -> Option<Role> {

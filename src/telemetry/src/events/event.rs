@@ -227,11 +227,7 @@ pub struct Text(String);
 
 impl Text {
     pub fn new(whole: &str) -> Text {
-        let mut text = whole[..whole.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        if text.len() < whole.len() {
-            text.push('…');
-        }
-        Text(text)
+        Text(crate::logging::abridged(whole, TEXT_BYTES_MAX))
     }
 }
 

@@ -109,6 +109,12 @@ pub fn set_my_id(id: ServerId) {
     let _ = MY_ID.set(id);
 }
 
+/// Returns the text, or its first bytes and an ellipsis if the text is too long.
+pub fn abridged(text: &str, bytes_max: usize) -> String {
+    let ellipsis = if text.len() > bytes_max { "…" } else { "" };
+    text[..text.floor_char_boundary(bytes_max)].to_owned() + ellipsis
+}
+
 /// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on change, and once a
 /// minute.
 #[derive(Default)]
@@ -281,11 +287,7 @@ impl Visit for EventText {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() == "message" {
-            self.message.push_str(value);
-        } else {
-            self.fields.push((field.name(), value.to_owned()));
-        }
+        self.record_debug(field, &format_args!("{value}"));
     }
 }
 

@@ -52,10 +52,7 @@ impl<K: Eq + Hash> CallSiteLimiter<K> {
 
 /// Truncates overlong text and appends an ellipsis.
 pub(super) fn cut(text: &mut String) {
-    if text.len() > TEXT_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-        text.push('…');
-    }
+    *text = super::abridged(text, TEXT_BYTES_MAX);
 }
 
 #[cfg(test)]

@@ -28,7 +28,8 @@ const SYSTEM_NAMESPACE: &str = "zookeeper";
 const MEDIAN: [(&str, f64); 1] = [("0.5", 0.5)];
 
 /// The value of a metric or a gauge.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
+#[serde(untagged)]
 pub enum Value {
     Int(i64),
     Float(f64),

@@ -195,7 +195,7 @@ fn served(config: &Config) -> Option<Report> {
         address.address.host.as_deref()?
     };
     let answer = four_letter::ask((host, address.address.port), None, Command::Srvr).ok()?;
-    Report::from_lines(&answer)
+    Report::from_srvr(&answer)
 }
 
 /// A member that lags by more than this is disconnected from its leader.

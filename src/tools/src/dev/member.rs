@@ -137,7 +137,7 @@ impl Member {
     }
 
     pub(super) async fn report(&self) -> Option<Report> {
-        serde_json::from_str(&self.ask(FourLetter::Rprt).await?).ok()
+        Report::from_json(&self.ask(FourLetter::Rprt).await?)
     }
 
     /// For error messages, because the file may be about to be deleted.

@@ -2,7 +2,7 @@
 
 use base::ids::ServerId;
 use datatree::auth::digest::{self, Algorithm};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::change::{Ensemble, may_reconfigure};
 use crate::digest::random_password;
@@ -61,7 +61,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
     if !ensemble.remote.output.is_json() {
         return Ok(text);
     }
-    let order: Vec<Value> = order.iter().map(|id| id.0.into()).collect();
+
     let json = json!({
         "reconfig_enabled": false,
         "settings": settings,

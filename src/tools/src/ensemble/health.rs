@@ -15,7 +15,7 @@ use super::survey::{Member, Survey};
 use crate::error::{Error, FAILED, Result};
 use crate::progress::Progress;
 use crate::remote::{Address, Remote};
-use crate::text::{self, Table};
+use crate::text::{self, Table, cell};
 
 const UNAVAILABLE: u8 = 3;
 /// A member that has lost its quorum says so after this long.
@@ -96,23 +96,20 @@ fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     for member in &survey.members {
         let report = member.report.as_ref().unwrap_or(&unknown);
         let process = &report.process;
-        let cells = [
-            member.id.map(|id| id.to_string()),
-            member.address.as_ref().map(Address::to_string),
-            role(member, report).map(|role| role.to_string()),
-            Some(state_with_progress(survey, member)),
-            member.lag.map(|lag| lag.to_string()),
-            report.clients.map(|clients| clients.to_string()),
-            member.requests_per_s.map(|rate| format!("{rate:.0}")),
-            process.write_us.first().copied().map(latency),
-            process.fsync_us.first().copied().map(latency),
-            memory_percent(process).map(|percent| format!("{percent} %")),
-            process.disk_free_bytes.map(text::bytes),
-            version(report),
-        ];
-        table.row(Vec::from(
-            cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())),
-        ));
+        table.row(vec![
+            cell(member.id),
+            cell(member.address.as_ref()),
+            cell(role(member, report)),
+            state_with_progress(survey, member),
+            cell(member.lag),
+            cell(report.clients),
+            cell(member.requests_per_s.map(|rate| format!("{rate:.0}"))),
+            cell(process.write_us.first().copied().map(latency)),
+            cell(process.fsync_us.first().copied().map(latency)),
+            cell(memory_percent(process).map(|percent| format!("{percent} %"))),
+            cell(process.disk_free_bytes.map(text::bytes)),
+            cell(version(report)),
+        ]);
     }
     let health = verdict.health.name().to_uppercase();
     let mut output = format!("{health}  {}\n{table}", text::escaped(&verdict.summary));

@@ -49,7 +49,7 @@ pub(crate) fn fetch(remote: &Remote, address: &Address) -> Result<Report, NoRepo
     // `srvr` goes first, because Java logs a warning about a command that it does not know.
     let srvr = ask(Command::Srvr).map_err(unreachable)?;
     let has_version = |report: &Report| report.summary.iter().all(|s| s.version.is_some());
-    let brief = Report::from_lines(&srvr).filter(has_version);
+    let brief = Report::from_srvr(&srvr).filter(has_version);
     let brief = brief.ok_or(NoReport::NotZooKeeper)?;
     let report = match (!brief.is_java).then(|| ask(Command::Rprt)) {
         Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(unreachable(e)),

@@ -249,7 +249,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
 
 fn classify(response: io::Result<String>) -> Response {
     match response {
-        Ok(text) => match Report::from_lines(&text).and_then(|report| report.member.history) {
+        Ok(text) => match Report::from_json(&text).and_then(|report| report.member.history) {
             Some(report) => Response::Report(report),
             None => Response::Opaque("a Java server, or an older release".to_owned()),
         },

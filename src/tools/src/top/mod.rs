@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal, Write};
 use std::thread;
 use std::time::Duration;
 
+use admin::query::NoResponse;
 use clap::Args;
 use client::shell::pager;
 use sample::{Sample, Sampler};
@@ -16,10 +17,9 @@ use view::{Order, View};
 
 use crate::arguments::Environment;
 use crate::ensemble::survey::Survey;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::progress::Progress;
 use crate::remote::{Address, Remote, RemoteArgs, in_parallel};
-use crate::text::escaped;
 use crate::time;
 
 const ROWS_DEFAULT: usize = 10;
@@ -132,8 +132,7 @@ impl Round {
     /// Fails unless some member has responded.
     fn required(self) -> Result<Round> {
         if self.samples.is_empty() {
-            let lines = Vec::from_iter(self.warnings.iter().map(|line| escaped(line)));
-            return Err(Error::failed(lines.join("\n")));
+            return Err(NoResponse(self.warnings).into());
         }
         Ok(self)
     }

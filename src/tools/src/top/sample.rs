@@ -2,24 +2,26 @@
 
 use std::time::{Duration, Instant};
 
-use base::ids::{ServerId, SessionId};
-use base::time::AsMillis;
-use client::{AdminError, Client};
-use proto::additions::admin::{AdminCommand, TopConnection, TopPath, TopRequest, TopResponse};
+use admin::clients::ClientRow;
+use admin::clients::top::TopPage;
+use admin::query::Query;
+use base::ids::ServerId;
+use client::Client;
+use pipeline::hot_paths::HotPath;
 use proto::four_letter::{Command, NOT_SERVING};
 
 use crate::error::{Error, Result, bail};
-use crate::remote::{Address, Remote};
+use crate::remote::{Address, Remote, query};
 
 pub(super) struct Sample {
     pub server: Option<ServerId>,
     pub at: Instant,
-    pub connections: Vec<TopConnection>,
+    pub connections: Vec<ClientRow>,
     /// False if the list of connections was cut off.
     pub is_complete: bool,
     /// Java reports no paths, users, watches or ephemerals.
     pub is_java: bool,
-    pub paths: Vec<TopPath>,
+    pub paths: Vec<HotPath>,
 }
 
 impl Sample {
@@ -53,10 +55,10 @@ impl Sampler {
             }
         };
         let now = Instant::now();
-        let mut sample = ask(&client, server, now - since).map_err(Error::failed)?;
-        let in_chroot = |hot: TopPath| {
-            let path = remote.servers.relative(&hot.path)?;
-            Some(TopPath { path, ..hot })
+        let mut sample = ask(&client, server, now - since)?;
+        let in_chroot = |hot: HotPath| {
+            let path = remote.servers.relative(&hot.path)?.into();
+            Some(HotPath { path, ..hot })
         };
         sample.paths = sample.paths.into_iter().filter_map(in_chroot).collect();
         self.0 = Some((client, now));
@@ -64,13 +66,13 @@ impl Sampler {
     }
 }
 
-fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sample, AdminError> {
+fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sample> {
     let mut connections = Vec::new();
     let mut paths = Vec::new();
     let mut from = 0;
-    let window_ms = window.millis_i64();
+    let window = window.into();
     loop {
-        let page: TopResponse = client.ask(AdminCommand::TOP, &TopRequest { from, window_ms })?;
+        let page: TopPage = query(client, &Query::Top { from, window }).map_err(Error::failed)?;
         connections.extend(page.connections);
         paths.extend(page.paths);
         if page.next <= from {
@@ -78,7 +80,7 @@ fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sa
         }
         from = page.next;
     }
-    connections.retain(|connection| connection.session != client.session_id());
+    connections.retain(|connection| connection.id != client.session_id().to_string());
     Ok(Sample {
         server,
         at: Instant::now(),
@@ -112,16 +114,16 @@ pub(super) fn of_java(
 }
 
 /// Parses ` /10.0.0.1:5000[1](queued=0,recved=7,sent=7,sid=0x1,...)`. `None` for a connection without a session.
-fn parse_cons(line: &str) -> Option<TopConnection> {
+fn parse_cons(line: &str) -> Option<ClientRow> {
     let (head, fields) = line.strip_suffix(')')?.split_once("](")?;
     let (_, address) = head.rsplit_once('[')?.0.split_once('/')?;
     let field = |name: &str| fields.split(',').find_map(|pair| pair.strip_prefix(name));
-    Some(TopConnection {
+    Some(ClientRow {
         address: address.to_owned(),
-        session: SessionId(crate::arguments::hex(field("sid=")?)?),
+        id: field("sid=")?.to_owned(),
         received: field("recved=")?.parse().ok()?,
         queued: field("queued=")?.parse().ok()?,
-        ..TopConnection::default()
+        ..ClientRow::default()
     })
 }
 
@@ -133,12 +135,12 @@ mod tests {
     fn only_whole_lines_with_a_session_are_clients() {
         let line =
             " /[0:0:0:0:0:0:0:1]:5000[1](queued=2,recved=7,sent=5,sid=0xff00000000000001,lop=PING)";
-        let expected = TopConnection {
+        let expected = ClientRow {
             address: "[0:0:0:0:0:0:0:1]:5000".to_owned(),
-            session: SessionId(0xff00_0000_0000_0001_u64 as i64),
+            id: "0xff00000000000001".to_owned(),
             received: 7,
             queued: 2,
-            ..TopConnection::default()
+            ..ClientRow::default()
         };
         assert_eq!(parse_cons(line), Some(expected));
         let without_session = " /127.0.0.1:5000[0](queued=0,recved=1,sent=0)";

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 
+use admin::clients::ClientRow;
 use base::ids::ServerId;
 use clap::ValueEnum;
-use proto::additions::admin::TopConnection;
+use pipeline::hot_paths::HotPath;
 use serde_json::{Value, json};
 
 use super::sample::Sample;
-use crate::text::{Table, escaped};
+use crate::text::{Table, cell, escaped};
 
 /// A client chooses the length of its names.
 const USERS_CHARS_MAX: usize = 40;
@@ -27,22 +28,16 @@ pub(super) struct View {
     members: usize,
     measured_members: usize,
     total: Load,
-    clients: Vec<ClientRow>,
+    clients: Vec<ClientLoad>,
     hosts: Vec<(String, Load)>,
-    paths: Vec<PathRow>,
+    paths: Vec<HotPath>,
     warnings: Vec<String>,
 }
 
-struct ClientRow {
+struct ClientLoad {
     server: Option<ServerId>,
-    connection: TopConnection,
+    connection: ClientRow,
     load: Load,
-}
-
-struct PathRow {
-    path: String,
-    reads_per_s: f64,
-    writes_per_s: f64,
 }
 
 /// The load of one connection or of several.
@@ -51,13 +46,13 @@ struct Load {
     connections: usize,
     requests_per_s: f64,
     /// `None` if only Java members have these connections.
-    watches: Option<i64>,
-    ephemerals: Option<i64>,
+    watches: Option<usize>,
+    ephemerals: Option<usize>,
 }
 
 impl Load {
     fn add(&mut self, other: Load) {
-        let sum = |a: Option<i64>, b| a.into_iter().chain(b).reduce(i64::saturating_add);
+        let sum = |a: Option<usize>, b| a.into_iter().chain(b).reduce(usize::saturating_add);
         self.connections += other.connections;
         self.requests_per_s += other.requests_per_s;
         self.watches = sum(self.watches, other.watches);
@@ -99,10 +94,10 @@ impl View {
         let mut total_by_paths = self.total.requests_per_s;
         let earlier = before.connections.iter();
         let earlier: HashMap<_, _> = earlier
-            .map(|known| ((&known.address, known.session), known.received))
+            .map(|known| ((&known.address, &known.id), known.received))
             .collect();
         for connection in &now.connections {
-            let requests = match earlier.get(&(&connection.address, connection.session)) {
+            let requests = match earlier.get(&(&connection.address, &connection.id)) {
                 Some(&earlier) if earlier <= connection.received => connection.received - earlier,
                 // The connection may be old, and would seem to have sent all its requests just now.
                 None if !before.is_complete => continue,
@@ -116,25 +111,19 @@ impl View {
                 ephemerals: (!now.is_java).then_some(connection.ephemerals),
             };
             self.total.add(load);
-            self.clients.push(ClientRow {
+            self.clients.push(ClientLoad {
                 server: now.server,
                 connection: connection.clone(),
                 load,
             });
         }
         for path in &now.paths {
-            let reads_per_s = path.reads_per_minute as f64 / 60.0;
-            let writes_per_s = path.writes_per_minute as f64 / 60.0;
-            total_by_paths += reads_per_s + writes_per_s;
+            total_by_paths += path.reads_per_s + path.writes_per_s;
             if let Some(known) = self.paths.iter_mut().find(|row| row.path == path.path) {
-                known.reads_per_s += reads_per_s;
-                known.writes_per_s += writes_per_s;
+                known.reads_per_s += path.reads_per_s;
+                known.writes_per_s += path.writes_per_s;
             } else {
-                self.paths.push(PathRow {
-                    path: path.path.clone(),
-                    reads_per_s,
-                    writes_per_s,
-                });
+                self.paths.push(path.clone());
             }
         }
         // Only the paths have the requests of connections that have closed meanwhile.
@@ -169,8 +158,8 @@ impl View {
             let object = json!({
                 "address": connection.address,
                 "server": client.server,
-                "session": connection.session.to_string(),
-                "users": connection.users,
+                "session": connection.id,
+                "users": connection.users.as_deref().unwrap_or_default(),
                 "queued": connection.queued,
             });
             client.load.json(object)
@@ -215,12 +204,12 @@ impl View {
             table.row(vec![
                 rate(load.requests_per_s),
                 connection.address.clone(),
-                count(client.server.map(|id| id.0)),
-                connection.session.to_string(),
+                cell(client.server),
+                connection.id.clone(),
                 connection.queued.to_string(),
-                count(load.watches),
-                count(load.ephemerals),
-                users(&connection.users),
+                cell(load.watches),
+                cell(load.ephemerals),
+                users(connection.users.as_deref().unwrap_or_default()),
             ]);
         }
         table
@@ -233,8 +222,8 @@ impl View {
                 rate(load.requests_per_s),
                 host.clone(),
                 load.connections.to_string(),
-                count(load.watches),
-                count(load.ephemerals),
+                cell(load.watches),
+                cell(load.ephemerals),
             ]);
         }
         table
@@ -245,7 +234,7 @@ impl View {
         for path in &self.paths {
             let reads = rate(path.reads_per_s);
             let writes = rate(path.writes_per_s);
-            table.row(vec![reads, writes, path.path.clone()]);
+            table.row(vec![reads, writes, path.path.to_string()]);
         }
         table
     }
@@ -292,10 +281,6 @@ fn rate(per_s: f64) -> String {
     format!("{per_s:.decimals$}")
 }
 
-fn count(known: Option<i64>) -> String {
-    known.map_or("-".to_owned(), |count| count.to_string())
-}
-
 fn users(names: &[String]) -> String {
     let all = names.join(",");
     match all.char_indices().nth(USERS_CHARS_MAX) {
@@ -309,22 +294,19 @@ fn users(names: &[String]) -> String {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use base::ids::SessionId;
-    use proto::additions::admin::TopPath;
-
     use super::*;
 
     /// Two samples of a member, two seconds apart. A connection is its address and its counter of requests.
-    fn samples(server: i64, connections: [&[(&str, i64)]; 2]) -> [Sample; 2] {
+    fn samples(server: i64, connections: [&[(&str, u64)]; 2]) -> [Sample; 2] {
         let mut at = Instant::now();
         connections.map(|connections| {
             at += Duration::from_secs(2);
-            let connection = |(address, received): &(&str, i64)| TopConnection {
+            let connection = |(address, received): &(&str, u64)| ClientRow {
                 address: (*address).to_owned(),
-                session: SessionId(server),
+                id: format!("{server:#x}"),
                 received: *received,
                 watches: 5,
-                ..TopConnection::default()
+                ..ClientRow::default()
             };
             Sample {
                 server: Some(ServerId(server)),
@@ -332,10 +314,10 @@ mod tests {
                 connections: connections.iter().map(connection).collect(),
                 is_complete: true,
                 is_java: false,
-                paths: vec![TopPath {
-                    path: "/a\u{1b}".to_owned(),
-                    reads_per_minute: 600,
-                    writes_per_minute: 15,
+                paths: vec![HotPath {
+                    path: "/a\u{1b}".into(),
+                    reads_per_s: 10.0,
+                    writes_per_s: 0.25,
                 }],
             }
         })

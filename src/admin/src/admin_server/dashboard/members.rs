@@ -131,7 +131,7 @@ impl Poller {
         }
         let status = status.clone();
         let pool = status.pools.cheap.clone();
-        let report = pool.run(viewer, move || status.brief_report(status.role()));
+        let report = pool.run(viewer, move || status.report());
         poll.survey = poll.survey(own, report.await.unwrap_or_default());
         poll.survey.compare_with(&before.survey);
         *last = Some((Instant::now(), poll.clone()));
@@ -203,18 +203,22 @@ fn diagnose(error: &io::Error) -> String {
     }
 }
 
-/// When contact with a member ended, according to the best witness. The leader exchanges heartbeats with the member,
-/// whereas another member may notice nothing for hours.
-fn absent_since<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<WallTime> {
+/// How long ago contact with a member ended, according to the best witness. The leader exchanges heartbeats with the
+/// member, whereas another member may notice nothing for hours.
+fn absent_for<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<Duration> {
     let testimonies = reports.filter_map(|report| {
-        let (_, since) = report
+        let (_, age) = report
             .member
             .absences
             .iter()
             .find(|(absent, _)| *absent == id)?;
-        Some((report.mode() == Some(Mode::Serving(Role::Leader)), *since))
+        let leads = report.is_in_quorum() && report.role() == Some(Role::Leader);
+        Some((
+            !leads,
+            age.0 + report.received_at.map_or(Duration::ZERO, |at| at.elapsed()),
+        ))
     });
-    testimonies.max().map(|(_, since)| since)
+    testimonies.min().map(|(_, age)| age)
 }
 
 async fn ask(
@@ -255,9 +259,11 @@ async fn word(host: &str, port: u16) -> Option<Report> {
     parse(&String::from_utf8_lossy(&text))
 }
 
-/// The peer may only pretend to be a member.
+/// Parses the response to a status query or to `srvr`. The peer may only pretend to be a member.
 fn parse(text: &str) -> Option<Report> {
-    Report::from_lines(text).filter(|report| report.role() != Some(Role::Standalone))
+    let mut report = Report::from_json(text).or_else(|| Report::from_srvr(text))?;
+    report.received_at = Some(Instant::now());
+    (report.role() != Some(Role::Standalone)).then_some(report)
 }
 
 /// Adds the ensemble's status to the overview. `report` is this server's.
@@ -285,7 +291,8 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
         });
         let Some(seen @ PolledMember { report, ahead, .. }) = seen(view) else {
             let reports = up.clone().map(|(_, seen)| &seen.report);
-            one["down_since"] = json!(absent_since(view.id, reports));
+            one["down_since"] =
+                json!(absent_for(view.id, reports).map(|age| WallTime::now() - age));
             if let Some(failure) = poll.failure(view.id) {
                 one["down_noticed"] = json!(failure.noticed_at);
                 one["why"] = json!(failure.why);
@@ -350,7 +357,10 @@ mod tests {
         );
         assert_eq!(named_version(&report).as_deref(), Some("ZooKeeper 3.9.5"));
         assert!(report.is_java);
-        let own = "Zookeeper version: 3.9.5-ferrokeeper-0.1.0, built on y\nZxid: 0x1\nMode: looking\nDisk: 5 10\nDashboard: https://[::]:8080/\n";
+        let own = concat!(
+            r#"{"version":"0.1.0","zxid":"0x1","state":"looking","disk_free_bytes":5,"#,
+            r#""disk_total_bytes":10,"dashboard":"https://[::]:8080/"}"#
+        );
         let report = parse(own).expect("it is an answer");
         assert_eq!(
             (report.is_java, report.process.disk_space()),
@@ -369,21 +379,24 @@ mod tests {
 
     #[test]
     fn absence_is_dated_by_the_leader_or_else_by_the_latest_witness() {
-        let report = |mode: &str, absent: &str| {
-            parse(&format!("Zxid: 0x1\nMode: {mode}\nAbsent: {absent}\n")).expect("it is an answer")
+        let report = |role: &str, absent: &str| {
+            Report::from_json(&format!(
+                r#"{{"state":"serving","role":"{role}","absences":[[{absent}]]}}"#
+            ))
         };
         let reports = [
-            report("follower", "1 86400000"),
-            report("follower", "1 1000"),
-            report("leader", "1 3600000"),
+            report("follower", "1,86400000"),
+            report("follower", "1,1000"),
+            report("leader", "1,3600000"),
         ];
-        let since = |witnesses: usize| absent_since(ServerId(1), reports[..witnesses].iter());
-        assert_eq!(since(0), None);
-        assert_eq!(since(2), Some(reports[1].member.absences[0].1));
-        assert_eq!(since(3), Some(reports[2].member.absences[0].1));
-        assert_eq!(absent_since(ServerId(2), reports.iter()), None);
-        for garbage in ["1", "x 1", "1 -1", "1 18446744073709551615"] {
-            assert_eq!(report("leader", garbage).member.absences, [], "{garbage}");
+        let reports = reports.map(|report| report.expect("it is an answer"));
+        let age = |witnesses: usize| absent_for(ServerId(1), reports[..witnesses].iter());
+        assert_eq!(age(0), None);
+        assert_eq!(age(2), Some(Duration::from_secs(1)));
+        assert_eq!(age(3), Some(Duration::from_secs(3600)));
+        assert_eq!(absent_for(ServerId(2), reports.iter()), None);
+        for garbage in ["1", "x,1", "1,18446744073709551615"] {
+            assert!(report("leader", garbage).is_none(), "{garbage}");
         }
     }
 

@@ -21,21 +21,19 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use datatree::auth::{AclEntry, perm};
 use history::History;
 use jute::Text;
-use net::http::{HttpRequest, Method, Response, StatusCode};
+use net::http::{HttpRequest, Response, StatusCode};
 use proto::txn::TxnHeader;
-use relay::RelayedMembers;
-use serde::Serialize;
 use serde_json::{Value, json};
 use telemetry::alarms::Alarm;
+use telemetry::logging::abridged;
 use view_request::ViewRequest;
 
 use super::auth;
 use super::response::{HTML, error, json};
-use crate::ensemble::responses::{Members, NoResponse};
-use crate::events::{self, Period, Timeline};
+use crate::query::{Inquiry, NoResponse, Period, Query, sourced};
 use crate::report::Role;
 use crate::status::Status;
-use crate::{clients, lock, sessions, slow};
+use crate::{clients, events, lock, sessions, slow};
 
 /// A single document, so that one request loads everything.
 const PAGE: &str = concat!(
@@ -67,6 +65,8 @@ const TXNS_MAX: i64 = 100;
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
 const SLOW_WINDOW: Duration = Duration::from_secs(3600);
+const ONLY_OWN_CLIENTS: &str =
+    "Users, and the clients of other members, need all permissions on /. Sign in on the Tree tab.";
 const NOT_AN_OPERATOR: &str = "this view needs all permissions on the root znode";
 
 base::named_enum! {
@@ -109,7 +109,7 @@ impl Dashboard {
 
     /// Returns `None` if the request is not for the dashboard.
     pub(crate) async fn respond(self: &Arc<Self>, request: &HttpRequest) -> Option<Response> {
-        if !matches!(request.head.method, Method::GET | Method::HEAD) {
+        if !request.head.is_get() {
             return None;
         }
         let rest = match &*request.head.path {
@@ -143,31 +143,59 @@ impl Dashboard {
             View::Transactions => (&pools.expensive, false),
         };
         let poll = if needs_poll {
-            self.members.look(&self.status, asked.remote).await
+            self.members.look(&self.status, asked.viewer.remote).await
         } else {
             members::Poll::default()
         };
         let own = self.clone();
-        let show = move || json(StatusCode::OK, &own.render(view, &asked, &poll));
+        let show = move || {
+            let shown = own.render(view, &asked, &poll);
+            json(
+                StatusCode::OK,
+                &shown.unwrap_or_else(|why| error(&why.to_string())),
+            )
+        };
         let shown = pool.run(request.remote.ip(), show).await;
         Some(shown.unwrap_or_else(|_| Response::of_status(StatusCode::INTERNAL_SERVER_ERROR)))
     }
 
-    fn render(&self, view: View, asked: &ViewRequest, poll: &members::Poll) -> Value {
-        match view {
-            View::Overview => overview(asked, poll),
-            View::History => self
-                .history
-                .show(asked.argument("after").parse().unwrap_or(0)),
-            View::Events => events(asked, poll),
-            View::Sessions => sessions(asked, poll),
-            View::Session => session(asked, poll),
-            View::Node => node(asked),
-            View::Transactions => transactions(asked),
-            View::Hot => hot(asked),
-            View::Slow => slow(asked, poll),
-            View::Lock => lock(asked, poll),
-        }
+    fn render(
+        &self,
+        view: View,
+        asked: &ViewRequest,
+        poll: &members::Poll,
+    ) -> Result<Value, NoResponse> {
+        let members = |query: &Query| relay::ask_all(asked, &poll.survey.members, query);
+        let mut inquiry = Inquiry::new(&members);
+        let order = asked.argument("order");
+        let offset = asked.argument("offset").parse().unwrap_or(0);
+        let found = match view {
+            View::Overview => return Ok(overview(asked, poll)),
+            View::History => {
+                return Ok(self
+                    .history
+                    .show(asked.argument("after").parse().unwrap_or(0)));
+            }
+            View::Node => return Ok(node(asked)),
+            View::Transactions => return Ok(transactions(asked)),
+            View::Hot => return Ok(hot(asked)),
+            // The views of the whole ensemble need the right that their commands need.
+            View::Events if !asked.may_operate() => return Ok(own_events(&asked.status)),
+            View::Sessions if !asked.may_operate() => {
+                inquiry.warnings.push(ONLY_OWN_CLIENTS.to_owned());
+                json!(clients::public_page(&asked.status, order, offset))
+            }
+            _ if !asked.may_operate() => return Ok(error(NOT_AN_OPERATOR)),
+            View::Events => json!({ "events": events::gather(&mut inquiry, Period::ALWAYS)? }),
+            View::Sessions => json!(clients::gather(&mut inquiry, order, offset)?),
+            View::Session => {
+                let who = asked.argument("who");
+                json!({ "sessions": sessions::gather(&mut inquiry, who, Period::ALWAYS)? })
+            }
+            View::Slow => json!(slow::gather(&mut inquiry, WallTime::now() - SLOW_WINDOW)?),
+            View::Lock => json!(lock::gather(&mut inquiry, asked.argument("path"))?),
+        };
+        Ok(inquiry.finish(found))
     }
 
     /// Also serves the AdminServer's `children` command.
@@ -252,13 +280,7 @@ fn hot(asked: &ViewRequest) -> Value {
     }
     let paths = pipeline.hot_paths.top(pipeline::hot_paths::WINDOW_MAX);
     let found = paths.iter().filter(|hot| asked.may_find(&hot.path));
-    let shown = found.take(HOT_PATHS_MAX).map(|hot| {
-        json!({
-            "path": hot.path,
-            "reads_per_s": hot.reads_per_s,
-            "writes_per_s": hot.writes_per_s,
-        })
-    });
+    let shown = found.take(HOT_PATHS_MAX);
     let long = pipeline.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));
     let long = long.map(|one| {
@@ -275,59 +297,12 @@ fn hot(asked: &ViewRequest) -> Value {
     })
 }
 
-/// The views of the whole ensemble need the right that their commands need.
-fn of_all_members<T: Serialize>(
-    asked: &ViewRequest,
-    poll: &members::Poll,
-    gather: impl FnOnce(&dyn Members) -> Result<T, NoResponse>,
-) -> Value {
-    if !asked.may_operate() {
-        return error(NOT_AN_OPERATOR);
-    }
-    let members = RelayedMembers {
-        viewer: asked,
-        members: &poll.survey.members,
-    };
-    gather(&members).map_or_else(|why| error(&why.to_string()), |result| json!(result))
-}
-
-fn sessions(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    let order = asked.argument("order");
-    let offset = asked.argument("offset").parse().unwrap_or(0);
-    if !asked.may_operate() {
-        return json!(clients::public_page(&asked.status, order, offset));
-    }
-    of_all_members(asked, poll, |all| clients::gather(all, order, offset))
-}
-
-fn session(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    let request = sessions::Request {
-        who: asked.argument("who").to_owned(),
-        period: Period::ALWAYS,
-        sessions: Vec::new(),
-    };
-    of_all_members(asked, poll, |all| sessions::gather(all, request))
-}
-
-fn slow(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    let since = WallTime::now() - SLOW_WINDOW;
-    of_all_members(asked, poll, |all| slow::gather(all, since))
-}
-
-fn lock(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    of_all_members(asked, poll, |all| lock::gather(all, asked.argument("path")))
-}
-
-/// Anybody may read this server's own events.
-fn events(asked: &ViewRequest, poll: &members::Poll) -> Value {
-    if asked.may_operate() {
-        return of_all_members(asked, poll, |all| events::gather(all, Period::ALWAYS));
-    }
-    let status = &asked.status;
+/// Lists this server's own events, which anybody may read.
+fn own_events(status: &Status) -> Value {
     let server = status.member_id();
-    json!(Timeline {
-        events: events::merge([(server, status.pipeline.context.events.list())]),
-        warnings: Vec::from_iter(server.map(|_| format!("other members: {NOT_AN_OPERATOR}"))),
+    json!({
+        "events": events::merge(sourced(server, status.pipeline.context.events.list())),
+        "warnings": Vec::from_iter(server.map(|_| format!("other members: {NOT_AN_OPERATOR}"))),
     })
 }
 
@@ -426,21 +401,12 @@ fn transactions(asked: &ViewRequest) -> Value {
             let path = jute::read::<Text<'_>>(&mut body).ok();
             let path = path.and_then(|path| path.as_str().map(str::to_owned));
             let path = path.filter(|path| asked.may_find(path));
-            one["path"] = json!(path.map(cut));
+            one["path"] = json!(path.map(|path| abridged(&path, PATH_BYTES_MAX)));
         }
         all.push(one);
     }
     all.reverse();
     json!({ "shows_paths": shows_paths, "transactions": all })
-}
-
-/// Truncates an overlong path and appends an ellipsis.
-fn cut(mut path: String) -> String {
-    if path.len() > PATH_BYTES_MAX {
-        path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));
-        path.push('…');
-    }
-    path
 }
 
 #[cfg(test)]
@@ -497,8 +463,8 @@ mod tests {
 
     #[test]
     fn long_paths_are_truncated() {
-        assert_eq!(cut("/a".to_owned()), "/a");
-        let cut = cut(format!("/{}", "é".repeat(PATH_BYTES_MAX)));
+        assert_eq!(abridged("/a", PATH_BYTES_MAX), "/a");
+        let cut = abridged(&format!("/{}", "é".repeat(PATH_BYTES_MAX)), PATH_BYTES_MAX);
         assert!(cut.len() < PATH_BYTES_MAX + 4 && cut.ends_with("é…"));
     }
 }

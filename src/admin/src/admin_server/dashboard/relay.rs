@@ -1,100 +1,89 @@
-//! Asks all members for a viewer of the dashboard, and executes what other members ask for theirs.
+//! Relays a dashboard's queries to the other members on the election port, and answers theirs.
 //!
-//! A session at another member's client port would have this member's address, certificate and login, and would need the
-//! viewer's password. Instead, this member authenticates the viewer and relays the identities on the election port, as
-//! a follower forwards a client's identities with a write. Each member then applies its own rules to those identities
-//! alone, and executes only commands that change nothing.
+//! **What the relay protects.** The tools ask on the client port, but the dashboard cannot. Its session there would have
+//! this member's address, certificate and SASL login, so every viewer would gain the rights that ACLs give to members. A
+//! viewer's own certificate could not be passed on, and a password would travel to every member. And a member without a
+//! quorum grants no session, just when its events matter most.
 //!
-//! A relayed request is never relayed again, and does not run in the pool that waits for other members. So members that
+//! Instead, this member authenticates the viewer and relays the identities, as a follower forwards a client's identities
+//! with a write. Each member applies its own rules to those identities alone, and a [`Query`] changes no data.
+//!
+//! **Whom the relay trusts.** A member believes the identities of any peer that its election port admits. If the port
+//! requires a certificate or SASL, those are the members. Otherwise it is anybody who reaches the members' ports, and
+//! who could as well join as an observer and receive the whole tree.
+//!
+//! A relayed query is never relayed again, and does not run in the pool that waits for other members. So members that
 //! ask each other cannot deadlock, and a frozen member occupies no thread that monitoring needs.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use datatree::access::Right;
-use datatree::auth::{Id, scheme};
-use proto::additions::admin::{AdminCommand, AdminError, put_response, read_response};
-use serde::{Deserialize, Serialize};
+use datatree::auth::scheme;
+use proto::additions::admin::AdminError;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::NOT_AN_OPERATOR;
 use super::view_request::ViewRequest;
 use crate::access::is_super;
-use crate::admin_server::auth;
-use crate::ensemble::responses::{AskError, Members};
-use crate::ensemble::survey::Member;
+use crate::admin_server::auth::Viewer;
+use crate::ensemble::survey::{AskError, Member};
+use crate::query::Query;
 use crate::requests;
 use crate::status::Status;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Serialize, Deserialize)]
-struct Request {
-    /// Only decides whose turn it is in a pool. An `ip` identity is among `ids`.
-    remote: IpAddr,
-    has_certificate: bool,
-    /// Schemes and ids.
-    ids: Vec<(String, String)>,
-    command: AdminCommand,
-    body: Vec<u8>,
+/// Asks all members for one viewer. Blocks, so use it only in the pool for the ensemble. `members` are from the latest
+/// poll, so that nobody waits for a member that is known to be down.
+pub(super) fn ask_all<'a>(
+    asked: &ViewRequest,
+    members: &'a [Member],
+    query: &Query,
+) -> Vec<(&'a Member, Result<Value, AskError>)> {
+    let runtime = Handle::current();
+    let start = |member: &Member| {
+        let response = ask(
+            asked.status.clone(),
+            member.clone(),
+            asked.viewer.clone(),
+            query.clone(),
+        );
+        runtime.spawn(tokio::time::timeout(TIMEOUT, response))
+    };
+    let tasks = Vec::from_iter(members.iter().map(start));
+    let responses = tasks.into_iter().map(|task| match runtime.block_on(task) {
+        Ok(Ok(response)) => response,
+        _ => Err(AskError::Timeout(TIMEOUT)),
+    });
+    members.iter().zip(responses).collect()
 }
 
-/// The members as one viewer reaches them. Use only in the pool for the ensemble.
-pub(super) struct RelayedMembers<'a> {
-    pub viewer: &'a ViewRequest,
-    /// From the latest poll, so that nobody waits for a member that is known to be down.
-    pub members: &'a [Member],
-}
-
-impl Members for RelayedMembers<'_> {
-    fn ask(&self, command: AdminCommand, body: &[u8]) -> Vec<(&Member, Result<Vec<u8>, AskError>)> {
-        let runtime = Handle::current();
-        let start = |member: &Member| {
-            let request = Request::of(self.viewer, command, body);
-            let response = ask(self.viewer.status.clone(), member.clone(), request);
-            runtime.spawn(tokio::time::timeout(TIMEOUT, response))
-        };
-        let tasks = Vec::from_iter(self.members.iter().map(start));
-        let responses = tasks.into_iter().map(|task| match runtime.block_on(task) {
-            Ok(Ok(response)) => response,
-            _ => Err(AskError::Timeout(TIMEOUT)),
-        });
-        self.members.iter().zip(responses).collect()
-    }
-}
-
-impl Request {
-    fn of(viewer: &ViewRequest, command: AdminCommand, body: &[u8]) -> Request {
-        // No ACL has the hash of the super user's password, so that hash stays here.
-        let is_needed = |id: &&Id| !is_super(&viewer.ids) || &*id.scheme == scheme::SUPER;
-        let ids = viewer.ids.iter().filter(is_needed);
-        let ids = ids.map(|id| (id.scheme.to_string(), id.id.to_string()));
-        Request {
-            remote: viewer.remote,
-            has_certificate: viewer.has_certificate,
-            ids: ids.collect(),
-            command,
-            body: body.to_vec(),
-        }
-    }
-}
-
-async fn ask(status: Arc<Status>, member: Member, request: Request) -> Result<Vec<u8>, AskError> {
+async fn ask(
+    status: Arc<Status>,
+    member: Member,
+    mut viewer: Viewer,
+    query: Query,
+) -> Result<Value, AskError> {
     member.check_not_java()?;
     member.report?;
+    if is_super(&viewer.ids) {
+        // No ACL has the hash of the super user's password, so that hash stays here.
+        viewer.ids.retain(|id| &*id.scheme == scheme::SUPER);
+    }
     let other = member.id.filter(|id| *id != status.server_id());
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
-            let request = crate::json::encode(request);
-            read_response(&peer.election_net().relay(id, request).await?)
+            let request = json!([viewer, query]).to_string();
+            serde_json::from_str(&peer.election_net().relay(id, request).await?)?
         }
-        None => execute(status, request).await,
+        None => execute(status, viewer, query).await,
     };
-    Ok(response?)
+    Ok(response.map_err(AdminError::Refused)?)
 }
 
-/// Executes the requests of other members' dashboards, also if this member has none.
+/// Answers the queries of other members' dashboards, also if this member has none.
 pub(crate) fn serve(status: &Arc<Status>) {
     let Some(peer) = &status.member else {
         return;
@@ -102,37 +91,26 @@ pub(crate) fn serve(status: &Arc<Status>) {
     let status = Arc::downgrade(status);
     let net = peer.election_net();
     net.execute_relayed_with(Arc::new(move |request| {
-        let understood = status.upgrade().zip(serde_json::from_slice(&request).ok());
+        let understood = status.upgrade().zip(serde_json::from_str(&request).ok());
         Box::pin(async move {
-            let mut response = Vec::new();
-            if let Some((status, request)) = understood {
-                // After an error code the response stays empty, which is a refusal too.
-                let _ = put_response(&mut response, &execute(status, request).await);
-            }
-            response
+            let response = match understood {
+                Some((status, (viewer, query))) => execute(status, viewer, query).await,
+                None => Err("the query is not understood".to_owned()),
+            };
+            json!(response).to_string()
         })
     }));
 }
 
-/// Runs a query from this member's dashboard or from another's, with the viewer's identities.
-async fn execute(status: Arc<Status>, request: Request) -> Result<Vec<u8>, AdminError> {
-    let pool = requests::pool_for(&status, request.command);
+/// Answers a query from this member's dashboard or from another's, with the viewer's identities.
+async fn execute(status: Arc<Status>, viewer: Viewer, query: Query) -> Result<Value, String> {
+    let pool = requests::pool_for(&status, &query);
+    let remote = viewer.remote;
     let work = move || {
-        let ids = request
-            .ids
-            .iter()
-            .map(|(scheme, id)| Id::new(&**scheme, &**id));
-        let ids = Vec::from_iter(ids);
-        let user = status.pipeline.user(&ids);
-        if !auth::could_use_client_port(&status, request.has_certificate, &ids)
-            || user
-                .authorize(Right::Operate, status.pipeline.tree())
-                .is_err()
-        {
-            return Err(AdminError::Refused(NOT_AN_OPERATOR.to_owned()));
-        }
-        requests::query(&status, request.command, &request.body, &ids)
+        viewer
+            .authorize(&status, Right::Operate)
+            .map_err(|_| NOT_AN_OPERATOR)?;
+        requests::answer(&status, query, &viewer.ids)
     };
-    let result = pool.run(request.remote, work).await;
-    result.map_err(|e| AdminError::Refused(e.to_string()))?
+    pool.run(remote, work).await.map_err(|e| e.to_string())?
 }

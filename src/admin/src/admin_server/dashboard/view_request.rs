@@ -1,10 +1,9 @@
 //! A request for one of the dashboard's views, and what its user may see.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use datatree::access::Right;
-use datatree::auth::{Id, perm};
+use datatree::auth::perm;
 use datatree::tree::{Node, Tree};
 use net::http::HttpRequest;
 
@@ -15,9 +14,7 @@ use crate::status::Status;
 
 pub(super) struct ViewRequest {
     pub status: Arc<Status>,
-    pub remote: IpAddr,
-    pub has_certificate: bool,
-    pub ids: Vec<Id>,
+    pub viewer: auth::Viewer,
     /// Whether this user could connect to a client port.
     pub is_served: bool,
     pub arguments: Arguments,
@@ -28,17 +25,11 @@ impl ViewRequest {
         status: &Arc<Status>,
         request: &HttpRequest,
     ) -> Result<ViewRequest, auth::Denied> {
-        let ids = match request.head.header("authorization") {
-            None => Vec::new(),
-            Some(_) => auth::identities(status, request)?,
-        };
-        let has_certificate = !request.certificates.is_empty();
+        let viewer = auth::Viewer::of(status, request)?;
         Ok(ViewRequest {
-            remote: request.remote.ip(),
-            has_certificate,
             status: status.clone(),
-            is_served: auth::could_use_client_port(status, has_certificate, &ids),
-            ids,
+            is_served: viewer.could_use_client_port(status),
+            viewer,
             arguments: request.head.arguments.clone(),
         })
     }
@@ -49,17 +40,20 @@ impl ViewRequest {
 
     pub(crate) fn may_read(&self, tree: &Tree, node: &Node) -> bool {
         let providers = &self.status.pipeline.rules().providers;
-        self.is_served && providers.check(tree.acl(node), perm::READ, &self.ids)
+        self.is_served && providers.check(tree.acl(node), perm::READ, &self.viewer.ids)
     }
 
     pub(crate) fn may_operate(&self) -> bool {
-        let pipeline = &self.status.pipeline;
-        let user = pipeline.user(&self.ids);
-        self.is_served && user.authorize(Right::Operate, pipeline.tree()).is_ok()
+        self.viewer.authorize(&self.status, Right::Operate).is_ok()
     }
 
     pub(crate) fn may_find(&self, path: &str) -> bool {
         let providers = &self.status.pipeline.rules().providers;
-        may_find(&self.status.pipeline.tree(), providers, path, &self.ids)
+        may_find(
+            &self.status.pipeline.tree(),
+            providers,
+            path,
+            &self.viewer.ids,
+        )
     }
 }
