@@ -24,6 +24,7 @@ use telemetry::prometheus::{CONTENT_TYPE, Exposition, Kind};
 
 use crate::error::OpenError;
 use crate::gauges::gauges;
+use crate::pools::in_pool;
 use crate::report::{Role, Summary};
 use crate::runtime_metrics;
 use crate::status::Status;
@@ -173,10 +174,7 @@ struct Scrapes {
 impl Scrapes {
     async fn scrape(&self, remote: IpAddr, wanted: Vec<String>) -> Response {
         let text = self.text.clone();
-        match self.pool.run(remote, move || text(wanted)).await {
-            Ok(text) => Response::new(StatusCode::OK, CONTENT_TYPE, text),
-            Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
-        }
+        in_pool(&self.pool, remote, CONTENT_TYPE, move || text(wanted)).await
     }
 }
 

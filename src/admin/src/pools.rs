@@ -16,6 +16,7 @@ use std::sync::Arc;
 use base::memory::{Account, Reservation};
 use bytes::Bytes;
 use net::fair_semaphore::FairSemaphore;
+use net::http::{Response, StatusCode};
 
 /// Few threads, because the allocator retains megabytes for each thread that has built a response.
 const CHEAP_THREADS: usize = 2;
@@ -81,6 +82,19 @@ impl Pools {
             Ok(Bytes::from_owner(Listing { text, _charge }))
         };
         self.expensive.run(remote, build_and_charge).await
+    }
+}
+
+/// Builds the content of an HTTP response in a pool.
+pub(crate) async fn in_pool(
+    pool: &FairSemaphore,
+    remote: IpAddr,
+    content_type: &str,
+    build: impl FnOnce() -> String + Send + 'static,
+) -> Response {
+    match pool.run(remote, build).await {
+        Ok(text) => Response::new(StatusCode::OK, content_type, text),
+        Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
     }
 }
 

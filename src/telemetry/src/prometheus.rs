@@ -53,10 +53,7 @@ impl Exposition {
 
     /// Begins the metric family for the following samples.
     pub fn family(&mut self, name: &str, kind: Kind) {
-        self.head.clear();
-        let kind = kind.name();
-        write!(self.head, "# HELP {name} {name}\n# TYPE {name} {kind}\n")
-            .expect("a String takes everything");
+        self.head = format!("# HELP {name} {name}\n# TYPE {name} {kind}\n");
     }
 
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {

@@ -7,7 +7,7 @@ use crate::arguments::Environment;
 use crate::error::{Error, Result};
 use crate::remote::RemoteArgs;
 
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example: ferrokeeper bench get --server zk1:2181 --depth 20")]
 pub struct BenchArgs {
     #[command(flatten)]

@@ -20,7 +20,7 @@ pub(crate) const FOREIGN_LIMITS: Limits = Limits {
     field_bytes_max: 1 << 30,
 };
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub struct QuarantineArgs {
     /// Read this quarantined copy instead of the server's data, for example damaged or replaced-1
     #[arg(id = "quarantine", long = "quarantine", value_name = "NAME")]

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::error::{Error, Result, bail};
 use crate::output::Output;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example:\n  \
     echo \"DigestAuthenticationProvider.superDigest=$(ferrokeeper digest < password.txt)\" >> zoo.cfg\n\n\
     The password is the first line of stdin. Exit codes: 0 done, 1 failed, 2 wrong arguments.")]

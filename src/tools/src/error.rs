@@ -6,6 +6,8 @@ use std::path::Path;
 
 use admin::query::NoResponse;
 
+use crate::text::escaped;
+
 pub(crate) const FAILED: u8 = 1;
 pub(crate) const WRONG: u8 = 2;
 
@@ -65,8 +67,25 @@ impl From<String> for Error {
 
 impl From<NoResponse> for Error {
     fn from(error: NoResponse) -> Error {
-        let lines = Vec::from_iter(error.0.iter().map(|line| crate::text::escaped(line)));
+        let lines = Vec::from_iter(error.0.iter().map(|line| escaped(line)));
         Error::failed(lines.join("\n"))
+    }
+}
+
+/// Why a step has failed, and whether to repeat the step.
+pub(crate) enum Failure {
+    /// An election, a lost connection or a concurrent change.
+    Transient(String),
+    Final(Error),
+}
+
+impl Failure {
+    pub(crate) fn refused(why: impl AsRef<str>) -> Failure {
+        Failure::Final(Error::failed(escaped(why.as_ref())))
+    }
+
+    pub(crate) fn transient(why: impl ToString) -> Failure {
+        Failure::Transient(why.to_string())
     }
 }
 

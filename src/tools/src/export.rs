@@ -17,7 +17,7 @@ use crate::output::print_line;
 use crate::progress::Progress;
 use crate::staging::{ACCEPTED_EPOCH, Staging};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct ExportArgs {
     /// The server's configuration file
     file: PathBuf,

@@ -27,7 +27,7 @@ use crate::output::Output;
 use crate::progress::note;
 use crate::{arguments, text, time};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct HistoryArgs {
     /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
     source: PathBuf,
@@ -37,7 +37,7 @@ pub struct HistoryArgs {
     output: Output,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 struct Filter {
     /// Only changes of this node
     #[arg(long, value_parser = arguments::path)]
@@ -48,12 +48,8 @@ struct Filter {
     /// Only changes by this session: 0x100000abcdef0000
     #[arg(long, value_parser = arguments::session)]
     session: Option<SessionId>,
-    /// Only changes since this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago
-    #[arg(long, value_parser = time::parse)]
-    since: Option<WallTime>,
-    /// Only changes until this time
-    #[arg(long, value_parser = time::parse)]
-    until: Option<WallTime>,
+    #[command(flatten)]
+    period: time::PeriodArgs,
     /// Only this transaction, or a range: first..last
     #[arg(long, value_parser = arguments::zxids)]
     zxid: Option<(Zxid, Zxid)>,
@@ -150,7 +146,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
             SessionOrigin::Known(KnownClient { address, users, .. }) => {
                 (Some(address), Some(users), None)
             }
-            SessionOrigin::AtServer(number) => (None, None, Some(i64::from(number))),
+            SessionOrigin::AtServer(number) => (None, None, Some(number)),
             SessionOrigin::Unknown => (None, None, None),
         };
         return json!({
@@ -208,8 +204,7 @@ impl Filter {
     fn has(&self, header: &TxnHeader) -> bool {
         let (first, last) = self.zxids();
         self.session.is_none_or(|id| header.client_id == id)
-            && self.since.is_none_or(|since| header.time() >= since)
-            && self.until.is_none_or(|until| header.time() <= until)
+            && self.period.period().contains(header.time())
             && (first..=last).contains(&header.zxid)
     }
 

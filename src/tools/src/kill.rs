@@ -14,7 +14,7 @@ use proto::additions::admin::{AdminCommand, AdminError};
 use serde_json::json;
 
 use crate::arguments::{self, Environment};
-use crate::error::{Error, Result, bail};
+use crate::error::{Error, Failure, Result, bail};
 use crate::progress::Progress;
 use crate::remote::{Remote, RemoteArgs};
 
@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for elections, in addition to the time in which a session without a connection expires.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(20);
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example: ferrokeeper session kill 0x1a29fd430cf0001 --server zk1:2181\n\n\
     The client is disconnected first, if its member can be asked, and then sees its session as expired. Needs all \
@@ -62,8 +62,8 @@ pub(crate) fn kill(remote: &Remote, session: SessionId) -> Result<bool> {
     loop {
         let why = match kill.attempt() {
             Ok(has_existed) => return Ok(has_existed),
-            Err(Obstacle::Final(error)) => return Err(error),
-            Err(Obstacle::Transient(why)) => why,
+            Err(Failure::Final(error)) => return Err(error),
+            Err(Failure::Transient(why)) => why,
         };
         match kill.timeout {
             None => bail!("{why}"),
@@ -85,26 +85,20 @@ struct Kill<'a> {
     timeout: Option<Duration>,
 }
 
-/// Why an attempt has not ended the session.
-enum Obstacle {
-    Transient(String),
-    Final(Error),
-}
-
-impl From<AdminError> for Obstacle {
-    fn from(error: AdminError) -> Obstacle {
+impl From<AdminError> for Failure {
+    fn from(error: AdminError) -> Failure {
         match error {
-            AdminError::Code(ErrorCode::NO_AUTH) => Obstacle::Final(Error::failed(error)),
-            _ => Obstacle::Transient(error.to_string()),
+            AdminError::Code(ErrorCode::NO_AUTH) => Failure::Final(Error::failed(error)),
+            _ => Failure::Transient(error.to_string()),
         }
     }
 }
 
 impl Kill<'_> {
-    fn attempt(&mut self) -> Result<bool, Obstacle> {
+    fn attempt(&mut self) -> Result<bool, Failure> {
         let survey = Survey::take(self.remote);
         let leader = self.remote.admin_session(leader(&survey)?);
-        let leader = leader.map_err(|why| Obstacle::Transient(why.to_string()))?;
+        let leader = leader.map_err(Failure::transient)?;
         let is_global = self.revoke(&leader)?;
         if !is_global && self.timeout.is_some() {
             return Ok(true);
@@ -115,7 +109,7 @@ impl Kill<'_> {
         });
         let was_connected = results.contains(&Ok(true));
         if !was_connected && let Some(why) = results.into_iter().find_map(Result::err) {
-            return Err(Obstacle::Transient(if is_global {
+            return Err(Failure::Transient(if is_global {
                 format!("waiting for the expiry, because the client may be at {why}")
             } else {
                 format!("the leader has no such session, but a local one may be at {why}")
@@ -124,14 +118,14 @@ impl Kill<'_> {
         if !is_global {
             if was_connected && self.revoke(&leader)? {
                 let why = "the local session has just become a global one";
-                return Err(Obstacle::Transient(why.to_owned()));
+                return Err(Failure::transient(why));
             }
             return Ok(was_connected);
         }
         leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session)?;
         sync(&leader)?;
         if self.revoke(&leader)? {
-            return Err(Obstacle::Transient(
+            return Err(Failure::Transient(
                 "the leader has not closed the session yet".to_owned(),
             ));
         }
@@ -156,16 +150,16 @@ impl Kill<'_> {
 }
 
 /// The leader, or the standalone server.
-fn leader(survey: &Survey) -> Result<&Member, Obstacle> {
+fn leader(survey: &Survey) -> Result<&Member, Failure> {
     let is_standalone = |member: &&Member| member.role() == Some(Role::Standalone);
     let standalone = || survey.members.iter().find(is_standalone);
     let Some(leader) = survey.leader().or_else(standalone) else {
         let why = "no leader responds: `ferrokeeper ensemble` shows why";
-        return Err(Obstacle::Transient(why.to_owned()));
+        return Err(Failure::transient(why));
     };
     if leader.is_java() {
         let why = format!("{} leads, and Java cannot kill a session", leader.name());
-        return Err(Obstacle::Final(Error::failed(why)));
+        return Err(Failure::refused(why));
     }
     Ok(leader)
 }

@@ -19,7 +19,7 @@ use crate::remote::RemoteArgs;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub(crate) struct LeaderArgs {
     /// The id of the next leader. By default the leader chooses a voter that is up to date
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]

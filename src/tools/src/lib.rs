@@ -44,7 +44,7 @@ use config::SystemProperties;
 use error::Result;
 use net::descriptors;
 
-#[derive(Clone, Debug, PartialEq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 pub enum Tool {
     /// Run a throwaway ensemble on this machine, and inject faults into it
     Dev(Box<dev::DevArgs>),

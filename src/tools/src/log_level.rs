@@ -16,7 +16,7 @@ use crate::remote::{Remote, RemoteArgs, in_parallel};
 use crate::text::escaped;
 use crate::time;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Example: ferrokeeper log-level set debug --for 15m --member 2\n\n\
@@ -31,7 +31,7 @@ pub struct LogLevelArgs {
     target: Target,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 enum Change {
     /// Raise the log level to debug or trace for a limited time
     Set {
@@ -47,7 +47,7 @@ enum Change {
     Reset(Target),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 struct Target {
     /// Only this member, instead of all
     #[arg(long, value_name = "ID")]

@@ -45,7 +45,7 @@ const SYSTEM_AUTHORITIES: [&str; 3] = [
 ];
 const CONNECTION: &str = "Connection";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub(crate) struct RemoteArgs {
     /// Any member: host:port, a connect string with a chroot, or a zoo.cfg [default: localhost:2181]
     #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]

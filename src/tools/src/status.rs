@@ -15,7 +15,7 @@ use crate::arguments::Environment;
 use crate::error::{Error, Result, bail};
 use crate::remote::{self, Address, Remote, RemoteArgs};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct StatusArgs {
     /// Takes the place of --server and its variable
     #[arg(value_name = "SERVER")]

@@ -28,7 +28,7 @@ const EXIT_CODES: &str = "Exit codes: 0 done, 1 failed, 2 wrong arguments, 3 no 
 /// How many events may wait for a slow reader of stdout.
 const EVENTS_MAX: usize = 100_000;
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 pub enum ZnodeTool {
     /// List the children of a znode, one per line
     #[command(mut_arg("path", |path| path.required(false).default_value("/")))]
@@ -80,7 +80,7 @@ pub enum ZnodeTool {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = EXIT_CODES)]
 pub struct Znode {
     /// The znode's path, below the chroot if --server has one
@@ -90,14 +90,14 @@ pub struct Znode {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct Condition {
     /// Fail unless the znode has this dataVersion
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i32).range(0..))]
     if_version: Option<i32>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct CreateArgs {
     #[command(flatten)]
     znode: Znode,
@@ -119,15 +119,8 @@ pub struct CreateArgs {
         value_name = "SCHEME:ID:PERMISSIONS",
         default_value = "world:anyone:cdrwa"
     )]
-    #[arg(value_delimiter = ',', value_parser = acl_entry)]
+    #[arg(value_delimiter = ',', value_parser = acl::parse_strictly)]
     acl: Vec<Acl<'static>>,
-}
-
-fn acl_entry(text: &str) -> Result<Acl<'static>, String> {
-    let mut complaint = None;
-    let entry = acl::parse(text, |why| complaint = Some(why));
-    let entry = entry.filter(|_| complaint.is_none());
-    entry.ok_or_else(|| complaint.unwrap_or_default())
 }
 
 pub(crate) fn run(tool: &ZnodeTool, environment: &Environment) -> Result<()> {

@@ -37,6 +37,7 @@ use telemetry::alarms::AlarmKind;
 use crate::commands::{self, Action, Command, Reply};
 use crate::error::OpenError;
 use crate::json;
+use crate::pools::in_pool;
 use crate::report::Role;
 use crate::status::Status;
 
@@ -191,7 +192,11 @@ impl AdminServer {
             Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
             Action::Snapshot | Action::Shed => Some(Right::Operate),
             Action::Restore => Some(Right::ReplaceTree),
-            Action::Reply(_) | Action::Scan(_) | Action::List(_) | Action::Children => None,
+            Action::Reply(_)
+            | Action::Scan(_)
+            | Action::List(_)
+            | Action::Children
+            | Action::SetTraceMask => None,
         };
         if let Some(right) = right
             && let Err(denied) = self.authorize(request, right).await
@@ -204,56 +209,48 @@ impl AdminServer {
             let response = bare(StatusCode::METHOD_NOT_ALLOWED, command.name(), Some(&error));
             return response.with("Allow", method);
         }
+        let pools = &self.status.pools;
+        let remote = request.remote.ip();
+        let done = |members| json(StatusCode::OK, &commands::finished(members, command.name()));
         match command.action {
-            Action::Reply(reply) | Action::Scan(reply) => {
-                let run = self.reply(command, reply, request);
-                let pools = &self.status.pools;
-                let pool = if matches!(command.action, Action::Scan(_)) {
-                    &pools.expensive
-                } else {
-                    &pools.cheap
-                };
-                match pool.run(request.remote.ip(), run).await {
-                    Ok(text) => Response::new(StatusCode::OK, JSON, text),
-                    Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
-                }
+            Action::Reply(reply) => {
+                in_pool(&pools.cheap, remote, JSON, self.reply(command, reply)).await
             }
-            Action::List(reply) => {
-                let list = self.reply(command, reply, request);
-                match self.status.pools.list(request.remote.ip(), list).await {
-                    Ok(Ok(text)) => Response::new(StatusCode::OK, JSON, text),
-                    Ok(Err(why)) => bare(
-                        StatusCode::SERVICE_UNAVAILABLE,
-                        command.name(),
-                        Some(&why.to_string()),
-                    ),
-                    Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
-                }
+            Action::Scan(reply) => {
+                in_pool(&pools.expensive, remote, JSON, self.reply(command, reply)).await
             }
+            Action::List(reply) => match pools.list(remote, self.reply(command, reply)).await {
+                Ok(Ok(text)) => Response::new(StatusCode::OK, JSON, text),
+                Ok(Err(why)) => bare(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    command.name(),
+                    Some(&why.to_string()),
+                ),
+                Err(_) => Response::of_status(StatusCode::INTERNAL_SERVER_ERROR),
+            },
+            Action::SetTraceMask => done(commands::set_trace_mask(
+                &self.status,
+                &request.head.arguments,
+            )),
             Action::Snapshot => self.snapshot(command, request).await,
             Action::Restore => self.restore(command, request, body).await,
             Action::Shed => match shed::shed(&self.status.pipeline, body).await {
-                Ok(done) => json(StatusCode::OK, &commands::finished(done, command.name())),
+                Ok(counts) => done(counts),
                 Err(why) => bare(StatusCode::BAD_REQUEST, command.name(), Some(why)),
             },
             Action::Children => match self.dashboard.children(request).await {
-                Ok(list) => json(StatusCode::OK, &commands::finished(list, command.name())),
+                Ok(list) => done(list),
                 Err(denied) => deny(name, request, denied),
             },
         }
     }
 
     /// Returns a closure that builds the response.
-    fn reply(
-        &self,
-        command: &Command,
-        reply: Reply,
-        request: &HttpRequest,
-    ) -> impl FnOnce() -> String + Send + use<> {
+    fn reply(&self, command: &Command, reply: Reply) -> impl FnOnce() -> String + Send + use<> {
         let status = self.status.clone();
-        let arguments = request.head.arguments.clone();
+
         let name = command.name();
-        move || json::print(&commands::finished(reply(&status, &arguments), name))
+        move || json::print(&commands::finished(reply(&status), name))
     }
 
     async fn authorize(&self, request: &HttpRequest, right: Right) -> Result<(), Denied> {

@@ -7,13 +7,13 @@ mod replies;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use replies::Arguments;
+pub(crate) use replies::{Arguments, set_trace_mask};
 use serde_json::{Value, json};
 
 use crate::status::Status;
 
 /// May block: some commands take locks, and some stat many files.
-pub(crate) type Reply = fn(&Status, &Arguments) -> Value;
+pub(crate) type Reply = fn(&Status) -> Value;
 
 /// How a command is executed.
 #[derive(Clone, Copy)]
@@ -30,6 +30,7 @@ pub(crate) enum Action {
     /// The response depends on the client's permissions.
     Children,
     Shed,
+    SetTraceMask,
 }
 
 pub(crate) struct Command {
@@ -96,18 +97,19 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(&["leader", "lead"], replies::leader),
     always(&["monitor", "mntr"], replies::monitor),
     // This server keeps no statistics for observer connections.
-    command(
-        &["observer_connection_stat_reset", "orst"],
-        |_, _| json!({}),
-    ),
+    command(&["observer_connection_stat_reset", "orst"], |_| json!({})),
     command(&["observers", "obsr"], replies::observers),
     serving(&["restore", "rest"], Action::Restore),
-    command(&["ruok"], |_, _| json!({})),
+    command(&["ruok"], |_| json!({})),
     serving(
         &["server_stats", "srvr"],
         Action::Scan(replies::server_stats),
     ),
-    always(&["set_trace_mask", "stmk"], replies::set_trace_mask),
+    Command {
+        names: &["set_trace_mask", "stmk"],
+        needs_server: false,
+        action: Action::SetTraceMask,
+    },
     serving(&["shed_connections", "shed"], Action::Shed),
     serving(&["snapshot", "snap"], Action::Snapshot),
     command(&["stat_reset", "srst"], replies::stat_reset),

@@ -30,7 +30,7 @@ const DIGEST_VERSION: i64 = 2;
 /// Java's name for the state of a member without a leader.
 const LOOKING: &str = "leaderelection";
 
-pub(super) fn configuration(status: &Status, _: &Arguments) -> Value {
+pub(super) fn configuration(status: &Status) -> Value {
     let config = &status.config;
     let [data_dir, log_dir] = status.directory_names();
     json!({
@@ -46,12 +46,12 @@ pub(super) fn configuration(status: &Status, _: &Arguments) -> Value {
     })
 }
 
-pub(super) fn reset_connections(status: &Status, _: &Arguments) -> Value {
+pub(super) fn reset_connections(status: &Status) -> Value {
     status.reset_connections();
     json!({})
 }
 
-pub(super) fn connections(status: &Status, _: &Arguments) -> Value {
+pub(super) fn connections(status: &Status) -> Value {
     list_connections(status, |client| {
         // For a connection without a session, Java shows the initial field values.
         let session = listings::session_stats(client).unwrap_or(SessionStats {
@@ -88,12 +88,12 @@ fn brief(client: &Client) -> Value {
     })
 }
 
-pub(super) fn dirs(status: &Status, _: &Arguments) -> Value {
+pub(super) fn dirs(status: &Status) -> Value {
     let [data, log] = status.directory_sizes();
     json!({ "datadir_size": data, "logdir_size": log })
 }
 
-pub(super) fn dump(status: &Status, _: &Arguments) -> Value {
+pub(super) fn dump(status: &Status) -> Value {
     let mut by_time = Buckets::<SessionId>::new();
     let sessions = listings::expiring_sessions(&status.pipeline);
     for (time, sessions) in sessions.into_iter().flatten().flatten() {
@@ -106,15 +106,15 @@ pub(super) fn dump(status: &Status, _: &Arguments) -> Value {
     out
 }
 
-pub(super) fn environment(_: &Status, _: &Arguments) -> Value {
+pub(super) fn environment(_: &Status) -> Value {
     Value::from_iter(process::environment())
 }
 
-pub(super) fn get_trace_mask(status: &Status, _: &Arguments) -> Value {
+pub(super) fn get_trace_mask(status: &Status) -> Value {
     json!({ "tracemask": status.trace_mask.load(Relaxed) })
 }
 
-pub(super) fn set_trace_mask(status: &Status, arguments: &Arguments) -> Value {
+pub(crate) fn set_trace_mask(status: &Status, arguments: &Arguments) -> Value {
     const REQUIRED: &str = "setTraceMask requires long traceMask argument";
     let Some(given) = arguments.get("traceMask") else {
         return json!({ "error": REQUIRED });
@@ -126,7 +126,7 @@ pub(super) fn set_trace_mask(status: &Status, arguments: &Arguments) -> Value {
     json!({ "tracemask": mask })
 }
 
-pub(super) fn hash(status: &Status, _: &Arguments) -> Value {
+pub(super) fn hash(status: &Status) -> Value {
     let digests = status.digests().into_iter().map(|(zxid, digest)| {
         // Java prints a signed long.
         json!({ "zxid": zxid, "digest_version": DIGEST_VERSION, "digest": digest.cast_signed() })
@@ -134,21 +134,21 @@ pub(super) fn hash(status: &Status, _: &Arguments) -> Value {
     json!({ "digests": Value::from_iter(digests) })
 }
 
-pub(super) fn config_file(status: &Status, _: &Arguments) -> Value {
+pub(super) fn config_file(status: &Status) -> Value {
     json!({ "initial_configuration": status.config.source.redacted_text() })
 }
 
-pub(super) fn is_read_only(status: &Status, _: &Arguments) -> Value {
+pub(super) fn is_read_only(status: &Status) -> Value {
     json!({ "read_only": status.role() == Some(Role::ReadOnly) })
 }
 
-pub(super) fn last_snapshot(status: &Status, _: &Arguments) -> Value {
+pub(super) fn last_snapshot(status: &Status) -> Value {
     let last = status.pipeline.checkpoints.last();
     let (zxid, unix_s) = last.map_or((-1, -1), |last| (last.zxid.0, last.time.as_secs()));
     json!({ "zxid": format!("{zxid:x}"), "timestamp": unix_s })
 }
 
-pub(super) fn leader(status: &Status, _: &Arguments) -> Value {
+pub(super) fn leader(status: &Status) -> Value {
     let Some(peer) = status.peer() else {
         return json!({ "error": "server is not initialized" });
     };
@@ -160,7 +160,7 @@ pub(super) fn leader(status: &Status, _: &Arguments) -> Value {
     })
 }
 
-pub(super) fn monitor(status: &Status, _: &Arguments) -> Value {
+pub(super) fn monitor(status: &Status) -> Value {
     let role = status.role();
     let mut out = json!({
         "version": version::FULL,
@@ -174,7 +174,7 @@ pub(super) fn monitor(status: &Status, _: &Arguments) -> Value {
     out
 }
 
-pub(super) fn observers(status: &Status, _: &Arguments) -> Value {
+pub(super) fn observers(status: &Status) -> Value {
     let observers = status.peer().map_or(Vec::new(), |peer| peer.observers);
     let shown = observers.iter().map(|(id, address)| {
         let address = address.map_or(String::new(), |at| Address(at).to_string());
@@ -187,7 +187,7 @@ fn sizes([last, min, max]: [i64; 3]) -> Value {
     json!({ "last_buffer_size": last, "min_buffer_size": min, "max_buffer_size": max })
 }
 
-pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
+pub(super) fn server_stats(status: &Status) -> Value {
     let role = status.role();
     let stats = &status.pipeline.stats;
     let summary = status.summary(role);
@@ -226,18 +226,18 @@ pub(super) fn server_stats(status: &Status, _: &Arguments) -> Value {
     out
 }
 
-pub(super) fn stats(status: &Status, arguments: &Arguments) -> Value {
-    let server = server_stats(status, arguments);
+pub(super) fn stats(status: &Status) -> Value {
+    let server = server_stats(status);
     merged(server, list_connections(status, brief))
 }
 
-pub(super) fn stat_reset(status: &Status, _: &Arguments) -> Value {
+pub(super) fn stat_reset(status: &Status) -> Value {
     status.reset_server();
     json!({})
 }
 
 /// The settings that would be Java system properties, by name. Passwords are hidden.
-pub(super) fn system_properties(status: &Status, _: &Arguments) -> Value {
+pub(super) fn system_properties(status: &Status) -> Value {
     let mut all = BTreeMap::from_iter(process::environment());
     all.retain(|name, _| !matches!(*name, "zookeeper.version" | "host.name"));
     for (name, value) in &status.config.source.properties {
@@ -246,7 +246,7 @@ pub(super) fn system_properties(status: &Status, _: &Arguments) -> Value {
     json!(all)
 }
 
-pub(super) fn voting_view(status: &Status, _: &Arguments) -> Value {
+pub(super) fn voting_view(status: &Status) -> Value {
     let members = status.peer().map(|peer| peer.membership);
     let voters = members.iter().flat_map(|all| all.voters()).map(|voter| {
         let each = |port: fn(&PeerAddress) -> u16| {
@@ -264,11 +264,11 @@ pub(super) fn voting_view(status: &Status, _: &Arguments) -> Value {
     json!({ "current_config": Value::from_iter(voters) })
 }
 
-pub(super) fn watch_summary(status: &Status, _: &Arguments) -> Value {
+pub(super) fn watch_summary(status: &Status) -> Value {
     json!(listings::watch_summary(&status.pipeline))
 }
 
-pub(super) fn watches(status: &Status, _: &Arguments) -> Value {
+pub(super) fn watches(status: &Status) -> Value {
     let groups = listings::watches_by_session(&status.pipeline, status.pools.listing_bytes_max());
     Value::from_iter([(
         "session_id_to_watched_paths",
@@ -276,7 +276,7 @@ pub(super) fn watches(status: &Status, _: &Arguments) -> Value {
     )])
 }
 
-pub(super) fn watches_by_path(status: &Status, _: &Arguments) -> Value {
+pub(super) fn watches_by_path(status: &Status) -> Value {
     let groups = listings::watches_by_path(&status.pipeline, status.pools.listing_bytes_max());
     Value::from_iter([("path_to_session_ids", grouped(groups, WATCHES_MAX))])
 }
@@ -320,7 +320,7 @@ fn multiple_addresses(addresses: &[PeerAddress], port: fn(&PeerAddress) -> u16) 
     })
 }
 
-pub(super) fn zab_state(status: &Status, _: &Arguments) -> Value {
+pub(super) fn zab_state(status: &Status) -> Value {
     let Some(peer) = status.peer() else {
         return json!({ "voting": false, "zabstate": "" });
     };

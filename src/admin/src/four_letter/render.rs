@@ -88,7 +88,7 @@ pub(super) fn reply(
         }
         Wchp => {
             let groups = listings::watches_by_path(pipeline, bytes_max);
-            let groups = groups.map(|(path, ids)| (path, ids.into_iter()));
+
             watches(groups, bytes_max, out)
         }
         Hash => {

@@ -127,7 +127,7 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
 fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientLogEntry> + use<> {
     let pipeline = &status.pipeline;
-    let now = status.pipeline.now();
+    let now = pipeline.now();
     let started_at = WallTime::now() - (now - SessionTime::ZERO);
     let mut present = vec![ClientLogEntry::new(
         started_at,

@@ -24,13 +24,15 @@ pub use hyper::{Method, StatusCode};
 use rustls::pki_types::CertificateDer;
 use security::tls::PeerError;
 use security::tls::context::Context;
+use telemetry::logging::RepeatFilter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::fair_semaphore::{FairSemaphore, Permit};
 use crate::handshakes::check_peer;
-use crate::listener::{self, ACCEPT_RETRY, BACKLOG};
+use crate::listener;
+use crate::listener::BACKLOG;
 use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
@@ -177,28 +179,22 @@ impl HttpPort {
     pub async fn run(self) {
         let port = Arc::new(self);
         let slots = ConnectionSlots::new(CONNECTIONS_MAX);
+        let mut trouble = RepeatFilter::default();
         loop {
-            match crate::descriptors::accept(&port.listener).await {
-                Ok((tcp, remote)) => {
-                    let Some(slot) = slots.enter(remote.ip()) else {
-                        tracing::warn!(
-                            "closing the HTTP connection of {remote}: {CONNECTIONS_MAX} requests are already in \
+            let (tcp, remote) = listener::accept(&port.listener, "HTTP", &mut trouble).await;
+            let Some(slot) = slots.enter(remote.ip()) else {
+                tracing::warn!(
+                    "closing the HTTP connection of {remote}: {CONNECTIONS_MAX} requests are already in \
                              progress"
-                        );
-                        continue;
-                    };
-                    let port = port.clone();
-                    tokio::spawn(async move {
-                        if let Err(e) = port.serve(tcp, remote, slot).await {
-                            tracing::debug!(%remote, "HTTP connection ended: {e}");
-                        }
-                    });
+                );
+                continue;
+            };
+            let port = port.clone();
+            tokio::spawn(async move {
+                if let Err(e) = port.serve(tcp, remote, slot).await {
+                    tracing::debug!(%remote, "HTTP connection ended: {e}");
                 }
-                Err(e) => {
-                    tracing::warn!("cannot accept an HTTP connection: {e}");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                }
-            }
+            });
         }
     }
 

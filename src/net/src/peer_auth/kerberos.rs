@@ -103,7 +103,7 @@ impl KerberosServer {
         hosts: &Arc<MemberHosts>,
         remote: IpAddr,
     ) -> Result<String, AuthError> {
-        let token = receive(stream, read).await?.token.unwrap_or_default();
+        let token = receive(stream, read).await?.token;
         let own = self.clone();
         let begin = move || Server::begin(&own.acceptor, &token);
         let mut step = self.threads.run(remote, begin).await??;
@@ -111,7 +111,7 @@ impl KerberosServer {
             match step {
                 Step::Continue(server, challenge) => {
                     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
-                    let token = receive(stream, read).await?.token.unwrap_or_default();
+                    let token = receive(stream, read).await?.token;
                     let next = move || server.step(&token);
                     step = self.threads.run(remote, next).await??;
                 }

@@ -66,10 +66,10 @@ enum AuthError {
     Protocol(&'static str),
 }
 
-/// A message of the exchange. The token may be null.
+/// A message of the exchange. A null token counts as empty.
 struct Message {
     status: i32,
-    token: Option<Vec<u8>>,
+    token: Vec<u8>,
 }
 
 impl PeerAuth {
@@ -192,7 +192,7 @@ async fn round_trip(
             "the server rejected the authentication, or does not use quorum SASL",
         ));
     }
-    Ok(response.token.unwrap_or_default())
+    Ok(response.token)
 }
 
 async fn challenge_and_verify(
@@ -201,7 +201,7 @@ async fn challenge_and_verify(
     accounts: &Accounts,
 ) -> Result<(String, Vec<u8>), AuthError> {
     let first = receive(stream, read).await?;
-    if first.token.is_some_and(|token| !token.is_empty()) {
+    if !first.token.is_empty() {
         return Err(AuthError::Protocol(
             "DIGEST-MD5 must not have an initial response; the peer may be using Kerberos",
         ));
@@ -210,7 +210,7 @@ async fn challenge_and_verify(
     let challenge = server.challenge();
     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
     let response = receive(stream, read).await?;
-    let verified = server.verify(&response.token.unwrap_or_default(), accounts)?;
+    let verified = server.verify(&response.token, accounts)?;
     let verified = verified.reject_impersonation()?;
     Ok((verified.user, verified.answer))
 }
@@ -255,16 +255,12 @@ async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Messag
             "the peer did not send a quorum SASL packet",
         ));
     }
-    let token = match usize::try_from(length) {
-        Ok(length) if length > TOKEN_BYTES_MAX => {
-            return Err(AuthError::Protocol("the token is too long"));
-        }
-        Ok(length) => {
-            fill(stream, read, length).await?;
-            Some(read.split_to(length).to_vec())
-        }
-        Err(_) => None,
-    };
+    let length = usize::try_from(length).unwrap_or(0);
+    if length > TOKEN_BYTES_MAX {
+        return Err(AuthError::Protocol("the token is too long"));
+    }
+    fill(stream, read, length).await?;
+    let token = read.split_to(length).to_vec();
     Ok(Message { status, token })
 }
 

@@ -24,7 +24,7 @@ Examples:
 
 Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     override_usage = "ferrokeeper backup [OPTIONS] --server <HOST:PORT> <DIR>\n       \
                       ferrokeeper backup [OPTIONS] <FILE> <DIR>",

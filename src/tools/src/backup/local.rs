@@ -78,7 +78,7 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     };
     // The start of an epoch is no entry of the log.
     let awaited = applied.filter(|zxid| config.is_distributed() && zxid.counter() != 0);
-    let deadline = Instant::now() + lag_max(config);
+    let deadline = Instant::now() + config.sync_limit();
     loop {
         let view = View::open_or_salvage(&storage)?;
         let logged = view.log.last_zxid();
@@ -106,7 +106,10 @@ impl Source for LocalServer<'_> {
             // A standalone server is never behind.
             _ if !config.is_distributed() => (logged, Some(self.asked_at)),
             Some(applied) if applied.counter() != 0 && applied > logged => (logged, None),
-            Some(applied) if self.has_leader() => (applied, Some(self.asked_at - lag_max(config))),
+            // A member that lags by more than `syncLimit` is disconnected from its leader.
+            Some(applied) if self.has_leader() => {
+                (applied, Some(self.asked_at - config.sync_limit()))
+            }
             Some(applied) => (applied, None),
             None => (Zxid::ZERO, None),
         };
@@ -196,9 +199,4 @@ fn served(config: &Config) -> Option<Report> {
     };
     let answer = four_letter::ask((host, address.address.port), None, Command::Srvr).ok()?;
     Report::from_srvr(&answer)
-}
-
-/// A member that lags by more than this is disconnected from its leader.
-fn lag_max(config: &Config) -> Duration {
-    config.sync_limit()
 }

@@ -25,7 +25,7 @@ use crate::output::print_line;
 use crate::progress::Progress;
 use crate::{arguments, install, time};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct RestoreArgs {
     /// The backup's directory
     from: PathBuf,

@@ -54,7 +54,7 @@ maxClientCnxns=0
 reconfigEnabled=true
 ";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example:\n  \
     ferrokeeper dev\n  \
     ferrokeeper dev kill leader      # in another terminal\n\n\

@@ -20,7 +20,7 @@ use crate::progress::note;
 use crate::remote::{self, Remote, RemoteArgs};
 use crate::time::{self, PeriodArgs};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example: ferrokeeper events --since 10m --server zk1:2181\n\n\
     Needs all permissions on the root znode. See `ferrokeeper help tools see-what-happened`.\n\n\
@@ -33,7 +33,7 @@ pub struct EventsArgs {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example: ferrokeeper slow --since 5m --server zk1:2181\n\n\
     Needs all permissions on the root znode. See `ferrokeeper help tools find-slow-requests`.\n\n\
@@ -47,7 +47,7 @@ pub struct SlowArgs {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example: ferrokeeper lock /locks/orders --server zk1:2181\n\n\
     Needs all permissions on the root znode. See `ferrokeeper help tools find-who-holds-a-lock`.\n\n\
@@ -61,7 +61,7 @@ pub struct LockArgs {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example: ferrokeeper session 10.0.0.7 --server zk1:2181\n\n\
     Needs all permissions on the root znode, which everybody has by default. \
@@ -80,7 +80,7 @@ pub struct SessionArgs {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 enum Change {
     /// End a session, such as that of a stuck lock holder
     Kill(KillArgs),

@@ -9,18 +9,18 @@ use clap::Args;
 use proto::membership::{HostText, ListenAddress, Membership, Role, ServerLine, server_line};
 use serde_json::json;
 
-use super::change::{self, Ensemble, Failure, Step};
+use super::change::{Ensemble, Step};
 use super::new_settings::Template;
-use super::report;
 use super::survey::Member;
+use super::{change, report};
 use crate::arguments::Environment;
-use crate::error::{Error, Result, bail};
+use crate::error::{Error, Failure, Result, bail};
 use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
 use crate::text::escaped;
 use crate::time;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Examples:\n  \
     ferrokeeper ensemble add 4 zk4 --server zk1:2181 --auth digest:super:PASSWORD\n  \
     ferrokeeper ensemble add 4 127.0.0.1:2884:3884 --client-port 2184 --wait 0 > zoo4.cfg\n\n\

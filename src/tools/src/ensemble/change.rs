@@ -15,29 +15,13 @@ use zab::quorum::Quorum;
 use super::enable_reconfig;
 use super::report::{Report, Role, ServerState};
 use super::survey::{Member, Survey};
-use crate::error::{Error, Result, bail};
+use crate::error::{Failure, Result, bail};
 use crate::leader;
 use crate::remote::{Address, Remote};
 use crate::text::escaped;
 
 /// How long a step is repeated. Enough for an election among slow members.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(super) enum Failure {
-    /// An election, a lost connection or a concurrent change.
-    Transient(String),
-    Final(Error),
-}
-
-impl Failure {
-    pub(super) fn refused(why: impl AsRef<str>) -> Failure {
-        Failure::Final(Error::failed(escaped(why.as_ref())))
-    }
-
-    pub(super) fn transient(why: impl ToString) -> Failure {
-        Failure::Transient(why.to_string())
-    }
-}
 
 pub(super) enum Step<'a> {
     Join(&'a ServerLine),

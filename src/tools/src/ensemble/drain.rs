@@ -14,10 +14,11 @@ use proto::membership::Membership;
 use serde_json::json;
 use zab::quorum::is_quorum;
 
-use super::change::{self, Ensemble, Failure, STEP_TIMEOUT};
+use super::change;
+use super::change::{Ensemble, STEP_TIMEOUT};
 use super::survey::Member;
 use crate::arguments::Environment;
-use crate::error::{Result, bail};
+use crate::error::{Failure, Result, bail};
 use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
 use crate::time;
@@ -26,7 +27,7 @@ pub(super) const ROUND: Duration = Duration::from_millis(200);
 /// Java's client waits for up to two seconds before it tries the same address again, and needs two attempts.
 pub(super) const RETURN_TIME: Duration = Duration::from_secs(4);
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example:\n  ferrokeeper ensemble drain 2 --server zk1:2181 --auth digest:super:PASSWORD\n\n\
     The member still votes, and takes no new clients until --undo or a restart.\n\

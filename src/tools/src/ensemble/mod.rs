@@ -38,7 +38,7 @@ Examples:
   ferrokeeper ensemble --server zk1:2181
   ferrokeeper ensemble --wait 5m    # between the steps of a rolling restart";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = AFTER_HELP)]
 pub struct EnsembleArgs {
     #[command(subcommand)]
@@ -50,7 +50,7 @@ pub struct EnsembleArgs {
     remote: RemoteArgs,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 pub(crate) enum EnsembleTool {
     /// Move leadership and clients away from a member before maintenance, unless the quorum needs that member
     Drain(drain::DrainArgs),

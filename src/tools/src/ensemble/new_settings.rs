@@ -10,8 +10,9 @@ use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
 use proto::membership::{ListenAddress, Membership, ServerLine};
 
-use super::change::{Ensemble, Failure};
+use super::change::Ensemble;
 use super::enable_reconfig::SUPER_DIGEST;
+use crate::error::Failure;
 
 /// What the server shows in the place of a secret.
 const HIDDEN: &str = "<hidden>";

@@ -15,12 +15,12 @@ use proto::additions::admin::AdminCommand;
 use proto::additions::drain::{RebalanceRequest, RebalanceResponse};
 use serde_json::json;
 
-use super::change::{Ensemble, Failure, STEP_TIMEOUT};
+use super::change::{Ensemble, STEP_TIMEOUT};
 use super::drain::{self, RETURN_TIME, ROUND};
 use super::report::ServerState;
 use super::survey::{Member, Survey};
 use crate::arguments::Environment;
-use crate::error::{Result, bail};
+use crate::error::{Failure, Result, bail};
 use crate::progress::{Progress, note};
 use crate::remote::RemoteArgs;
 use crate::time;
@@ -30,7 +30,7 @@ const TOLERANCE_MIN: i32 = 20;
 /// Backpressure, whatever `--over` says: a client that waits behind too many others may lose its session.
 const RECONNECTING_MAX: i64 = 500;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example:\n  ferrokeeper ensemble rebalance --server zk1:2181 --auth digest:super:PASSWORD\n\n\
     Exit codes: 0 balanced, 1 still uneven or failed, 2 wrong arguments."

@@ -7,17 +7,18 @@ use clap::Args;
 use proto::membership::Membership;
 use zab::quorum::is_quorum;
 
-use super::change::{self, Ensemble, Failure, Step};
+use super::change;
+use super::change::{Ensemble, Step};
 use super::survey::Member;
 use crate::arguments::Environment;
-use crate::error::{Result, bail};
+use crate::error::{Failure, Result, bail};
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 
 /// How long a refused hand-over is repeated.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "Example:\n  ferrokeeper ensemble remove 4 --server zk1:2181 --auth digest:super:PASSWORD\n\n\
     Drain a running member first, and stop it afterwards.\n\

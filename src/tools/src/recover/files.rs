@@ -20,7 +20,7 @@ use crate::install;
 use crate::output::print_line;
 use crate::progress::Progress;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(
     after_help = "If an ensemble has lost its quorum, use `ferrokeeper ensemble recover` instead.\n\n\
     Exit codes: 0 intact, recovered or only shown, 1 failed, 2 wrong arguments. See `ferrokeeper help recovery`."

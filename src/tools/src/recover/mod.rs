@@ -35,7 +35,7 @@ use crate::data::{self, QuarantineArgs, no_data};
 use crate::error::{Error, Result, bail};
 use crate::install::{self, unseen_epoch};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub(crate) struct RecoverArgs {
     /// The member's configuration file
     file: PathBuf,
@@ -49,7 +49,7 @@ pub(crate) struct RecoverArgs {
     yes: bool,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub struct Options {
     /// Shrink the ensemble to these members, and make them voters: 3,4
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = |id: &str| id.parse().map(ServerId))]

@@ -29,7 +29,7 @@ const FRAME_LINES: usize = 8;
 const BEGIN_SCREEN: &str = "\x1b[H\x1b[2J\x1b[?7l";
 const END_SCREEN: &str = "\x1b[?7h";
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example: ferrokeeper top --once --server zk1:2181\n\n\
     Needs all permissions on the root znode, which everybody has by default. The rates of paths are estimates; \
     /parent/* stands for many children. Of a Java member only the clients are shown, if it allows `cons`.\n\n\

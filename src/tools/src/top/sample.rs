@@ -1,6 +1,6 @@
 //! Reads the counters of one member's connections: by an administrative request, or by `cons` from Java.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use admin::clients::ClientRow;
 use admin::clients::top::TopPage;
@@ -55,40 +55,36 @@ impl Sampler {
             }
         };
         let now = Instant::now();
-        let mut sample = ask(&client, server, now - since)?;
+        let window = (now - since).into();
+        let mut connections = Vec::new();
+        let mut paths = Vec::new();
+        let mut from = 0;
+        loop {
+            let page: TopPage =
+                query(&client, &Query::Top { from, window }).map_err(Error::failed)?;
+            connections.extend(page.connections);
+            paths.extend(page.paths);
+            if page.next <= from {
+                break;
+            }
+            from = page.next;
+        }
+        let own = client.session_id().to_string();
+        connections.retain(|connection| connection.id != own);
+        self.0 = Some((client, now));
         let in_chroot = |hot: HotPath| {
             let path = remote.servers.relative(&hot.path)?.into();
             Some(HotPath { path, ..hot })
         };
-        sample.paths = sample.paths.into_iter().filter_map(in_chroot).collect();
-        self.0 = Some((client, now));
-        Ok(sample)
+        Ok(Sample {
+            server,
+            at: Instant::now(),
+            connections,
+            is_complete: true,
+            is_java: false,
+            paths: paths.into_iter().filter_map(in_chroot).collect(),
+        })
     }
-}
-
-fn ask(client: &Client, server: Option<ServerId>, window: Duration) -> Result<Sample> {
-    let mut connections = Vec::new();
-    let mut paths = Vec::new();
-    let mut from = 0;
-    let window = window.into();
-    loop {
-        let page: TopPage = query(client, &Query::Top { from, window }).map_err(Error::failed)?;
-        connections.extend(page.connections);
-        paths.extend(page.paths);
-        if page.next <= from {
-            break;
-        }
-        from = page.next;
-    }
-    connections.retain(|connection| connection.id != client.session_id().to_string());
-    Ok(Sample {
-        server,
-        at: Instant::now(),
-        connections,
-        is_complete: true,
-        is_java: false,
-        paths,
-    })
 }
 
 pub(super) fn of_java(

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 
 use clap::{Args, ValueEnum};
 use datatree::tree::Kind;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::note;
 use super::source::{Scope, Source, SourceArgs, WalkEntry, Znode, check_complete};
@@ -12,7 +13,7 @@ use crate::error::Result;
 use crate::progress::Progress;
 use crate::text;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct DuArgs {
     /// Show subtrees down to this many levels below PATH
     #[arg(long, default_value_t = 1, value_name = "LEVELS")]
@@ -48,7 +49,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
     })?;
     usage.finish();
     let json = json!({
-        "subtrees": usage.largest.iter().map(Subtree::json).collect::<Vec<_>>(),
+        "subtrees": usage.largest,
         "omitted": usage.omitted,
         "unreadable": unreadable,
     });
@@ -69,7 +70,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
     check_complete(unreadable)
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 struct Subtree {
     path: String,
     /// Paths and data. Without the paths, a million empty znodes would seem to take no space.
@@ -77,18 +78,6 @@ struct Subtree {
     data_bytes: u64,
     znodes: u64,
     ephemerals: u64,
-}
-
-impl Subtree {
-    fn json(&self) -> Value {
-        json!({
-            "path": self.path,
-            "bytes": self.bytes,
-            "data_bytes": self.data_bytes,
-            "znodes": self.znodes,
-            "ephemerals": self.ephemerals,
-        })
-    }
 }
 
 /// Sums up znodes that arrive in pre-order, and keeps only the largest subtrees.

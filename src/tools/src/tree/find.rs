@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::progress::Progress;
 use crate::{text, time};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct FindArgs {
     #[command(flatten)]
     filter: Filter,
@@ -27,7 +27,7 @@ pub struct FindArgs {
     pub(super) source: SourceArgs,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 struct Filter {
     /// The last part of the path matches this pattern, with * and ?
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]

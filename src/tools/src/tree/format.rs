@@ -219,7 +219,10 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     let acl = match fields.acl {
         None => acl::open(),
         Some(entries) => {
-            let acl: Option<Vec<_>> = entries.iter().map(|entry| parse_acl_entry(entry)).collect();
+            let acl: Option<Vec<_>> = entries
+                .iter()
+                .map(|entry| acl::parse_strictly(entry).ok())
+                .collect();
             acl.ok_or("an ACL entry does not have the form scheme:id:cdrwa")?
         }
     };
@@ -239,11 +242,6 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         counter: counts.map(|(cversion, children)| sequence::counter(cversion, children)),
         is_implied: false,
     }))
-}
-
-fn parse_acl_entry(text: &str) -> Option<Acl<'static>> {
-    let mut is_valid = true;
-    acl::parse(text, |_| is_valid = false).filter(|_| is_valid)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ const BATCH_BYTES: usize = 128 << 10;
 /// How often a batch of one znode is tried.
 const ATTEMPTS_MAX: usize = 3;
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct LoadArgs {
     /// The output of `tree dump`. By default, or with -, stdin
     file: Option<PathBuf>,

@@ -41,7 +41,7 @@ fn epilogue(examples: &str) -> String {
     format!("Examples:\n{examples}\n\n{EXIT_CODES}")
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Debug, PartialEq, Subcommand)]
 pub enum TreeTool {
     /// Show the largest subtrees. SIZE counts paths and data
     #[command(after_help = epilogue(

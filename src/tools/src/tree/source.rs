@@ -19,7 +19,7 @@ use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 use crate::{history, time};
 
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[derive(Debug, PartialEq, Args)]
 pub struct SourceArgs {
     /// The top of the subtree
     #[arg(default_value = "/", value_parser = super::path)]

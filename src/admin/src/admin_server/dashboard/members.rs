@@ -280,8 +280,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let members = member.members();
     let up = members.iter().filter_map(|view| Some((view, seen(view)?)));
     let first = up.clone().filter_map(|(_, seen)| seen.ahead).max();
-    let verdict = poll.survey.verdict();
-    out["verdict"] = json!({ "health": verdict.health, "summary": verdict.summary });
+    out["verdict"] = json!(poll.survey.verdict());
     let shown = members.iter().map(|view| {
         let mut one = json!({
             "id": view.id,

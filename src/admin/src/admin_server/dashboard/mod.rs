@@ -332,7 +332,7 @@ fn node(asked: &ViewRequest) -> Value {
         "children": stat.num_children,
     });
     let mut out = json!({ "path": wanted, "stat": stat });
-    out["subtree"] = json!(children::subtree(&tree, id));
+    out["subtree"] = children::subtree(&tree, id);
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {
         // For digest identities, show only the user name.
@@ -399,9 +399,9 @@ fn transactions(asked: &ViewRequest) -> Value {
         // The records of these operations begin with a path.
         if shows_paths && matches!(header.op.0, 1 | 2 | 5 | 7 | 15 | 19 | 20 | 21) {
             let path = jute::read::<Text<'_>>(&mut body).ok();
-            let path = path.and_then(|path| path.as_str().map(str::to_owned));
+            let path = path.as_ref().and_then(Text::as_str);
             let path = path.filter(|path| asked.may_find(path));
-            one["path"] = json!(path.map(|path| abridged(&path, PATH_BYTES_MAX)));
+            one["path"] = json!(path.map(|path| abridged(path, PATH_BYTES_MAX)));
         }
         all.push(one);
     }

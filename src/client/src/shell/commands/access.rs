@@ -53,7 +53,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
 }
 
 pub(super) fn add_auth(call: &Call<'_>) -> Result<Value, Failed> {
-    let auth = call.given.argument(1).unwrap_or_default();
+    let auth = call.argument(1);
     call.client.add_auth(call.argument(0), auth.as_bytes());
     Ok(Value::Null)
 }

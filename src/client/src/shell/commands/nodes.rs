@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use base::time::millis;
-use proto::ErrorCode;
+use proto::{ErrorCode, Stat};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -179,22 +179,23 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
             })?;
         return Ok(json!({ "paths": paths }));
     }
-    if given.has("limit") || given.has("after") {
-        return page(call);
-    }
-    let (mut children, stat) = call.client.get_children(path, watch)?;
-    children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
-    call.out.names(&children);
-    let mut json = json!({ "path": path, "children": children });
+    let (mut json, stat) = if given.has("limit") || given.has("after") {
+        page(call)?
+    } else {
+        let (mut children, stat) = call.client.get_children(path, watch)?;
+        children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
+        call.out.names(&children);
+        (json!({ "path": path, "children": children }), stat)
+    };
     if given.has("s") {
-        call.out.line(print::stat_lines(&stat));
+        call.show_stat(&stat);
         json["stat"] = print::stat_json(&stat);
     }
     Ok(json)
 }
 
 /// Prints one page of a child list that is too long for a client or a user.
-fn page(call: &Call<'_>) -> Result<Value, Failed> {
+fn page(call: &Call<'_>) -> Result<(Value, Stat), Failed> {
     const LIMIT: usize = 1000;
     if call.given.has("w") {
         return Err(Failed::new(
@@ -210,12 +211,8 @@ fn page(call: &Call<'_>) -> Result<Value, Failed> {
         call.out
             .stderr_line(format!("There are more: --after {next}"));
     }
-    let mut json = json!({ "path": call.path(), "children": names, "next": next });
-    if call.given.has("s") {
-        call.out.line(print::stat_lines(&stat));
-        json["stat"] = print::stat_json(&stat);
-    }
-    Ok(json)
+    let json = json!({ "path": call.path(), "children": names, "next": next });
+    Ok((json, stat))
 }
 
 pub(super) fn stat(call: &Call<'_>) -> Result<Value, Failed> {

@@ -128,14 +128,10 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
             made => made.map(drop),
         },
     };
-    make("/zookeeper")?;
-    make(QUOTA_ROOT)?;
-    let mut quota = QUOTA_ROOT.to_owned();
-    for name in path.split('/').skip(1) {
-        quota = path::child(&quota, name);
-        make(&quota)?;
-    }
     let limits = limits_path(path);
+    for (end, _) in limits.match_indices('/').skip(1) {
+        make(&limits[..end])?;
+    }
     let stats = stats_path(path);
     if client.exists(&limits, false)?.is_none() {
         let mut track = StatsTrack::default();
