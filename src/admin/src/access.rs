@@ -1,4 +1,4 @@
-//! What a user may see of the tree, and how users are named, at every port.
+//! Decides what a user may see of the tree, and names users, at every port.
 
 use base::time::WallTime;
 use datatree::access::Right;

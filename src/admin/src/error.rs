@@ -1,4 +1,4 @@
-//! Errors at startup.
+//! The errors from opening the AdminServer and the metrics port.
 
 use std::net::SocketAddr;
 

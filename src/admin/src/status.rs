@@ -1,4 +1,4 @@
-//! The running server as all commands see it, and its own [`Report`].
+//! Gives all commands one view of the running server, and fills in the server's own [`Report`].
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! One method per operation. Paths are validated first, as in Java's client.
+//! The client's blocking calls, one method for each operation. Paths are validated first, as in Java's client.
 
 use std::time::Duration;
 

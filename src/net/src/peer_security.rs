@@ -1,4 +1,5 @@
-//! Whether connections between servers use TLS, and their handshakes. Corresponds to Java's `UnifiedServerSocket`.
+//! Decides whether a connection between servers uses TLS, and does the TLS handshakes. Corresponds to Java's
+//! `UnifiedServerSocket`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the command lines of several tools have in common.
+//! Parses the arguments that several tools share: zxids, sessions, paths and configuration files.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! How the tools read a server's files, which may be in use, damaged or quarantined.
+//! Opens and reads a server's files, which may be in use, damaged or quarantined.
 
 use std::io::{self, Write};
 use std::path::Path;

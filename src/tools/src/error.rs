@@ -1,4 +1,4 @@
-//! Why a tool failed: a message for the operator, and an exit code.
+//! The error type of all tools: a message for the operator, and an exit code.
 
 use std::fmt::Display;
 use std::io;

@@ -1,5 +1,5 @@
-//! Snapshots and logs are written to a staging directory and moved into place once all are complete. So a tool that
-//! fails or is killed leaves no partial file for a server to read.
+//! Stages snapshots and logs in a directory of their own, and moves them into place once all are complete. So a tool
+//! that fails or is killed leaves no partial file for a server to read.
 
 use std::fs;
 use std::path::{Path, PathBuf};

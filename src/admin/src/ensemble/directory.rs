@@ -1,4 +1,4 @@
-//! The members and their client addresses. Collects what the servers tell, and knows no network.
+//! Works out each member's client address from what the servers report. Knows no network.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

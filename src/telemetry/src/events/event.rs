@@ -1,5 +1,5 @@
-//! What can happen to a server, and the words for it. Anybody who reaches the dashboard may read an event, so an event
-//! names no path, user or client.
+//! Defines the events of a server, and the text for each. Anybody who reaches the dashboard may read an event, so an
+//! event names no path, user or client.
 
 use std::fmt;
 use std::time::Duration;

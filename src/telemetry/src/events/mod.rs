@@ -1,5 +1,5 @@
 //! The one record of what has happened to a server: pauses, elections, joins, reconfigurations and alarms. The code that
-//! detects an [`ServerEvent`] records the event once. The log, `events`, `slow`, `session` and the dashboard take it from here,
+//! detects a [`ServerEvent`] records it once. The log, `events`, `slow`, `session` and the dashboard take it from here,
 //! so they cannot disagree. Java has no equivalent.
 //!
 //! The record is bounded and lost at a restart, except that outages are also written to the client log. Recording takes

@@ -1,4 +1,4 @@
-//! A stage's latency in the last few seconds in which the stage had work.
+//! Keeps a stage's mean latency in the last few seconds in which the stage had work.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

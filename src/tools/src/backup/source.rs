@@ -1,4 +1,5 @@
-//! Where a backup comes from: a server's stores on this machine (`local`), or a server's client port (`remote`).
+//! The interface to the source of a backup: a server's stores on this machine (`local`), or a server's client port
+//! (`remote`).
 
 use std::path::Path;
 

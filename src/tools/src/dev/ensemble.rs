@@ -1,4 +1,4 @@
-//! The members together: their configuration, their leader and their sessions.
+//! Configures the members of `dev`, and finds their leader and their sessions.
 
 use std::collections::BTreeSet;
 use std::fs;

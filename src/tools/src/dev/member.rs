@@ -1,4 +1,4 @@
-//! One member's ports and process.
+//! Starts, signals and queries the process of one member of `dev`.
 
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! What `dev` reports on stderr while it runs. Every figure is observed from outside, at the members' client ports and
-//! in the proxy.
+//! Reports faults and their effects on stderr while `dev` runs. Every figure is observed from outside, at the members'
+//! client ports and in the proxy.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

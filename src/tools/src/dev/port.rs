@@ -1,4 +1,4 @@
-//! Ports that stay with a member for as long as `dev` runs, even while the member is down.
+//! Reserves ports for a member for as long as `dev` runs, even while the member is down.
 
 use std::net::Ipv4Addr;
 use std::os::linux::net::SocketAddrExt;

@@ -1,5 +1,6 @@
-//! What `drain`, `add` and `remove` share. Each step starts from the committed configuration and is repeated after a
-//! passing failure, so a lost response does no harm, and an interrupted command can be run again.
+//! Runs the steps by which `drain`, `add` and `remove` change an ensemble. Each step starts from the committed
+//! configuration and is repeated after a passing failure, so a lost response does no harm, and an interrupted command
+//! can be run again.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The zoo.cfg of a new member, made from that of a running one, because many settings must agree across an ensemble.
+//! Derives the zoo.cfg of a new member from that of a running one, because many settings must agree across an ensemble.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The decisions of a load: what to do with each znode, and what remains to be done once its descendants are loaded.
-//! Knows no server.
+//! Decides what `tree load` does with each znode, and what remains to be done once its descendants are loaded. Knows no
+//! server.
 //!
 //! A znode's ACL may forbid the load to create the znode's children. Such a znode is created with one more entry, for
 //! the load's own identities, and gets its final ACL after its last descendant. So no znode is ever open to others.

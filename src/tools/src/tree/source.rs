@@ -1,4 +1,4 @@
-//! The znodes of a subtree as a stream, from a server or from a backup: in pre-order, siblings sorted by name.
+//! Reads the znodes of a subtree as a stream, from a server or from a backup: in pre-order, siblings sorted by name.
 
 use std::path::PathBuf;
 
