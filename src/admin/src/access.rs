@@ -1,12 +1,12 @@
 //! Decides what a user may see of the tree, and names users, at every port.
 
 use base::time::WallTime;
+use context::Context;
 use datatree::access::Right;
 pub(crate) use datatree::access::users;
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::Tree;
-use pipeline::Pipeline;
-use pipeline::admin::AdminRequest;
+use pipeline::AdminRequest;
 
 pub(crate) fn is_super(ids: &[Id]) -> bool {
     ids.iter().any(|id| &*id.scheme == scheme::SUPER)
@@ -14,9 +14,9 @@ pub(crate) fn is_super(ids: &[Id]) -> bool {
 
 /// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they get no data over HTTP
 /// either. The super user is always accepted, because there is no SASL login over HTTP.
-pub(crate) fn is_served(pipeline: &Pipeline, ids: &[Id]) -> bool {
-    let providers = &pipeline.rules().providers;
-    passes_enforcement(&pipeline.settings().enforced_schemes, providers, ids)
+pub(crate) fn is_served(context: &Context, ids: &[Id]) -> bool {
+    let providers = &context.rules.providers;
+    passes_enforcement(&context.settings.enforced_schemes, providers, ids)
 }
 
 fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> bool {
@@ -24,22 +24,24 @@ fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &
 }
 
 /// Whether a client without credentials could discover the path.
-pub(crate) fn is_public(pipeline: &Pipeline, path: &str) -> bool {
-    is_served(pipeline, &[]) && may_find(&pipeline.tree(), &pipeline.rules().providers, path, &[])
+pub(crate) fn is_public(context: &Context, path: &str) -> bool {
+    is_served(context, &[]) && may_find(&context.tree.read(), &context.rules.providers, path, &[])
 }
 
 /// Whether these identities may see a path that was recorded at a given time. [`may_find`] alone would hide a lock whose
 /// container has been deleted. The tree knows whether deleted znodes were protected, but only since it was loaded.
 pub(crate) fn history_filter<'a>(
-    pipeline: &'a Pipeline,
+    context: &'a Context,
     ids: &'a [Id],
 ) -> impl Fn(&str, WallTime) -> bool {
-    let user = pipeline.user(ids);
-    let sees_all = user.authorize(Right::ReadHistory, pipeline.tree()).is_ok()
-        && pipeline.checkpoints.installs() == 0;
-    let started_at = WallTime::now() - pipeline.uptime();
+    let user = context.user(ids);
+    let sees_all = user
+        .authorize(Right::ReadHistory, context.tree.read())
+        .is_ok()
+        && context.installs() == 0;
+    let started_at = WallTime::now() - context.uptime();
     move |path, time| {
-        (sees_all && time > started_at) || may_find(&pipeline.tree(), user.providers, path, ids)
+        (sees_all && time > started_at) || may_find(&context.tree.read(), user.providers, path, ids)
     }
 }
 

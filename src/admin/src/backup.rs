@@ -9,12 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
+use checkpoint::Checkpoints;
 use datatree::tree::Tree;
 use net::http::Body;
 use pipeline::Pipeline;
-use pipeline::checkpoint::stored_bytes;
 use storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use storage::{StateStore, StateView, StorageConfig};
+
+use crate::restore::restore;
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
@@ -23,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Backup {
     pub pipeline: Arc<Pipeline>,
+    pub checkpoints: Arc<Checkpoints>,
     pub state: Arc<StateStore>,
     pub storage: StorageConfig,
     /// A member of an ensemble must not replace the tree.
@@ -65,9 +68,9 @@ impl Backup {
     /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in `version-2`. Blocks.
     pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
-        let wanted = self.pipeline.tree().applied_zxid();
+        let wanted = self.pipeline.context().tree.read().applied_zxid();
         if streaming {
-            self.pipeline.checkpoints.request_checkpoint();
+            self.checkpoints.request_checkpoint();
             let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted;
             wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;
             return if is_current() {
@@ -76,17 +79,17 @@ impl Backup {
                 Err(io::ErrorKind::StorageFull.into())
             };
         }
-        if self.pipeline.prep.disk_space.is_low() {
+        if self.pipeline.context().disk_space.is_low() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.pipeline.checkpoints.request_snapshot();
+        self.checkpoints.request_snapshot();
         let zxid = wait_for(|| {
             self.state
                 .files()
                 .newest_snapshot()
                 .filter(|zxid| *zxid >= wanted)
         })?;
-        let tree = self.pipeline.tree();
+        let tree = self.pipeline.context().tree.read();
         Ok(Taken {
             zxid,
             nodes: tree.node_count() as u64,
@@ -97,7 +100,7 @@ impl Backup {
 
     /// Writes the snapshot from a point-in-time view of the state, while the tree keeps changing.
     fn write_file(&self) -> io::Result<Taken> {
-        let bytes = stored_bytes(&self.pipeline.tree());
+        let bytes = self.pipeline.context().tree.read().stored_bytes();
         if self.state.files().spare_bytes() <= bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -155,7 +158,7 @@ impl Backup {
             tree.without_digest()
         };
         let mut reader = SnapshotReader::file(tree, self.limits);
-        let account = &self.pipeline.settings().memory.tree;
+        let account = &self.pipeline.context().settings.memory.tree;
         while let Some(chunk) = body.next().await? {
             reader.push(&chunk).map_err(io::Error::other)?;
             reader.tree().charge_to(account);
@@ -173,9 +176,7 @@ impl Backup {
         let state = self.state.clone();
         let put = move || {
             let (snapshot, zxid) = reader.finish_file().map_err(io::Error::other)?;
-            pipeline
-                .restore(snapshot.tree, state)
-                .map_err(io::Error::other)?;
+            restore(&pipeline, snapshot.tree, state).map_err(io::Error::other)?;
             Ok(Ok(zxid))
         };
         tokio::task::spawn_blocking(put)

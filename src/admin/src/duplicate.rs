@@ -26,7 +26,7 @@ pub(crate) async fn watch(status: Arc<Status>) {
         let namesake = Report::from_json(&response).filter(|report| report.member.id == Some(id));
         let instance = namesake.and_then(|report| report.process.instance);
         let is_self = instance == Some(status.instance);
-        let alarms = &status.pipeline.alarms;
+        let alarms = &status.context.alarms;
         let text = format!(
             "two processes have the myid {id}: another process responds at the election address of server {id}. Stop \
              this process, or correct its myid"

@@ -14,14 +14,14 @@ use crate::status::Status;
 pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
     gauges(status, summary, sink);
     // Prometheus gets the accounts as labels instead.
-    let budget = status.pipeline.sample_memory();
+    let budget = status.memory.sample();
     sink("memory_limit_bytes", int(budget.total_bytes));
     for (name, account) in budget.accounts() {
         sink(&format!("memory_{name}_bytes"), int(account.used()));
         sink(&format!("memory_{name}_limit_bytes"), int(account.limit()));
         sink(&format!("memory_{name}_refusals"), int(account.refusals()));
     }
-    for (name, values) in datatree::ops::quota_gauges(&status.pipeline.tree()) {
+    for (name, values) in datatree::ops::quota_gauges(&status.context.tree.read()) {
         for (namespace, value) in values {
             sink(&format!("{namespace}_{name}"), Int(value));
         }
@@ -30,8 +30,7 @@ pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
 }
 
 pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
-    let pipeline = &status.pipeline;
-    let stats = &pipeline.stats;
+    let stats = &status.context.stats;
     let latency_ms = stats.latency_ms.totals();
     sink("avg_latency", Float(latency_ms.average()));
     sink("max_latency", Int(latency_ms.max));
@@ -46,17 +45,17 @@ pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
         sink("max_proposal_size", Int(max));
         sink("min_proposal_size", Int(min));
     }
-    sink("uptime", Int(pipeline.now().as_millis()));
-    sink("watch_count", int(pipeline.connections.watch_count()));
-    let tree = pipeline.tree();
+    sink("uptime", Int(status.context.now().as_millis()));
+    sink("watch_count", int(status.connections.watch_count()));
+    let tree = status.context.tree.read();
     sink("ephemerals_count", int(tree.ephemeral_count()));
     sink("approximate_data_size", int(tree.data_bytes()));
     sink("global_sessions", int(tree.session_count()));
     drop(tree);
-    sink("local_sessions", int(pipeline.local_session_count()));
+    sink("local_sessions", int(status.context.local_session_count()));
     sink("open_file_descriptor_count", Int(open_file_descriptors()));
     sink("max_file_descriptor_count", Int(max_file_descriptors()));
-    let drop_chance = pipeline.connection_drop_chance();
+    let drop_chance = status.connections.limits.connection_drop_chance();
     sink("connection_drop_probability", Float(drop_chance));
     let [last, min, max] = stats.response_sizes.last_min_max();
     sink("last_client_response_size", Int(last));

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::{ConnId, SessionId, Zxid};
 use base::time::{AsMillis, SessionTime, WallTime};
+use connection::Connections;
+use connection::client::Client;
+use context::{Context, Role};
 use datatree::tree::Tree;
-use pipeline::Pipeline;
-use pipeline::connection::client::Client;
-use pipeline::role::Role;
 use proto::OpCode;
 use serde::Serialize;
 
@@ -107,10 +107,10 @@ pub(crate) type Buckets<T> = BTreeMap<WallTime, Vec<T>>;
 
 /// `items` come with their expiry.
 pub(crate) fn buckets<T>(
-    pipeline: &Pipeline,
+    context: &Context,
     items: impl Iterator<Item = (T, SessionTime)>,
 ) -> Buckets<T> {
-    let started_at = WallTime::now() - pipeline.uptime();
+    let started_at = WallTime::now() - context.uptime();
     let mut buckets = Buckets::<T>::new();
     for (item, at) in items {
         buckets
@@ -122,30 +122,30 @@ pub(crate) fn buckets<T>(
 }
 
 /// The global and the local sessions, each only if this server tracks their expiry.
-pub(crate) fn expiring_sessions(pipeline: &Pipeline) -> [Option<Buckets<SessionId>>; 2] {
+pub(crate) fn expiring_sessions(context: &Context) -> [Option<Buckets<SessionId>>; 2] {
     let sessions = |is_local| {
-        let mut sessions = pipeline.sessions().snapshot(is_local);
+        let mut sessions = context.sessions.snapshot(is_local);
         sessions.sort_unstable();
-        buckets(pipeline, sessions.into_iter())
+        buckets(context, sessions.into_iter())
     };
     [
-        matches!(pipeline.role(), Role::Standalone | Role::Leading).then(|| sessions(false)),
-        pipeline.settings().local_sessions.then(|| sessions(true)),
+        matches!(context.role(), Role::Standalone | Role::Leading).then(|| sessions(false)),
+        context.settings.local_sessions.then(|| sessions(true)),
     ]
 }
 
 /// Each session's ephemeral paths, up to `bytes_max` in total. Reads in chunks, so that no write waits for the whole
 /// scan.
-pub(crate) fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(SessionId, Vec<String>)> {
+pub(crate) fn ephemerals(context: &Context, bytes_max: usize) -> Vec<(SessionId, Vec<String>)> {
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
-    let owners = owners(&pipeline.tree());
+    let owners = owners(&context.tree.read());
     let mut all = Vec::new();
     let mut bytes = 0;
     for owner in owners {
         let mut paths = Vec::new();
         loop {
-            let tree = pipeline.tree();
+            let tree = context.tree.read();
             let before = paths.len();
             for id in tree.ephemerals_of(owner).skip(before).take(PIECE) {
                 if bytes >= bytes_max {
@@ -177,10 +177,10 @@ pub(crate) struct WatchSummary {
     pub num_total_watches: usize,
 }
 
-pub(crate) fn watch_summary(pipeline: &Pipeline) -> WatchSummary {
+pub(crate) fn watch_summary(connections: &Connections) -> WatchSummary {
     let mut summary = WatchSummary::default();
     let mut conns = HashSet::new();
-    pipeline.connections.each_data_watch(|_, watching| {
+    connections.each_data_watch(|_, watching| {
         let before = summary.num_total_watches;
         for conn in watching {
             conns.insert(conn);
@@ -195,12 +195,12 @@ pub(crate) fn watch_summary(pipeline: &Pipeline) -> WatchSummary {
 
 /// The paths that each session watches, up to `bytes_max` in total.
 pub(crate) fn watches_by_session(
-    pipeline: &Pipeline,
+    connections: &Connections,
     bytes_max: usize,
 ) -> impl Iterator<Item = (SessionId, Vec<String>)> {
     let mut by_conn = BTreeMap::<ConnId, Vec<String>>::new();
     let mut bytes = 0;
-    pipeline.connections.each_data_watch(|path, conns| {
+    connections.each_data_watch(|path, conns| {
         for conn in conns {
             by_conn.entry(conn).or_default().push(path.to_owned());
             bytes += path.len();
@@ -208,18 +208,18 @@ pub(crate) fn watches_by_session(
         }
         ControlFlow::Continue(())
     });
-    let with_session = |(conn, paths)| (session_of(pipeline, conn), paths);
+    let with_session = |(conn, paths)| (session_of(connections, conn), paths);
     by_conn.into_iter().map(with_session)
 }
 
 /// The sessions that watch each path, up to `bytes_max` in total.
 pub(crate) fn watches_by_path(
-    pipeline: &Pipeline,
+    connections: &Connections,
     bytes_max: usize,
 ) -> impl Iterator<Item = (String, Vec<SessionId>)> {
     let mut by_path = Vec::new();
     let mut bytes = 0;
-    pipeline.connections.each_data_watch(|path, conns| {
+    connections.each_data_watch(|path, conns| {
         let conns: Vec<ConnId> = conns.collect();
         if !conns.is_empty() {
             bytes += path.len() + conns.len() * size_of::<ConnId>();
@@ -228,7 +228,7 @@ pub(crate) fn watches_by_path(
         check_length(bytes, bytes_max)
     });
     by_path.into_iter().map(|(path, conns)| {
-        let sessions = conns.into_iter().map(|conn| session_of(pipeline, conn));
+        let sessions = conns.into_iter().map(|conn| session_of(connections, conn));
         (path, sessions.collect())
     })
 }
@@ -241,8 +241,8 @@ fn check_length(bytes: usize, bytes_max: usize) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
-fn session_of(pipeline: &Pipeline, conn: ConnId) -> SessionId {
-    let session = pipeline.connections.get(conn).and_then(|c| c.session());
+fn session_of(connections: &Connections, conn: ConnId) -> SessionId {
+    let session = connections.get(conn).and_then(|c| c.session());
     session.map_or(SessionId::NONE, |session| session.id)
 }
 
@@ -263,7 +263,7 @@ mod tests {
             rig.disk();
         }
         let counts = |bytes_max| {
-            let listed = ephemerals(&rig.pipeline, bytes_max);
+            let listed = ephemerals(rig.pipeline.context(), bytes_max);
             Vec::from_iter(listed.iter().map(|(_, paths)| paths.len()))
         };
         assert_eq!(counts(usize::MAX), [2, 2, 2]);
@@ -280,7 +280,10 @@ mod tests {
         for _ in 0..5 {
             rig.send(&rig.connected(), &request(1, OpCode::EXISTS, &record));
         }
-        assert_eq!(watches_by_session(&rig.pipeline, usize::MAX).count(), 5);
-        assert_eq!(watches_by_session(&rig.pipeline, 6).count(), 3);
+        assert_eq!(
+            watches_by_session(rig.pipeline.connections(), usize::MAX).count(),
+            5
+        );
+        assert_eq!(watches_by_session(rig.pipeline.connections(), 6).count(), 3);
     }
 }

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use base::ids::{ConnId, SessionId, Zxid};
 use base::time::{Millis, WallTime};
+use connection::Connections;
+use connection::client::Client;
+use context::Context;
 use datatree::auth::{Id, perm};
 use datatree::tree::watch::Modes;
 use datatree::tree::{Kind, Node, NodeId, Tree, path};
-use pipeline::Pipeline;
-use pipeline::connection::client::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::access::users;
@@ -146,7 +147,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
 
 /// Describes a lock, and the connections of `sessions`. The caller has checked that the user may operate the server.
 pub(crate) fn report(
-    pipeline: &Pipeline,
+    context: &Context,
+    connections: &Connections,
     path: &str,
     mut sessions: Vec<SessionId>,
     ids: &[Id],
@@ -154,8 +156,8 @@ pub(crate) fn report(
     if !path::is_valid(path) {
         return Err(format!("{path} is not a valid path"));
     }
-    let tree = pipeline.tree();
-    let providers = &pipeline.rules().providers;
+    let tree = context.tree.read();
+    let providers = &context.rules.providers;
     let may_read = |node: &Node| providers.check(tree.acl(node), perm::READ, ids);
     // Clients may watch a path that does not exist. The nearest ancestor's ACL applies then.
     let nearest = ancestors(path).find_map(|above| tree.get(above));
@@ -202,19 +204,19 @@ pub(crate) fn report(
     let contenders = Vec::from_iter(queue.iter().map(|entry| SessionId(entry.node.owner)));
     drop(tree);
 
-    let conn_of = |id| pipeline.sessions().get(id)?.conn();
+    let conn_of = |id| context.sessions.get(id)?.conn();
     let contenders = BTreeSet::from_iter(contenders.into_iter().filter_map(conn_of));
     let direct = watched.iter().map(|path| (&**path, Modes::ANY));
     for (path, wanted) in direct.chain(ancestors(path).map(|path| (path, Modes::RECURSIVE))) {
-        for (conn, modes) in pipeline.connections.watchers_of(path, wanted) {
+        for (conn, modes) in connections.watchers_of(path, wanted) {
             if !contenders.contains(&conn) {
-                report.add_watcher(pipeline, conn, path, modes);
+                report.add_watcher(connections, conn, path, modes);
             }
         }
     }
     sessions.extend(&report.owners);
     let conns = sessions.into_iter().filter_map(conn_of);
-    for client in conns.filter_map(|conn| pipeline.connections.get(conn)) {
+    for client in conns.filter_map(|conn| connections.get(conn)) {
         report.add_client(&client);
     }
     Ok(report)
@@ -288,10 +290,10 @@ impl LockReport {
         }
     }
 
-    fn add_watcher(&mut self, pipeline: &Pipeline, conn: ConnId, path: &str, modes: Modes) {
+    fn add_watcher(&mut self, connections: &Connections, conn: ConnId, path: &str, modes: Modes) {
         self.watcher_count += 1;
         if self.watchers.len() < LISTED_MAX
-            && let Some(client) = pipeline.connections.get(conn)
+            && let Some(client) = connections.get(conn)
             && let Some(session) = self.add_client(&client)
         {
             self.watchers.push(Participant {

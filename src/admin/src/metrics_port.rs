@@ -76,7 +76,7 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
         };
         gauges(status, &summary, &mut sink);
     }
-    for (name, values) in datatree::ops::quota_gauges(&status.pipeline.tree()) {
+    for (name, values) in datatree::ops::quota_gauges(&status.context.tree.read()) {
         out.family(name, Kind::Gauge);
         for (namespace, value) in values {
             out.sample(name, &[("key", namespace)], value as f64);
@@ -110,14 +110,13 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
         ("zookeeper_version", version::FULL),
     ];
     out.sample(build, &labels, 1.0);
-    let pipeline = &status.pipeline;
-    expose_alarms(&pipeline.alarms, out);
-    pipeline.stats.stages.expose(out);
-    expose_memory(pipeline.sample_memory(), out);
-    let clients = pipeline.connections.all();
+    expose_alarms(&status.context.alarms, out);
+    status.context.stats.stages.expose(out);
+    expose_memory(status.memory.sample(), out);
+    let clients = status.connections.all();
     let queued: usize = clients.iter().map(|client| client.queued()).sum();
     out.gauge("ferrokeeper_queued_requests", queued as f64);
-    let waiting_bytes = pipeline.prep.waiting_bytes();
+    let waiting_bytes = status.pipeline.waiting_bytes();
     out.gauge("ferrokeeper_waiting_bytes", waiting_bytes as f64);
     out.gauge(
         "ferrokeeper_nodes_near_client_limit",
@@ -126,7 +125,7 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     let bytes_behind = status.backup.state.log_bytes_behind();
     out.gauge("ferrokeeper_log_bytes_behind", bytes_behind as f64);
     out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());
-    let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
+    let repairs = status.context.stats.repairs.load(Ordering::Relaxed);
     out.counter("ferrokeeper_repairs_total", repairs);
     for (name, of_state) in status.backup.state.metrics() {
         let name = format!("ferrokeeper_rocksdb_{name}");

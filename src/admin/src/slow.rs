@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use base::time::WallTime;
+use context::Context;
 use datatree::auth::Id;
-use pipeline::Pipeline;
 use serde::{Deserialize, Serialize};
 use telemetry::events::EventRecord;
 use telemetry::slow_log::{Cause, SlowRequest};
@@ -66,8 +66,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests
 }
 
 /// The waits that ended after that time. The caller has checked that the user may operate the server.
-pub(crate) fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowReport {
-    let mut requests = pipeline.context.slow_log.requests();
+pub(crate) fn report(context: &Context, since: WallTime, ids: &[Id]) -> SlowReport {
+    let mut requests = context.slow_log.requests();
     let mut counts = BTreeMap::new();
     requests.retain(|request| request.time >= since);
     for request in &requests {
@@ -77,14 +77,14 @@ pub(crate) fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowRe
     let delayed = requests
         .iter()
         .find(|request| request.cause == Cause::Election);
-    let election = delayed.and_then(|request| election_before(pipeline, request.time));
+    let election = delayed.and_then(|request| election_before(context, request.time));
     requests.truncate(REQUESTS_MAX);
-    let is_visible = history_filter(pipeline, ids);
+    let is_visible = history_filter(context, ids);
     for SlowRequest { path, time, .. } in &mut requests {
         path.take_if(|path| !is_visible(path, *time));
     }
-    let mut pauses = pipeline.context.events.list();
-    let threshold = Some(pipeline.settings().slow_threshold);
+    let mut pauses = context.events.list();
+    let threshold = Some(context.settings.slow_threshold);
     pauses.retain(|one| one.time >= since && one.event.pause() >= threshold);
     SlowReport {
         requests,
@@ -94,8 +94,8 @@ pub(crate) fn report(pipeline: &Pipeline, since: WallTime, ids: &[Id]) -> SlowRe
     }
 }
 
-fn election_before(pipeline: &Pipeline, time: WallTime) -> Option<String> {
-    let mut records = pipeline.context.events.list().into_iter();
+fn election_before(context: &Context, time: WallTime) -> Option<String> {
+    let mut records = context.events.list().into_iter();
     let record = records.rfind(|one| one.event.ends_role() && one.time <= time)?;
     Some(format!("The server {}", record.event))
 }

@@ -8,8 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use base::ids::{ServerId, Zxid};
 use base::time::Millis;
 use config::{Config, MetricsProvider};
+use connection::Connections;
+use context::{Context, Role as PipelineRole};
 use pipeline::Pipeline;
-use pipeline::role::Role as PipelineRole;
 use quorum::QuorumPeer;
 use quorum::view::Position;
 use storage::{LogHandle, disk_space};
@@ -19,6 +20,8 @@ use telemetry::metrics::Metrics;
 use crate::access::is_public;
 use crate::backup::Backup;
 use crate::clients::RecentRequests;
+use crate::large_nodes::LargeNodeScan;
+use crate::memory_monitor::MemoryMonitor;
 use crate::pools::Pools;
 use crate::report::{
     Alarm, Announced, MemberReport, ProcessReport, Report, Role, RoleFields, ServerState, Summary,
@@ -31,6 +34,10 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub struct Status {
     pub pipeline: Arc<Pipeline>,
+    pub context: Arc<Context>,
+    pub connections: Arc<Connections>,
+    pub memory: MemoryMonitor,
+    pub large_nodes: LargeNodeScan,
     pub(crate) config: Config,
     /// `None` on a standalone server.
     pub(crate) member: Option<Arc<QuorumPeer>>,
@@ -57,8 +64,13 @@ impl Status {
         log: LogHandle,
     ) -> Status {
         let pipeline = backup.pipeline.clone();
+        let context = pipeline.context().clone();
         Status {
-            pools: Arc::new(Pools::new(pipeline.settings().memory.output.clone())),
+            pools: Arc::new(Pools::new(context.settings.memory.output.clone())),
+            memory: MemoryMonitor::new(&pipeline),
+            large_nodes: LargeNodeScan::new(),
+            connections: pipeline.connections().clone(),
+            context,
             pipeline,
             config: config.clone(),
             member,
@@ -85,19 +97,19 @@ impl Status {
     /// `None` also in read-only mode, in which Java shows nothing of the ensemble.
     pub(crate) fn peer(&self) -> Option<Position> {
         let member = self.member.as_ref()?;
-        (self.pipeline.role() != PipelineRole::ReadOnly).then(|| member.position())
+        (self.context.role() != PipelineRole::ReadOnly).then(|| member.position())
     }
 
     /// Why the server is not serving clients.
     pub fn outage(&self) -> Option<String> {
-        match self.pipeline.role() {
-            _ if self.pipeline.context.serves_clients() => None,
+        match self.context.role() {
+            _ if self.context.serves_clients() => None,
             PipelineRole::Leading => {
                 Some("the server leads, and leaves clients to the other members".to_owned())
             }
             _ => match self.member.as_ref()?.outage() {
                 Some(outage) => Some(outage.text),
-                None => (self.pipeline.alarms.is_raised(AlarmKind::TreesDiffer))
+                None => (self.context.alarms.is_raised(AlarmKind::TreesDiffer))
                     .then(|| "the server's tree differs from that of the other members".to_owned()),
             },
         }
@@ -105,7 +117,7 @@ impl Status {
 
     /// Reads the figures of `srvr`. `role` is what the caller has seen, so that one response does not mix two roles.
     pub(crate) fn summary(&self, role: Option<Role>) -> Summary {
-        let tree = self.pipeline.tree();
+        let tree = self.context.tree.read();
         let zxid = tree.last_zxid();
         let nodes = tree.node_count() as u64 + 1;
         drop(tree);
@@ -114,26 +126,25 @@ impl Status {
             role,
             zxid,
             nodes,
-            connections: self.pipeline.connections.count() as u64,
-            outstanding: self.pipeline.outstanding() as u64,
-            received: self.pipeline.stats.received.get(),
-            long_nodes: self.pipeline.large_nodes.found().count as u64,
+            connections: self.connections.count() as u64,
+            outstanding: self.connections.limits.admission.requests() as u64,
+            received: self.context.stats.received.get(),
+            long_nodes: self.large_nodes.found().count as u64,
         }
     }
 
     /// Describes this server, except for the history and the dashboard's URL, which only a status query gets.
     pub(crate) fn report(&self) -> Report {
-        let pipeline = &self.pipeline;
         let position = self.member.as_ref().map(|member| member.position());
         let role = self.role();
         let mut report = Report::from(self.summary(role));
         report.state = self.state(role, position.as_ref());
         // Without Java's second root.
         report.nodes = report.nodes.map(|nodes| nodes - 1);
-        let connections = pipeline.connections.all();
+        let connections = self.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
         report.clients = Some(clients.count() as u64);
-        let memory = &pipeline.sample_memory().tree;
+        let memory = &self.memory.sample().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
         let disks = self
             .directories()
@@ -144,10 +155,10 @@ impl Status {
             instance: Some(self.instance),
             disk_free_bytes,
             disk_total_bytes,
-            log_wait: Millis(pipeline.sync.is_busy_for()),
-            write_us: pipeline.stats.recent_writes.means_us(),
-            fsync_us: pipeline.stats.recent_syncs.means_us(),
-            is_drained: pipeline.context.drain.is_on(),
+            log_wait: Millis(self.pipeline.log_busy_for()),
+            write_us: self.context.stats.recent_writes.means_us(),
+            fsync_us: self.context.stats.recent_syncs.means_us(),
+            is_drained: self.connections.drain.is_on(),
             outage: self.outage(),
             memory_used_bytes: Some(memory.used() as u64),
             memory_limit_bytes: Some(memory.limit() as u64),
@@ -185,7 +196,7 @@ impl Status {
 
     fn state(&self, role: Option<Role>, position: Option<&Position>) -> ServerState {
         let contact_age = position.and_then(|position| position.contact_age);
-        let serves_clients = self.pipeline.context.serves_clients();
+        let serves_clients = self.context.serves_clients();
         match role {
             _ if self.is_stopping.load(Ordering::Relaxed) => ServerState::Stopping,
             Some(Role::ReadOnly) => ServerState::ReadOnly,
@@ -198,16 +209,16 @@ impl Status {
             Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => {
                 ServerState::NoContact
             }
-            Some(_) if self.pipeline.context.drain.is_on() => ServerState::Drained,
+            Some(_) if self.connections.drain.is_on() => ServerState::Drained,
             Some(_) => ServerState::Serving,
         }
     }
 
     /// Lists the alarms, with the descriptions that a stranger may see.
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
-        let alarms = self.pipeline.alarms.list().into_iter().map(|alarm| Alarm {
+        let alarms = self.context.alarms.list().into_iter().map(|alarm| Alarm {
             since: alarm.since.to_string(),
-            text: alarm.describe(|path| is_public(&self.pipeline, path)),
+            text: alarm.describe(|path| is_public(&self.context, path)),
             name: alarm.kind.to_string(),
             severity: alarm.kind.severity().to_string(),
         });
@@ -216,8 +227,8 @@ impl Status {
 
     /// The metrics, brought up to date for a reader.
     pub(crate) fn metrics(&self) -> &Metrics {
-        let metrics = &self.pipeline.stats.metrics;
-        let tree = self.pipeline.tree();
+        let metrics = &self.context.stats.metrics;
+        let tree = self.context.tree.read();
         let seen = tree.digest().map_or(0, |digest| digest.mismatches());
         let counted = self.mismatches.swap(seen, Ordering::Relaxed);
         // The count restarts at zero when the tree is replaced.
@@ -263,27 +274,27 @@ impl Status {
 
     /// The last, the smallest and the largest proposal. Only on a leader.
     pub(crate) fn proposal_sizes(&self) -> Option<[i64; 3]> {
-        let sizes = &self.pipeline.stats.proposal_bytes;
-        (self.pipeline.role() == PipelineRole::Leading).then(|| sizes.last_min_max())
+        let sizes = &self.context.stats.proposal_bytes;
+        (self.context.role() == PipelineRole::Leading).then(|| sizes.last_min_max())
     }
 
     /// Recorded digests of the tree: zxid and digest, oldest first.
     pub(crate) fn digests(&self) -> Vec<(Zxid, u64)> {
-        let tree = self.pipeline.tree();
+        let tree = self.context.tree.read();
         tree.digest().map_or(Vec::new(), |d| d.records().collect())
     }
 
     pub(crate) fn reset_connections(&self) {
-        for client in self.pipeline.connections.all() {
+        for client in self.connections.all() {
             client.stats.reset();
         }
     }
 
     pub(crate) fn reset_server(&self) {
-        self.pipeline.stats.reset();
+        self.context.stats.reset();
         // Scrapers expect counters to be monotonic.
         if self.config.metrics.provider != MetricsProvider::Prometheus {
-            self.pipeline.stats.metrics.reset();
+            self.context.stats.metrics.reset();
         }
     }
 }

@@ -34,6 +34,7 @@ pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
     let store = storage::open(&storage).unwrap().0;
     let backup = Backup {
         pipeline,
+        checkpoints: checkpoint::channel().0,
         state: store.state.into(),
         storage,
         is_member: true,

@@ -11,7 +11,7 @@ pub const SIMULATED: bool = cfg!(any(test, feature = "testing"));
 
 /// The simulator's side of the functions in this module.
 pub trait Simulator: Sync {
-    fn started(&self, pipeline: &dyn Any);
+    fn started(&self, handles: &dyn Any);
     fn applies(&self, after: Zxid, txn: &[u8]);
     fn exits(&self, why: &dyn Display);
     fn scaled(&self, size: usize) -> usize;
@@ -44,9 +44,9 @@ fn simulator() -> Option<&'static dyn Simulator> {
 
 /// Tells the simulator that the server has loaded its data and created this pipeline.
 #[inline]
-pub fn started(pipeline: &dyn Any) {
+pub fn started(handles: &dyn Any) {
     if let Some(simulator) = simulator() {
-        simulator.started(pipeline);
+        simulator.started(handles);
     }
 }
 

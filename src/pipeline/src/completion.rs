@@ -3,22 +3,22 @@
 
 use std::sync::Arc;
 
-use crate::connection::client::Client;
-use crate::flow::admission::Permit;
-use crate::flow::throttle::Held;
+use connection::client::Client;
+use connection::flow::admission::Permit;
+use connection::flow::throttle::HeldPermits;
 
 /// The connection that waits for a transaction, and the permits of its request. The default has neither: the
 /// transaction came from a leader, from the log, or from the server itself.
 #[derive(Default)]
 pub(crate) struct Completion {
     client: Option<Arc<Client>>,
-    held: Held,
+    held: HeldPermits,
     /// Set on the last transaction of a batch, for the whole batch. Transactions are applied in order.
     admission: Option<Permit>,
 }
 
 impl Completion {
-    pub(crate) fn new(client: Arc<Client>, held: Held) -> Completion {
+    pub(crate) fn new(client: Arc<Client>, held: HeldPermits) -> Completion {
         let client = Some(client);
         Completion {
             client,

@@ -22,7 +22,7 @@ const SPARE_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Group {
     /// The transactions, each with a four-byte length prefix.
     pub bytes: Vec<u8>,
-    pub txns: Vec<Queued>,
+    pub txns: Vec<GroupTxn>,
     pub last: Zxid,
     /// Prepared on this server, as opposed to received from a leader.
     pub is_prepared: bool,
@@ -49,7 +49,7 @@ impl GroupSource {
     }
 }
 
-pub(crate) struct Queued {
+pub(crate) struct GroupTxn {
     /// Offset of the transaction in the group's bytes, after the length prefix.
     pub start: usize,
     pub end: usize,
@@ -76,7 +76,7 @@ impl Group {
     pub(crate) fn extend_from(&mut self, next: &Group) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
-        self.txns.extend(next.txns.iter().map(|txn| Queued {
+        self.txns.extend(next.txns.iter().map(|txn| GroupTxn {
             start: txn.start + offset,
             end: txn.end + offset,
             completion: Completion::default(),
@@ -91,7 +91,7 @@ impl Group {
             .extend_from_slice(&(txn.len() as u32).to_be_bytes());
         let start = self.bytes.len();
         self.bytes.extend_from_slice(txn);
-        self.txns.push(Queued {
+        self.txns.push(GroupTxn {
             start,
             end: self.bytes.len(),
             completion: Completion::default(),
@@ -103,7 +103,7 @@ impl Group {
     /// The transactions in the form in which they are proposed.
     pub(crate) fn proposals(&self) -> Vec<Txn> {
         // A link that holds one large transaction must not keep the whole group in memory.
-        let is_small = |txn: &Queued| txn.end - txn.start < SHARED_TXN_BYTES_MIN;
+        let is_small = |txn: &GroupTxn| txn.end - txn.start < SHARED_TXN_BYTES_MIN;
         let are_small = self.txns.iter().all(is_small);
         let whole = are_small.then(|| Bytes::copy_from_slice(&self.bytes));
         let txns = self.txns.iter();
@@ -127,7 +127,7 @@ impl Group {
         );
     }
 
-    fn zxid_of(&self, txn: &Queued) -> Zxid {
+    fn zxid_of(&self, txn: &GroupTxn) -> Zxid {
         let zxid = storage::group::zxid_of(&self.bytes[txn.start..]);
         zxid.expect("a transaction header contains a zxid")
     }
@@ -135,7 +135,7 @@ impl Group {
     /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
     /// between servers and are skipped.
     pub(crate) fn record_ages(&self, now: WallTime, summaries: &[&DetailedSummary]) {
-        let made = |txn: &Queued| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
+        let made = |txn: &GroupTxn| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
         // Transactions of a burst share a timestamp.
         for together in self.txns.chunk_by(|one, next| made(one) == made(next)) {
             let age = together
@@ -158,7 +158,7 @@ impl Group {
         };
         // Skip bytes that were split off earlier.
         let begin = self.txns.first()?.start;
-        let moved = |txn: Queued| Queued {
+        let moved = |txn: GroupTxn| GroupTxn {
             start: txn.start - begin,
             end: txn.end - begin,
             ..txn
@@ -182,7 +182,7 @@ pub(crate) struct Totals {
 
 impl Totals {
     /// For consecutive transactions of one group.
-    pub(crate) fn of(txns: &[Queued]) -> Totals {
+    pub(crate) fn of(txns: &[GroupTxn]) -> Totals {
         let ends = txns.first().zip(txns.last());
         Totals {
             txns: txns.len(),

@@ -1,52 +1,70 @@
-//! The request pipeline. Corresponds to Java's `ZooKeeperServer` and its chain of request processors.
+//! The request pipeline: takes requests from connections, and turns writes into durable, applied transactions.
+//! Corresponds to the chain of request processors in Java's `ZooKeeperServer`.
 //!
 //! ```text
-//! standalone   intake -> prep -> sync -> commit -> finalize -> connection
-//! leader       intake -> prep -> sync and commit -> finalize -> connection
-//! learner      intake -> forward -> (the leader) -> sync and commit -> finalize -> connection
-//! a read       intake -> read -> connection
+//! standalone   intake -> prep -> sync -> commit -> finalize
+//! leader       intake -> prep -> sync and commit -> finalize
+//! learner      intake -> forward -> (the leader) -> sync and commit -> finalize
+//! a read       intake -> finalize::read
 //! ```
 //!
-//! Each stage is a folder with one type that owns the stage's state. [`Pipeline::new`] wires the stages, and
-//! `Pipeline::set_role` sets them up for each role. Stages use each other one way: sync takes groups from prep's queue
-//! and passes them to commit, commit calls finalize, and finalize reports to prep and forward what has been applied.
-//! [`flow`] decides when intake may take the next request. [`checkpoint`] keeps the tree on disk up to date.
+//! | Folder | Job | In Java |
+//! |---|---|---|
+//! | `intake` | splits the input into requests, and routes each | `ZooKeeperServer.processPacket` |
+//! | `prep` | validates a write, and encodes its transaction | `PrepRequestProcessor` |
+//! | `sync` | writes transactions to the log | `SyncRequestProcessor` |
+//! | `commit` | holds transactions until they are committed | `CommitProcessor` |
+//! | `finalize` | applies transactions, fires watches, responds | `FinalRequestProcessor` |
+//! | `forward` | sends a learner's writes to the leader | `FollowerRequestProcessor` |
+//!
+//! `stages.rs` wires them, and `roles` sets them up for each role. Unlike in Java, a stage is a function call and not a
+//! thread, except for sync. A **group** is the transactions that are proposed, logged or applied together.
+//!
+//! The client port calls [`Pipeline`]. The quorum peer (crate `quorum`) calls [`Replica`], and is called through the
+//! traits of [`ensemble`]. This crate knows neither sockets nor ZAB, nor how the tree gets to disk.
+//!
+//! # A write at a follower
+//!
+//! 1. The connection's task passes its input to [`Pipeline::receive`]. `Router::forward` in `intake/routing.rs` gives
+//!    the write a number, sends it by [`Forward::request`], and leaves an entry in the connection's request queue.
+//! 2. The leader gets the REQUEST packet by [`Replica::prepare_forwarded`]. `Prep::submit` in `prep/validation.rs` checks
+//!    the write against the tree and the outstanding changes, and assigns the zxid. The transaction is encoded once, with
+//!    the follower's number as its cxid. A rejected write becomes an error transaction.
+//! 3. The leader's sync stage calls [`Quorum::propose`]. The quorum peer fetches the group by
+//!    [`Replica::take_proposal`], sends PROPOSAL, and has the group logged by [`Replica::append_own`].
+//! 4. Each follower gets the proposal by [`Replica::append`]. `sync/proposals.rs` gives one copy to the sync thread and
+//!    one to commit. After the fsync, [`Quorum::durable`] makes the quorum peer send ACK.
+//! 5. Once a quorum has acknowledged, the leader sends COMMIT, and each member gets [`Replica::deliver`]. Commit passes
+//!    the group to finalize, even if the member's own fsync has not ended yet.
+//! 6. `apply_txn` in `finalize/mod.rs` changes the tree and fires watches. On our follower, `Forwarder::delivered`
+//!    recognises the number and finds the connection. `finalize/responses.rs` encodes the response, and executes the
+//!    reads that were queued behind the write. The same thread then writes to the socket.
+//!
+//! A write at the leader goes from intake straight to prep. A standalone server commits whatever is durable.
+//!
+//! # A read
+//!
+//! A read never leaves its connection's task. The task takes the tree's read lock once for all complete frames, and
+//! encodes the responses from the znodes into the send buffer. Only a read behind an outstanding write of the same
+//! connection waits, for step 6. That preserves the order within a session.
 //!
 //! [`base::locks::Rank`] gives the lock order.
 
 #![forbid(unsafe_code)]
 
-pub mod admin;
-pub mod checkpoint;
-mod client_log;
-pub mod commit;
+mod commit;
 mod completion;
-pub mod connection;
-mod containers;
-mod context;
-pub mod drain;
-pub mod finalize;
-pub mod flow;
-pub mod forward;
+pub mod ensemble;
+mod finalize;
+mod forward;
 mod group;
-pub mod hand_over;
-mod hold;
-pub mod hot_paths;
+mod handlers;
 mod intake;
-pub mod job;
-pub mod kill;
-mod large_nodes;
-mod memory_monitor;
-pub mod prep;
-mod read;
-pub mod restore;
-pub mod role;
-pub mod sasl;
+mod prep;
+mod replica;
+mod roles;
 mod session_tracker;
-pub mod settings;
-mod slow;
 mod stages;
-mod stats;
 mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -55,490 +73,100 @@ mod tests;
 
 use std::sync::Arc;
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use base::ids::{Epoch, LinkId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::RwLockReadGuard;
-use base::memory::MemoryBudget;
-use base::time::{SessionTime, WallTime};
-use checkpoint::{Checkpointer, Checkpoints, StopReceiver};
-use client_log::Disconnects;
-use commit::{CommitProcessor, Quorum};
+use base::ids::SessionId;
+use connection::Connections;
 use connection::client::Client;
-use connection::connections::Connections;
-pub use context::Context;
-use datatree::access::User;
-use datatree::auth::Id;
-use datatree::ops::keeper::Reach;
+use connection::flow::pacer::Grants;
+use connection::reply::put_reply;
+use connection::sasl::{SaslPool, SaslSettings};
+use context::{Context, Settings};
 use datatree::ops::{Rules, Write, encoded};
-use datatree::session::{Session, Sessions};
-use datatree::tree::{Tree, path};
-use finalize::FinalProcessor;
-use flow::pacer::Grants;
-use forward::{Forward, Forwarder, LearnerRequests, Synced, resend};
-use hold::{Clients, Hold};
-use hot_paths::HotPaths;
-pub use intake::frames::Received;
-use intake::{handshake, local};
-use large_nodes::LargeNodeScan;
-use memory_monitor::MemoryMonitor;
-use prep::PrepProcessor;
-use proto::additions::piggyback::Revalidate;
-use proto::client::MultiHeader;
-use proto::membership::Membership;
-use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
-pub use role::Role;
-use session_tracker::SessionTracker;
-pub use settings::Settings;
-use stages::Stages;
-use stats::Stats;
-use storage::{LogHandle, StateStore};
-use sync::SyncProcessor;
-use telemetry::alarms::Alarms;
+use datatree::tree::Tree;
+use proto::additions::admin::{AdminError, put_response};
+use storage::Log;
+use storage::LogHandle;
+use storage::StorageError;
 
-/// The data version of `/zookeeper/config`, which never changes.
-const CONFIG_VERSION: i32 = -1;
+use crate::ensemble::{Forward, Leadership, Quorum};
+pub use crate::forward::ServingPeriod;
+use crate::handlers::SaslHandler;
+pub use crate::handlers::{AdminRequest, Administration};
+pub use crate::intake::Received;
+pub use crate::prep::{LogJob, Wake};
+pub use crate::replica::{LogBacklog, Replica, Validity};
+pub use crate::roles::{Clients, NewRole};
+pub use crate::session_tracker::SessionTracker;
+use crate::stages::Stages;
+pub use crate::sync::Proposal;
 
-/// Owns the stages, and the [`Context`] that they share.
+/// The request pipeline of one server.
 pub struct Pipeline {
-    pub context: Arc<Context>,
-    pub stats: Arc<Stats>,
-    pub alarms: Alarms,
-    disconnects: Disconnects,
-    pub connections: Arc<Connections>,
-    pub prep: Arc<PrepProcessor>,
-    pub sync: SyncProcessor,
-    pub commit: Arc<CommitProcessor>,
-    pub forwarder: Arc<Forwarder>,
-    finalize: Arc<FinalProcessor>,
-    hold: Hold,
-    pub checkpoints: Checkpoints,
-    pub hot_paths: HotPaths,
-    memory_monitor: MemoryMonitor,
-    pub large_nodes: LargeNodeScan,
+    stages: Arc<Stages>,
 }
 
-/// A role, with what the stages need to take it up.
-#[derive(Clone, Copy)]
-enum NewRole {
-    Standalone,
-    Leading(Epoch),
-    Learner(Epoch),
-    ReadOnly,
-    Looking(Clients),
-}
-
-/// Wiring and roles. Corresponds to `setupRequestProcessors` in the subclasses of Java's `ZooKeeperServer`.
+/// Setting up.
 impl Pipeline {
-    /// Wires the stages of a standalone server. A member calls [`Pipeline::join`] next.
-    pub fn new(tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
-        let last_zxid = tree.last_zxid();
-        let context = Arc::new(Context::new(tree, rules, settings));
-        let admission = context.limits.admission.clone();
-        let prep = Arc::new(PrepProcessor::new(last_zxid, admission));
-        let settings = &context.settings;
-        let connections = Arc::new(Connections::new(&settings.memory, context.gate.clone()));
-        let forwarder = Arc::new(Forwarder::new(context.clone()));
-        let finalize = FinalProcessor::new(&context, &connections, &prep, &forwarder);
-        let finalize = Arc::new(finalize);
-        let commit = Arc::new(CommitProcessor::new(context.clone(), finalize.clone()));
-        let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone());
-
-        let (checkpoints, stop) = checkpoint::channel(context.stats.clone());
-        let pipeline = Pipeline {
-            stats: context.stats.clone(),
-            alarms: Alarms::new(context.events.clone()),
-            disconnects: Disconnects::default(),
-            connections,
-            prep,
-            sync,
-            commit,
-            forwarder,
-            finalize,
-            hold: Hold::default(),
-            checkpoints,
-            hot_paths: HotPaths::default(),
-            memory_monitor: MemoryMonitor::new(&settings.memory),
-            large_nodes: LargeNodeScan::new(),
-            context,
-        };
-        (Arc::new(pipeline), stop)
+    /// Creates the pipeline of a standalone server. A member calls [`Pipeline::join`] next.
+    pub fn new(tree: Tree, rules: Rules, settings: Settings) -> Arc<Pipeline> {
+        let stages = Arc::new(Stages::new(tree, rules, settings));
+        Arc::new(Pipeline { stages })
     }
 
-    /// Connects commit to the quorum and forward to the leader. Call before anything runs.
+    /// Makes this the pipeline of a member, which serves nobody until it has a role. Call once, before anything runs.
     pub fn join(&self, quorum: Arc<dyn Quorum>, forward: Arc<dyn Forward>, log: LogHandle) {
-        self.commit.join(quorum, log);
-        self.forwarder.join(forward);
-        self.stop_serving();
+        self.stages.commit.join(quorum, log);
+        self.stages.forwarder.join(forward);
+        self.stages.take_up(NewRole::Looking(Clients::Close));
     }
 
-    /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member logs and applies a
-    /// leader's history before it serves.
-    fn set_role(&self, new: NewRole) {
-        let mut tree = self.context.tree.write();
-        if tree.is_placeholder() {
-            match new {
-                NewRole::Looking(_) => {}
-                // The request was overtaken by a new leader's snapshot.
-                NewRole::ReadOnly => return,
-                _ => panic!("a server starts serving without its tree"),
-            }
-        }
-        let role = match new {
-            // prep -> sync -> commit, once durable -> finalize
-            NewRole::Standalone => {
-                let applied = tree.applied_zxid();
-                self.begin_term(Role::Standalone, &mut tree, applied);
-                self.prep.start_after(applied);
-                Role::Standalone
-            }
-            // prep -> sync and commit in parallel -> finalize, once a quorum has acknowledged
-            NewRole::Leading(epoch) => {
-                self.begin_term(Role::Leading, &mut tree, Zxid::new(epoch, 0));
-                self.stats.proposal_bytes.reset();
-                self.prep.start_epoch(epoch);
-                Role::Leading
-            }
-            // forward -> the leader -> sync and commit in parallel -> finalize, once the leader has committed
-            NewRole::Learner(epoch) => {
-                self.begin_term(Role::Learner, &mut tree, Zxid::new(epoch, 0));
-                Role::Learner
-            }
-            // Only reads, in local sessions.
-            NewRole::ReadOnly => {
-                self.begin_hold(Role::Looking, Clients::Close);
-                self.context.gate.set_quorum_contact(None);
-                self.sessions().clear();
-                self.rules().extensions.set_reach(Reach::Nowhere);
-                Role::ReadOnly
-            }
-            // No requests.
-            NewRole::Looking(clients) => {
-                let ended = self.role();
-                // First, because some readers of the role do not hold the tree's lock.
-                self.context.role.set(Role::Looking, &mut tree);
-                self.begin_hold(ended, clients);
-                self.prep.stop(ended);
-                self.forwarder.forget();
-                self.finalize.audits.suspend();
-                return;
-            }
-        };
-        self.context.role.set(role, &mut tree);
-        self.context.gate.open();
-        drop(tree);
-        self.end_hold();
+    /// Lets clients ask for a hand-over of leadership. Call once, on a member.
+    pub fn serve_hand_overs(&self, leadership: Box<dyn Leadership>) {
+        let is_first = self.stages.handlers.leadership.set(leadership).is_ok();
+        assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// Each session gets a full timeout, until a quorum has told the new leader which clients are silent.
-    fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
-        tree.begin_epoch(at);
-        self.resume_held(role, tree);
-        let now = self.now();
-        if is_enabled(InjectedBug::SessionsForgotten) {
-            self.sessions()
-                .restart(now, |session| session.conn().is_some());
-            return;
-        }
-        for (id, timeout) in tree.sessions() {
-            self.sessions().track_created(id, timeout, now);
-        }
+    /// Lets clients authenticate by SASL. Call once, before the client ports open.
+    pub fn serve_sasl(&self, settings: Arc<SaslSettings>, pool: Box<dyn SaslPool>) {
+        let handler = SaslHandler { settings, pool };
+        let is_first = self.stages.handlers.sasl.set(handler).is_ok();
+        assert!(is_first, "a server has one SASL pool");
     }
 
-    /// Starts leading this epoch. Call after the election, once the history is committed and applied.
-    pub fn lead(&self, epoch: Epoch) {
-        self.set_role(NewRole::Leading(epoch));
-    }
-
-    /// Starts serving as a learner. Call once the leader's history has been received.
-    pub fn learn(&self, epoch: Epoch) {
-        self.set_role(NewRole::Learner(epoch));
-    }
-
-    /// Starts serving read-only clients while there is no leader. Neither the tree nor the disk is written.
-    pub fn serve_read_only(&self) {
-        self.set_role(NewRole::ReadOnly);
-    }
-
-    /// Stops serving until the next role begins, and holds the connections meanwhile.
-    pub fn hold_clients(&self) {
-        self.set_role(NewRole::Looking(Clients::Hold));
-    }
-
-    /// Stops serving. All clients are disconnected and look for another server.
-    pub fn stop_serving(&self) {
-        self.set_role(NewRole::Looking(Clients::Close));
+    /// Sets who executes administrative requests. Call once, before the client ports open.
+    pub fn serve_admin(&self, administration: Box<dyn Administration>) {
+        let is_first = self
+            .stages
+            .handlers
+            .administration
+            .set(administration)
+            .is_ok();
+        assert!(is_first, "a server has one administration");
     }
 
     #[inline]
-    pub(crate) fn stages(&self) -> Stages<'_> {
-        Stages {
-            context: &self.context,
-            connections: &self.connections,
-            prep: &self.prep,
-            sync: &self.sync,
-            commit: &self.commit,
-            forwarder: &self.forwarder,
-            finalize: &self.finalize,
-        }
+    pub fn context(&self) -> &Arc<Context> {
+        &self.stages.context
+    }
+
+    #[inline]
+    pub fn connections(&self) -> &Arc<Connections> {
+        &self.stages.connections
+    }
+
+    /// The interface that changes the role and the log: for the quorum peer, and for a restore.
+    pub fn replica(&self) -> Arc<dyn Replica> {
+        self.stages.clone()
     }
 }
 
-/// What other crates read of the context.
+/// Requests.
 impl Pipeline {
+    /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows.
     #[inline]
-    pub fn settings(&self) -> &Settings {
-        &self.context.settings
-    }
-
-    #[inline]
-    pub fn rules(&self) -> &Rules {
-        &self.context.rules
-    }
-
-    pub fn sessions(&self) -> &Sessions {
-        &self.context.sessions
-    }
-
-    pub fn local_session_count(&self) -> usize {
-        if self.settings().local_sessions {
-            self.sessions().local_len()
-        } else {
-            0
-        }
-    }
-
-    pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {
-        self.context.tree.read()
-    }
-
-    /// For the simulator, which must not block on a server that it has frozen.
-    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
-        self.context.tree.try_read()
-    }
-
-    pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
-        let providers = &self.rules().providers;
-        User { providers, ids }
-    }
-
-    #[inline]
-    pub fn role(&self) -> Role {
-        self.context.role()
-    }
-
-    #[inline]
-    pub fn now(&self) -> SessionTime {
-        self.context.now()
-    }
-
-    pub fn uptime(&self) -> Duration {
-        self.now() - SessionTime::ZERO
-    }
-}
-
-/// Entry points for the ensemble's driver.
-impl Pipeline {
-    /// On a leader: prepares a learner's forwarded requests, and schedules their flush. Subtracts the time spent from
-    /// `time_left`, and stops when none is left. Returns the number of packets consumed, at least one.
-    pub fn remote_requests(
-        &self,
-        link: LinkId,
-        packets: &[QuorumPacket],
-        time_left: &mut Duration,
-    ) -> Result<usize, PacketError> {
-        self.learner_requests().prepare(link, packets, time_left)
-    }
-
-    /// Tracks the session of a createSession that a learner has forwarded.
-    pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
-        self.learner_requests().track_requested(request)
-    }
-
-    /// On a leader: whether the learner has to confirm that its client still waits, before the session moves.
-    pub fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
-        self.learner_requests().is_contested(link, request)
-    }
-
-    /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `server_byte` is set if the learner submits the fence.
-    pub fn revalidate_remote(
-        &self,
-        link: LinkId,
-        id: SessionId,
-        timeout: Duration,
-        server_byte: Option<u8>,
-    ) -> bool {
-        self.learner_requests()
-            .revalidate(link, (id, timeout), server_byte)
-    }
-
-    /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
-    pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
-        handshake::revalidated(self.stages(), id, is_valid)
-    }
-
-    /// Handles the leader's response that a resumption is contested. Returns the observer's link if an observer asked.
-    pub fn contested(&self, id: SessionId) -> Option<LinkId> {
-        handshake::contested(self.stages(), id)
-    }
-
-    fn learner_requests(&self) -> LearnerRequests<'_> {
-        LearnerRequests {
-            context: &self.context,
-            prep: &self.prep,
-            sync: &self.sync,
-            forwarder: &self.forwarder,
-        }
-    }
-
-    /// On a leader: everything that the oldest local sync waited for has been delivered.
-    pub fn synced_here(&self) {
-        if self.forwarder.sync_answered().is_none() {
-            self.synced();
-        }
-    }
-
-    /// Everything that the oldest acknowledged sync waited for has been delivered.
-    pub fn synced(&self) {
-        match self.forwarder.next_synced() {
-            Some(Synced::Respond(client)) => self.finalize.complete_sync(&client),
-            Some(Synced::Resend) => resend::resend_all(self.stages()),
-            None => {}
-        }
-    }
-
-    /// Submits an empty multi, for a leader that needs a proposal.
-    pub fn submit_empty(&self) {
-        self.stages()
-            .submit_own(SessionId::NONE, Write::Multi, &encoded(&MultiHeader::END));
-    }
-
-    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
-    /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
-    /// watch, so a new version closes the held connections.
-    pub fn set_configuration(&self, membership: &Membership) {
-        let mut tree = self.context.tree.write();
-        if let Some(node) = tree.find(path::CONFIG) {
-            if tree.node(node).mzxid != membership.version {
-                self.close_all_held();
-            }
-            let text = membership.to_string();
-            let data = Some(text.as_bytes());
-            tree.set_data(
-                node,
-                data,
-                CONFIG_VERSION,
-                membership.version,
-                WallTime::now(),
-            );
-        }
-    }
-}
-
-/// Entry points for the server's background threads and its client port.
-impl Pipeline {
-    /// Returns a checkpointer that writes this tree to `state`.
-    pub fn checkpointer<'a>(
-        &'a self,
-        state: &'a StateStore,
-        log: &'a LogHandle,
-    ) -> Checkpointer<'a> {
-        Checkpointer {
-            checkpoints: &self.checkpoints,
-            tree: &self.context.tree,
-            memory: &self.settings().memory,
-            commit: &self.commit,
-            disk_space: &self.prep.disk_space,
-            alarms: &self.alarms,
-            state,
-            log,
-        }
-    }
-
-    /// The memory budget, with all accounts up to date.
-    pub fn sample_memory(&self) -> &MemoryBudget {
-        let outstanding_bytes = self.outstanding_bytes() + self.sync.backlog_bytes();
-        self.memory_monitor.sample(&self.context, outstanding_bytes);
-        &self.settings().memory
-    }
-
-    /// Call about once a second.
-    pub fn check_memory(&self) {
-        self.sample_memory();
-        self.memory_monitor.check(&self.context, &self.alarms);
-        self.connections.enforce_watch_budget();
-    }
-
-    /// Continues the scan for large znodes.
-    pub fn scan_large_nodes(&self) {
-        self.large_nodes.advance(&self.context, &self.alarms);
-    }
-
-    /// Why writes are being refused for lack of memory, if they are. Call about once a second.
-    pub fn memory_refusal(&self) -> Option<String> {
-        self.memory_monitor.refusal(&self.context)
-    }
-
-    #[inline]
-    pub fn session_tracker(&self) -> SessionTracker<'_> {
-        SessionTracker(self.stages())
-    }
-
-    /// Paths of the container and TTL znodes that are due for removal.
-    pub fn outdated_nodes(&self) -> Vec<String> {
-        containers::outdated(&self.context)
-    }
-
-    /// Removes one of those znodes. Returns false if this server is no longer responsible for removals.
-    pub fn remove_outdated(&self, path: &str) -> bool {
-        containers::remove(self.stages(), path)
-    }
-
-    /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
-    #[inline]
-    pub fn outstanding(&self) -> usize {
-        self.context.limits.admission.requests()
-    }
-
-    /// The total cost of those writes, and the capacity that is reserved or borrowed.
-    pub fn outstanding_bytes(&self) -> usize {
-        self.context.limits.admission.bytes()
-    }
-
-    /// Beyond this many [`Pipeline::outstanding_bytes`], the writes of this server's clients wait.
-    pub fn outstanding_bytes_max(&self) -> usize {
-        self.context.limits.admission.bytes_max()
-    }
-
-    /// Lowers [`Pipeline::outstanding_bytes_max`] to what the leader can queue for this learner, if known.
-    pub fn set_forwarding_window(&self, bytes: Option<usize>) {
-        self.context.limits.admission.set_window(bytes);
-    }
-
-    /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows. Without `grants`
-    /// the batch is not subject to the scheduler.
-    #[inline]
-    pub fn receive(
-        &self,
-        client: &Arc<Client>,
-        input: &[u8],
-        grants: Option<&mut Grants>,
-    ) -> Received {
-        let receive = |grants: &mut Grants| {
-            intake::frames::receive(self.stages(), &self.hot_paths, client, input, grants)
-        };
-        match grants {
-            Some(grants) => receive(grants),
-            None => receive(&mut Grants::default()),
-        }
-    }
-
-    /// When the connection's handshake is overdue, if the handshake waits.
-    pub fn handshake_deadline(&self, client: &Client) -> Option<Instant> {
-        let pending = client.state().waiting_handshake()?;
-        Some(pending.deadline(self.settings().handshake_wait))
+    pub fn receive(&self, client: &Arc<Client>, input: &[u8], grants: &mut Grants) -> Received {
+        intake::receive(&self.stages, client, input, grants)
     }
 
     /// Continues a handshake that waits. Always ready if the handshake is overdue.
@@ -548,45 +176,61 @@ impl Pipeline {
         waker: &Waker,
         is_overdue: bool,
     ) -> Poll<()> {
-        handshake::poll_waiting(self.stages(), client, waker, is_overdue)
+        intake::handshake::poll_waiting(&self.stages, client, waker, is_overdue)
     }
 
-    /// Cleans up a closed connection. The session stays alive.
-    pub fn disconnect(&self, client: &Client) {
-        self.leave(client);
-        while self.connections.forget_some(client) {}
+    /// Responds to the client's administrative request, unless the connection has closed. The caller must hold no lock.
+    pub fn complete_admin(&self, client: &Client, result: &Result<Vec<u8>, AdminError>) {
+        self.stages
+            .finalize
+            .complete_job(client, |state, tree, xid| {
+                let zxid = state.zxid_to_tell(tree);
+                put_reply(state.out(), xid, zxid, |out| put_response(out, result));
+            });
     }
 
-    /// Closes the connection and detaches the session. `Connections::forget_some` does the remaining cleanup.
-    pub fn leave(&self, client: &Client) {
-        let shared = || self.connections.get(client.id);
-        let log = &self.context.events.client_log;
-        self.disconnects.record(log, client, shared, self.now());
-        client.give_up();
-        self.context.gate.forget(client.id);
-        if let Some(session) = client.session() {
-            session.detach(client.id);
-            if session.has_ended_locally() {
-                // The queued close will never be processed now.
-                self.sessions().remove(session.id);
-                local::close_latecomer(&self.connections, &session);
-            }
-        }
-        self.stats.metrics.connection_drop_count.increment();
+    #[inline]
+    pub fn session_tracker(&self) -> SessionTracker<'_> {
+        SessionTracker(&self.stages)
     }
 
-    /// Finds out why the clients of expired sessions were silent. Call about once a second.
-    pub fn check_probes(&self) {
-        let log = &self.context.events.client_log;
-        self.disconnects.check_probes(log, self.now());
+    /// Removes an empty container or an expired TTL znode. Returns false if this server neither leads nor is standalone.
+    pub fn remove_outdated(&self, path: &str) -> bool {
+        self.stages
+            .submit_own(SessionId::NONE, Write::DeleteContainer, &encoded(&path))
     }
 
-    /// Probability that a handshake is rejected before the token bucket is consulted.
-    pub fn connection_drop_chance(&self) -> f64 {
-        self.context
-            .limits
-            .connection_throttle
-            .as_ref()
-            .map_or(0.0, |throttle| throttle.lock().drop_chance())
+    /// Closes the connections that have waited too long for a leader. Call at least every second, and again after the
+    /// returned time.
+    pub fn close_overdue(&self) -> Option<Duration> {
+        self.stages.close_overdue_at(self.context().now())
+    }
+}
+
+/// The sync thread.
+impl Pipeline {
+    /// Writes the log until [`Pipeline::stop_sync`]. After an error the process must exit.
+    pub fn run_sync(&self, log: Log) -> Result<Log, StorageError> {
+        self.stages.sync.run(log)
+    }
+
+    /// Has the sync thread return once everything submitted so far is durable.
+    pub fn stop_sync(&self) {
+        self.stages.sync.stop();
+    }
+
+    /// Reads the free disk space before the sync thread runs, which does so from then on.
+    pub fn poll_free_space(&self, log: &Log) {
+        self.stages.sync.poll_free_space(log);
+    }
+
+    /// How long the current write to the log has taken so far.
+    pub fn log_busy_for(&self) -> Duration {
+        self.stages.sync.is_busy_for()
+    }
+
+    /// The size of the prepared transactions that the sync stage has not taken yet.
+    pub fn waiting_bytes(&self) -> usize {
+        self.stages.prep.waiting_bytes()
     }
 }

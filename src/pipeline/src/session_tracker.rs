@@ -6,22 +6,24 @@ use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
 use base::time::{SessionTime, WallTime, millis};
+use connection::client::Client;
+use connection::flow::liveness::{Expiry, Liveness};
+use connection::waits::WaitRecorder;
+use context::Role;
 use datatree::ops::Write;
 use datatree::session::{Owner, Session};
 use leases::{SessionTable, SessionTimes};
 use proto::quorum::Touch;
 use telemetry::client_log::{ConnectionState, SessionState};
 
-use crate::connection::client::Client;
-use crate::flow::liveness::{Expiry, Liveness};
-use crate::role::Role;
 use crate::stages::Stages;
 
 /// How often a session is checked while a member's report is missing.
 const REPORT_POLL: Duration = Duration::from_millis(100);
 
+/// Renews and ends sessions.
 #[derive(Clone, Copy)]
-pub struct SessionTracker<'a>(pub(crate) Stages<'a>);
+pub struct SessionTracker<'a>(pub(crate) &'a Stages);
 
 impl SessionTracker<'_> {
     /// Records that input has arrived on the session's connection.
@@ -55,7 +57,7 @@ impl SessionTracker<'_> {
         timeout: Duration,
         age: Duration,
     ) {
-        let context = self.0.context;
+        let context = &self.0.context;
         // A revoked session must expire, even if its client still pings a member that `session kill` cannot ask.
         let Some(session) = context.sessions.get(id).filter(|one| !one.is_revoked()) else {
             return;
@@ -72,9 +74,10 @@ impl SessionTracker<'_> {
         }
     }
 
+    /// Shortens the full timeouts that a new term began with.
     /// Call on a leader that has learned from a quorum when each client was last heard.
     pub fn continue_timeouts(self) {
-        let context = self.0.context;
+        let context = &self.0.context;
         for session in context.sessions.global() {
             let at = leases::latest_expiry(session.heard_at(), session.timeout());
             context.sessions.shorten(&session, at);
@@ -86,14 +89,12 @@ impl SessionTracker<'_> {
     /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
         let instant = Instant::now();
-        let context = self.0.context;
+        let context = &self.0.context;
         let now = context.now();
-        let input = &context.limits.input;
+        let input = &self.0.connections.limits.input;
         self.0.connections.output.check();
         for client in self.0.connections.all() {
-            context
-                .waits(&client, &mut client.state(), instant)
-                .output();
+            WaitRecorder::new(context, &client, &mut client.state(), instant).output();
             client.outbox().watermark.ask(now);
             if client.is_idle_too_long(instant, idle_timeout) {
                 context
@@ -126,19 +127,15 @@ impl SessionTracker<'_> {
         (deadline - now).max(millis(1))
     }
 
+    /// Expires the sessions whose clients have been silent for too long.
     pub fn expire_sessions(self) {
         let now = self.0.context.now();
-        self.0.context.liveness.detect_process_pause(now);
+        self.0.connections.liveness.detect_process_pause(now);
         self.check_sessions(now);
     }
 
-    /// See [`Liveness::suspend_expiry`].
-    pub fn suspend_expiry(self) {
-        self.0.context.liveness.suspend_expiry();
-    }
-
     pub(crate) fn check_sessions(self, now: SessionTime) {
-        let context = self.0.context;
+        let context = &self.0.context;
         let mut due = Vec::new();
         let role_before = context.role();
         context.sessions.expired(now, &mut due);
@@ -152,7 +149,7 @@ impl SessionTracker<'_> {
                 context.sessions.keep(session, now);
                 continue;
             }
-            match context.liveness.expire(&session, role_before) {
+            match self.0.connections.liveness.expire(&session, role_before) {
                 Expiry::EndLocal => {
                     self.log_expiry(&session);
                     self.forget_local(&session);
@@ -169,14 +166,14 @@ impl SessionTracker<'_> {
     }
 
     /// Records that a local session has expired, and forgets the session.
-    pub(crate) fn forget_local(self, session: &Session) {
+    pub fn forget_local(self, session: &Session) {
         let record = session.record(SessionState::Expired);
         session.log_end(&self.0.context.events.client_log, record, WallTime::now());
         self.forget(session, ConnectionState::Silent);
     }
 
     /// Submits the closeSession of a global session that has begun to close.
-    pub(crate) fn close(self, session: &Session) {
+    pub fn close(self, session: &Session) {
         if !self.0.submit_own(session.id, Write::CloseSession, &[]) {
             // The role has just ended. A closing session must not be kept for the next one.
             self.forget(session, ConnectionState::NoQuorum);
@@ -185,7 +182,7 @@ impl SessionTracker<'_> {
 
     /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
     pub fn end_sessions(self, is_over: impl Fn(Duration) -> bool) -> Vec<SessionId> {
-        let context = self.0.context;
+        let context = &self.0.context;
         let ending = |(id, timeout)| is_over(timeout).then_some(id);
         let all: Vec<SessionId> = context.tree.read().sessions().filter_map(ending).collect();
         for id in &all {
@@ -202,14 +199,14 @@ impl SessionTracker<'_> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
-        let context = self.0.context;
+        let context = &self.0.context;
         if context.role() == Role::Leading
             && !session.is_local()
             && self.may_hold_locks(session, now)
         {
             return Some(now + REPORT_POLL);
         }
-        context.liveness.extended_deadline(
+        self.0.connections.liveness.extended_deadline(
             session,
             client.as_deref(),
             conn.is_some(),

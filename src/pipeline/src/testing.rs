@@ -6,23 +6,27 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::{SessionId, Zxid};
-use base::locks::Mutex;
-use base::time::{AsMillis, millis};
+use base::ids::{Epoch, LinkId, SessionId, Zxid};
+use base::locks::{Mutex, RwLockReadGuard};
+use base::time::{AsMillis, SessionTime, millis};
 use config::{GroupCommitSettings, LargeRequestSettings, RequestThrottleSettings};
+use connection::client::{Client, Phase, Sink};
+use connection::flow::pacer::Grants;
+use context::{Role, Settings};
 use datatree::auth::{AuthSettings, Providers};
-use datatree::ops::{Rules, put};
+use datatree::ops::{Rules, Write, put};
+use datatree::session::Sessions;
 use datatree::tree::Tree;
 use proto::client::{
     ConnectRequest, CreateRequest, DeleteRequest, GetDataRequest, ReplyHeader, RequestHeader,
     SetAclRequest,
 };
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
+use storage::{Headroom, Log, StorageConfig};
 
-use crate::checkpoint::StopReceiver;
 use crate::commit::Final;
-use crate::connection::client::{Client, Phase, Sink};
-use crate::{Pipeline, Settings};
+use crate::intake::handshake;
+use crate::{Clients, NewRole, Pipeline, Received, Replica};
 
 /// A sink that records its output.
 #[derive(Clone, Default)]
@@ -56,11 +60,11 @@ pub struct Peer {
     pub wire: Wire,
 }
 
-pub fn pipeline_of(tree: Tree) -> (Arc<Pipeline>, StopReceiver) {
+pub fn pipeline_of(tree: Tree) -> Arc<Pipeline> {
     pipeline_with(tree, settings())
 }
 
-pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, StopReceiver) {
+pub fn pipeline_with(tree: Tree, settings: Settings) -> Arc<Pipeline> {
     let rules = Rules {
         providers: Providers::new(AuthSettings::default()).unwrap(),
         extended_types: true,
@@ -87,7 +91,7 @@ pub fn settings() -> Settings {
         frame_bytes_max: 1 << 20,
         outstanding_max: 1000,
         enforced_schemes: Vec::new(),
-        sasl: None,
+
         group_commit: GroupCommitSettings {
             flush_delay: None,
             write_queue_poll: Duration::ZERO,
@@ -132,14 +136,14 @@ impl Rig {
     }
 
     pub fn of(settings: Settings) -> Rig {
-        let (pipeline, _checkpoints) = pipeline_with(Tree::new(true), settings);
+        let pipeline = pipeline_with(Tree::new(true), settings);
         Rig { pipeline }
     }
 
     pub fn peer(&self) -> Peer {
         let wire = Wire::default();
         let remote = "127.0.0.1:1000".parse().unwrap();
-        let client = self.pipeline.connections.add(
+        let client = self.pipeline.connections().add(
             remote,
             Vec::new(),
             Box::new(wire.clone()),
@@ -161,7 +165,7 @@ impl Rig {
     pub fn send(&self, peer: &Peer, mut frames: &[u8]) {
         // `receive` may yield before it has consumed everything.
         while !frames.is_empty() {
-            let received = self.pipeline.receive(&peer.client, frames, None);
+            let received = self.pipeline.receive_unpaced(&peer.client, frames);
             assert_ne!(received.consumed, 0);
             frames = &frames[received.consumed..];
         }
@@ -169,8 +173,8 @@ impl Rig {
 
     /// Does the sync thread's work, without a disk. Returns the number of transactions.
     pub fn disk(&self) -> usize {
-        let mut group = self.pipeline.prep.take_prepared();
-        self.pipeline.finalize.finalize(&mut group);
+        let mut group = self.pipeline.stages.prep.take_prepared();
+        self.pipeline.stages.finalize.finalize(&mut group);
         let mismatches = self.pipeline.tree().digest().map(|d| d.mismatches());
         assert_eq!(mismatches, Some(0));
         group.txns.len()
@@ -300,12 +304,152 @@ pub fn bare(xid: i32, op: OpCode) -> Vec<u8> {
 pub const OK: i32 = 0;
 pub const NO_NODE: i32 = ErrorCode::NO_NODE.0;
 
-impl crate::forward::Forwarder {
-    /// Takes the queued sessions, with their timeouts.
-    pub fn take_touched_timeouts(&self) -> Vec<(base::ids::SessionId, i32)> {
-        let touched = self.take_touched().into_iter();
+pub fn stores(dir: &std::path::Path) -> (Log, storage::StateStore) {
+    let (store, _) = storage::open(&StorageConfig::new(dir)).unwrap();
+    (store.log, store.state)
+}
+
+/// Stops the sync thread on drop, so that a failing test does not hang.
+pub struct Stop<'a>(pub &'a Pipeline);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.stop_sync();
+    }
+}
+
+/// Opens a session and consumes the connect response, which may arrive some time after the phase changes.
+pub fn opened(rig: &Rig) -> Peer {
+    let peer = rig.peer();
+    rig.send(&peer, &connect());
+    wait_until(|| !rig.answers(&peer).is_empty());
+    peer
+}
+
+pub fn wait_until(mut done: impl FnMut() -> bool) {
+    while !done() {
+        std::thread::sleep(Duration::from_micros(100));
+    }
+}
+
+pub fn leave(rig: &Rig, bytes: i64) {
+    let reserved = 1000;
+    rig.pipeline.context().disk_space.note(
+        base::time::SessionTime::ZERO,
+        Headroom {
+            bytes,
+            reserved,
+            ..Headroom::default()
+        },
+        None,
+    );
+}
+
+/// Short forms for what many tests do with a pipeline.
+pub trait Shorthand {
+    fn pipeline(&self) -> &Pipeline;
+
+    fn tree(&self) -> RwLockReadGuard<'_, Tree> {
+        self.pipeline().context().tree.read()
+    }
+
+    fn sessions(&self) -> &Sessions {
+        &self.pipeline().context().sessions
+    }
+
+    fn role(&self) -> Role {
+        self.pipeline().context().role()
+    }
+
+    fn now(&self) -> SessionTime {
+        self.pipeline().context().now()
+    }
+
+    fn outstanding(&self) -> usize {
+        self.pipeline().connections().limits.admission.requests()
+    }
+
+    fn outstanding_bytes(&self) -> usize {
+        self.pipeline().connections().limits.admission.bytes()
+    }
+
+    fn lead(&self, epoch: Epoch) {
+        self.pipeline().stages.set_role(NewRole::Leading(epoch));
+    }
+
+    fn learn(&self, epoch: Epoch) {
+        self.pipeline().stages.set_role(NewRole::Learner(epoch));
+    }
+
+    fn serve_read_only(&self) {
+        self.pipeline().stages.set_role(NewRole::ReadOnly);
+    }
+
+    fn hold_clients(&self) {
+        self.pipeline()
+            .stages
+            .set_role(NewRole::Looking(Clients::Hold));
+    }
+
+    fn stop_serving(&self) {
+        self.pipeline()
+            .stages
+            .set_role(NewRole::Looking(Clients::Close));
+    }
+
+    /// Handles a batch that is not subject to the scheduler.
+    fn receive_unpaced(&self, client: &Arc<Client>, input: &[u8]) -> Received {
+        self.pipeline()
+            .receive(client, input, &mut Grants::default())
+    }
+
+    /// Cleans up a closed connection, as its task would.
+    fn disconnect(&self, client: &Client) {
+        let connections = self.pipeline().connections();
+        connections.leave(client);
+        while connections.forget_some(client) {}
+    }
+
+    fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
+        handshake::revalidated(&self.pipeline().stages, id, is_valid)
+    }
+
+    /// Completes the oldest sync of a leader's own client.
+    fn synced_here(&self) {
+        assert_eq!(self.pipeline().stages.sync_answered(), None);
+        self.pipeline().stages.synced();
+    }
+
+    /// Takes the sessions that are queued for the next ping, with their timeouts.
+    fn take_touched_timeouts(&self) -> Vec<(SessionId, i32)> {
+        let touched = self.pipeline().stages.forwarder.take_touched().into_iter();
         touched
             .map(|one| (one.id, one.timeout().millis_i32()))
             .collect()
+    }
+
+    /// Submits a write that has no session.
+    fn submit_own(&self, op: Write, body: &[u8]) {
+        self.pipeline().stages.submit_own(SessionId::NONE, op, body);
+    }
+
+    /// Does the pending work of the sync thread.
+    fn write_all(&self, log: &mut Option<Log>) {
+        self.pipeline().stages.sync.write_all(log);
+    }
+
+    /// Blocks until the sync thread has installed the log.
+    fn await_disk(&self) {
+        self.pipeline().stages.sync.await_disk();
+    }
+
+    fn has_queued_log_job(&self) -> bool {
+        !self.pipeline().stages.prep.queue().sealed.is_empty()
+    }
+}
+
+impl Shorthand for Pipeline {
+    fn pipeline(&self) -> &Pipeline {
+        self
     }
 }

@@ -45,6 +45,8 @@ use base::ids::ServerId;
 use base::locks::{Condvar, Mutex, Rank};
 use base::time::{self, Clock};
 use config::Config;
+use connection::Connections;
+use context::Context;
 use driver::{CombiningLock, Core, Deferred, DriverHandle};
 use election::ElectionPort;
 use forwarding::Forwarding;
@@ -52,7 +54,7 @@ use links::Links;
 use net::election::ElectionInbox;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
-use pipeline::Pipeline;
+use pipeline::{Pipeline, Replica};
 use proto::membership::ServerLine;
 use records::Records;
 pub use records::{Stores, forget_initialize, recovery, start_standalone};
@@ -67,7 +69,10 @@ use zab::Peer;
 
 pub struct QuorumPeer {
     settings: Arc<Settings>,
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    connections: Arc<Connections>,
+    /// The request pipeline.
+    replica: Arc<dyn Replica>,
     /// The state machine, and the role that is being served.
     core: Mutex<Core>,
     election: ElectionPort,
@@ -96,30 +101,32 @@ impl QuorumPeer {
     pub async fn new(
         config: &Config,
         id: ServerId,
-        pipeline: Arc<Pipeline>,
+        pipeline: &Pipeline,
         stores: Stores,
         security: PeerSecurity,
         auth: Option<Arc<PeerAuth>>,
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
-        let clock = Clock::since(pipeline.context.started_at());
+        let clock = Clock::since(pipeline.context().started_at());
         let ran_out_of_space = stores.ran_out_of_space;
-        let (records, durable) = Records::open(config, id, &pipeline, stores)?;
+        let (records, durable) = Records::open(config, id, pipeline, stores)?;
         let peer_config = settings::peer_config(config, id);
         let mut peer = Peer::new(clock.now(), peer_config, durable);
         if ran_out_of_space {
             peer.log_is_outgrown();
         }
-        let links = Links::new(&settings, &pipeline, records.log.clone());
+        let links = Links::new(&settings, pipeline.context(), records.log.clone());
         let member = Arc::new_cyclic(|member| {
             let feed = DriverHandle::new(member.clone());
             QuorumPeer {
-                core: Rank::Core.mutex(Core::new(peer, &settings, &pipeline, &links, clock)),
-                forwarding: Forwarding::new(&pipeline, &links, &feed),
-                sync: Synchroniser::new(config, id, &pipeline, &records),
+                core: Rank::Core.mutex(Core::new(peer, &settings, pipeline, &links, clock)),
+                forwarding: Forwarding::new(pipeline, &links, &feed),
+                sync: Synchroniser::new(config, id, pipeline, &records),
                 hand_overs: HandOvers::new(&feed),
-                pipeline: pipeline.clone(),
+                context: pipeline.context().clone(),
+                connections: pipeline.connections().clone(),
+                replica: pipeline.replica(),
                 settings,
                 election,
                 links,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin::Status;
 use base::time::WallTime;
 use config::Config;
 use pipeline::Pipeline;
@@ -53,21 +54,24 @@ impl AlarmMonitor {
     /// Raises or clears each polled alarm. Call about once a second.
     pub(crate) fn poll(
         &mut self,
-        pipeline: &Pipeline,
+        status: &Status,
         member: Option<&QuorumPeer>,
         data_dir: DataDirHealth,
         now: Instant,
     ) {
-        let alarms = &pipeline.alarms;
+        let alarms = &status.context.alarms;
         if let Some(member) = member {
             self.poll_ensemble(alarms, member, now);
             member.poll_connections();
         }
-        let disk_space = &pipeline.prep.disk_space;
-        let refusal = disk_space.refusal().or_else(|| pipeline.memory_refusal());
+        let disk_space = &status.context.disk_space;
+        let refusal = disk_space.refusal().or_else(|| status.memory.refusal());
         alarms.set(AlarmKind::WritesRefused, refusal);
         alarms.set(AlarmKind::DiskLow, disk_space.warning());
-        let causes = [self.slow_disk(pipeline, now), slow_data_dir(data_dir)];
+        let causes = [
+            self.slow_disk(&status.pipeline, now),
+            slow_data_dir(data_dir),
+        ];
         let slow_disk = causes
             .into_iter()
             .flatten()
@@ -91,7 +95,7 @@ impl AlarmMonitor {
 
     fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
         let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
-        let busy = pipeline.sync.is_busy_for();
+        let busy = pipeline.log_busy_for();
         let threshold = self.fsync_threshold;
         let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {
             format!(

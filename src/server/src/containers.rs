@@ -3,6 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use base::time::WallTime;
+use context::Context;
+use datatree::tree::{NodeId, Tree};
 use pipeline::Pipeline;
 
 pub(super) struct Containers {
@@ -39,7 +42,7 @@ impl Containers {
         }
         if self.outdated.len() == 0 && now >= self.next_look {
             self.next_look = now + self.interval;
-            self.outdated = pipeline.outdated_nodes().into_iter();
+            self.outdated = outdated(pipeline.context()).into_iter();
         }
         let next = self.outdated.next();
         if next.is_some_and(|path| pipeline.remove_outdated(&path)) {
@@ -50,4 +53,37 @@ impl Containers {
             self.next = self.next_look.max(now);
         }
     }
+}
+
+/// Container and TTL znodes checked per acquisition of the tree's lock.
+const BATCH_NODES: usize = 4096;
+
+/// Paths of the container and TTL znodes that are due for removal.
+fn outdated(context: &Context) -> Vec<String> {
+    if !context.owns_sessions() {
+        return Vec::new();
+    }
+    let now = WallTime::now();
+    let candidates: Vec<NodeId> = {
+        let tree = context.tree.read();
+        tree.containers().chain(tree.ttls()).collect()
+    };
+    let check = |batch: &[NodeId]| {
+        let tree = context.tree.read();
+        let due = batch
+            .iter()
+            .filter(|id| is_outdated(context, &tree, **id, now));
+        due.map(|id| tree.path_of(*id)).collect::<Vec<_>>()
+    };
+    candidates.chunks(BATCH_NODES).flat_map(check).collect()
+}
+
+/// Whether the znode is due for removal.
+/// Prep checks again before the removal, because the znode may have changed by then.
+fn is_outdated(context: &Context, tree: &Tree, id: NodeId, now: WallTime) -> bool {
+    let rules = &context.rules;
+    tree.live_node(id).is_some_and(|node| {
+        node.child_count() == 0
+            && rules.is_outdated(tree.kind(node), node.cversion(), now - node.mtime)
+    })
 }

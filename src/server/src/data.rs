@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use admin::Backup;
 use base::time::AsMillis;
+use checkpoint::recovery::{check_types, remove_orphans};
+use checkpoint::{Checkpoints, StopReceiver, raise_files_lost};
 use config::Config;
+use context::Settings;
 use datatree::ops::Rules;
 use datatree::tree::Tree;
-use pipeline::checkpoint::recovery::{check_types, remove_orphans};
-use pipeline::checkpoint::{StopReceiver, raise_files_lost, stored_bytes};
-use pipeline::{Pipeline, Settings};
+use pipeline::Pipeline;
 use quorum::Stores;
 use storage::snapshot::Limits;
 use storage::{Install, Log, Opened, Replay, StateStore, Storage, StorageConfig};
@@ -22,7 +23,8 @@ use crate::error::ServerError;
 pub(crate) struct Writers {
     pub log: Log,
     pub state: Arc<StateStore>,
-    pub checkpoints: StopReceiver,
+    pub checkpoints: Arc<Checkpoints>,
+    pub stop_checkpoints: StopReceiver,
 }
 
 pub(crate) fn load(
@@ -47,23 +49,24 @@ pub(crate) fn load(
         );
     }
     let opened = store.opened;
-    store.files.set_tree_bytes(stored_bytes(&tree));
+    store.files.set_tree_bytes(tree.stored_bytes());
     store.files.ensure_ballast();
-    let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);
-    let nodes = pipeline.tree().node_count();
+    let pipeline = Pipeline::new(tree, rules, settings);
+    let context = pipeline.context();
+    let nodes = context.tree.read().node_count();
     tracing::info!(
         "{nodes} nodes at zxid {} ({} transactions replayed) in {} ms",
-        pipeline.tree().last_zxid(),
+        context.tree.read().last_zxid(),
         opened.replayed,
         began.elapsed().as_millis()
     );
     if let Some(text) = loss_at_start(opened) {
-        raise_files_lost(&pipeline.alarms, text);
+        raise_files_lost(&context.alarms, text);
     }
-    let metrics = &pipeline.stats.metrics;
+    let metrics = &context.stats.metrics;
     metrics.dbinittime.record(opened.took.millis_i64());
     metrics.startup_txns_loaded.record(opened.replayed as i64);
-    pipeline.sync.poll_free_space(&store.log);
+    pipeline.poll_free_space(&store.log);
     let log = store.log;
     let state = Arc::new(store.state);
     let stores = Stores {
@@ -73,10 +76,12 @@ pub(crate) fn load(
         epochs: store.epochs,
         ran_out_of_space: opened.ran_out_of_space,
     };
+    let (checkpoints, stop_checkpoints) = checkpoint::channel();
     let writers = Writers {
         log,
         state,
         checkpoints,
+        stop_checkpoints,
     };
     Ok((pipeline, stores, writers))
 }
@@ -101,10 +106,11 @@ fn loss_at_start(opened: Opened) -> Option<String> {
 }
 
 /// The AdminServer's access to the data, for `snapshot` and `restore`.
-pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, stores: &Stores) -> Backup {
+pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, writers: &Writers) -> Backup {
     Backup {
         pipeline: pipeline.clone(),
-        state: stores.state.clone(),
+        state: writers.state.clone(),
+        checkpoints: writers.checkpoints.clone(),
         storage: storage_config(config),
         is_member: config.is_distributed(),
         dir: config.data_dir.clone(),
@@ -158,8 +164,7 @@ pub(crate) fn open_store(
     if store.epochs.is_restored() && !config.is_distributed() {
         return Err(ServerError::Config(
             "the data was restored for an ensemble, and a standalone server would revive its sessions and their \
-             locks. Start it as a member, or restore the backup again with this configuration"
-                .to_owned(),
+             locks. Start it as a member, or restore the backup again with this configuration".to_owned(),
         ));
     }
     check_types(&tree).map_err(ServerError::config)?;

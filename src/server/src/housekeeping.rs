@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use admin::Status;
 use base::hooks;
 use config::Config;
-use pipeline::{Pipeline, Role};
+use context::{Context, Role};
+use pipeline::Pipeline;
 use quorum::QuorumPeer;
 use telemetry::logging;
 
@@ -29,7 +31,7 @@ const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 
 /// Does the periodic work that may block on the disk, until `stop` is set and the thread is unparked.
 pub(crate) fn write_files(
-    pipeline: &Pipeline,
+    context: &Context,
     member: Option<&Arc<QuorumPeer>>,
     stop: &AtomicBool,
     data_dir: &Path,
@@ -50,8 +52,8 @@ pub(crate) fn write_files(
             }
         }
         // The last free space is for deletes and a restart. Meanwhile the entries wait in memory.
-        if !pipeline.prep.disk_space.is_low()
-            && let Err(e) = pipeline.context.events.client_log.write(data_dir)
+        if !context.disk_space.is_low()
+            && let Err(e) = context.events.client_log.write(data_dir)
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(
@@ -93,22 +95,25 @@ impl Housekeeper {
     /// Runs until `stop` is set and the thread is unparked.
     pub(crate) fn run(
         mut self,
-        pipeline: &Pipeline,
+        status: &Status,
         member: Option<&Arc<QuorumPeer>>,
         stop: &AtomicBool,
     ) {
+        let Status {
+            pipeline, context, ..
+        } = status;
         // Pauses of the process are detected from the first check on.
         pipeline.session_tracker().expire_sessions();
         while !stop.load(Ordering::Relaxed) {
             let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
             let wait = self.until_due(pipeline).min(until_overdue);
-            let events = &pipeline.context.events;
+            let events = &context.events;
             events.sleep(Instant::now() + wait, || std::thread::park_timeout(wait));
             pipeline.session_tracker().expire_sessions();
             let now = Instant::now();
             if now >= self.next_sweep {
                 self.next_sweep = now + SWEEP;
-                self.sweep(pipeline, member, now);
+                self.sweep(status, member, now);
             }
             self.containers.act(pipeline, now);
         }
@@ -121,7 +126,13 @@ impl Housekeeper {
         due.max(Duration::from_millis(1))
     }
 
-    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, now: Instant) {
+    fn sweep(&mut self, status: &Status, member: Option<&Arc<QuorumPeer>>, now: Instant) {
+        let Status {
+            pipeline,
+            context,
+            connections,
+            ..
+        } = status;
         if !self.settled && !hooks::shares_process() {
             // Deferred until now, because each thread first runs its own startup code.
             self.settled = true;
@@ -130,28 +141,29 @@ impl Housekeeper {
         pipeline
             .session_tracker()
             .check_connections(self.handshake_timeout);
-        pipeline.check_probes();
-        let applied = pipeline.tree().applied_zxid();
-        let data_dir = self.data_dir.poll(applied, &pipeline.context.events, now);
+        connections.check_probes();
+        let applied = context.tree.read().applied_zxid();
+        let data_dir = self.data_dir.poll(applied, &context.events, now);
         if let Some(member) = member {
             member.report_disks(data_dir);
             member.send_heartbeat_if_due();
             member.compare_trees();
         }
-        pipeline.scan_large_nodes();
-        pipeline.hot_paths.end_interval(&pipeline.stats.received);
-        pipeline.stats.end_interval(now);
+        status.large_nodes.advance(context);
+        context.hot_paths.end_interval(&context.stats.received);
+        context.stats.end_interval(now);
         logging::level::revert_if_due(now);
-        pipeline.check_memory();
+        status.memory.check();
+        connections.enforce_watch_budget();
         self.alarms
-            .poll(pipeline, member.map(Arc::as_ref), data_dir, now);
-        if !pipeline.prep.disk_space.is_low() {
+            .poll(status, member.map(Arc::as_ref), data_dir, now);
+        if !context.disk_space.is_low() {
             self.last_had_space = now;
         }
         let full_for = now - self.last_had_space;
         if let Some(member) = member
             && full_for >= DISK_FULL_GRACE
-            && pipeline.role() == Role::Leading
+            && context.role() == Role::Leading
         {
             // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();

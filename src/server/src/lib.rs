@@ -27,14 +27,14 @@ use std::sync::atomic::Ordering;
 pub use admin::OpenError;
 use base::hooks;
 use config::Config;
+use context::settings::{rules, settings};
 use net::descriptors;
 use net::election::ElectionInbox;
 use net::peer_auth::PeerAuth;
-use pipeline::finalize::audit::{self, Outcome};
-use pipeline::sasl::{Mechanism, SaslSettings};
-use pipeline::settings::{rules, settings};
-use pipeline::{Pipeline, Settings};
+use pipeline::Pipeline;
 use quorum::{JoinError, QuorumPeer, Stores};
+use telemetry::audit;
+use telemetry::audit::Outcome;
 use telemetry::process::end_process;
 use tokio::runtime::{Builder, Runtime};
 
@@ -83,24 +83,26 @@ fn serve<Stop: Future<Output = ()>>(
     // Errors in the configuration come first, because loading the data takes long.
     let rules = rules(config).map_err(ServerError::config)?;
     let sasl = sasl::accounts(&config.sasl)?;
-    let settings = pipeline_settings(config, sasl.clients);
+    let settings = settings(config);
     let tls = TlsContexts::new(config)?;
     let listen = ports::client_addresses(config)?;
 
     restart::wait_for_previous_stop(&config.data_dir);
     let (pipeline, stores, writers) = data::load(config, rules, settings)?;
-    let backup = data::backup(config, &pipeline, &stores);
+    let backup = data::backup(config, &pipeline, &writers);
     let runtime = runtime(config)?;
     let joining = join(config, &pipeline, stores, &tls, sasl.members);
     let (member, inbox) = runtime.block_on(joining)?.unzip();
     let in_runtime = runtime.enter();
     let stop_signal = listen_for_stop(tls.certificates.clone())?;
-    sasl_pool::serve(&pipeline);
-    hooks::started(&pipeline);
+    if let Some(mechanism) = sasl.clients {
+        sasl_pool::serve(config, mechanism, &pipeline);
+    }
+    hooks::started(&(pipeline.clone(), writers.checkpoints.clone()));
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
 
-    let threads = Threads::start(config, &pipeline, member.as_ref(), writers, &tls)?;
+    let threads = Threads::start(config, &status, member.as_ref(), writers, &tls)?;
     let listeners =
         ports::open_for_clients(config, listen, &tls, &threads.loops, &pipeline, &status)?;
     audit_start(config);
@@ -140,18 +142,6 @@ fn raise_descriptor_limit() {
     }
 }
 
-fn pipeline_settings(config: &Config, sasl: Option<Mechanism>) -> Settings {
-    let sasl = sasl.map(|mechanism| SaslSettings {
-        mechanism,
-        super_users: config.auth.sasl_super_users.clone(),
-        lets_failed_go_on: config.auth.allow_sasl_failed_clients,
-    });
-    Settings {
-        sasl,
-        ..settings(config)
-    }
-}
-
 /// The runtime for everything but clients: links between members, the AdminServer and signals.
 fn runtime(config: &Config) -> io::Result<Runtime> {
     let mut builder = if config.is_distributed() {
@@ -167,7 +157,7 @@ fn runtime(config: &Config) -> io::Result<Runtime> {
 /// Creates the quorum peer, unless the server is standalone. The election has not started yet.
 async fn join(
     config: &Config,
-    pipeline: &Arc<Pipeline>,
+    pipeline: &Pipeline,
     mut stores: Stores,
     tls: &TlsContexts,
     auth: Option<Arc<PeerAuth>>,
@@ -177,7 +167,7 @@ async fn join(
         quorum::start_standalone(&mut stores)?;
         return Ok(None);
     };
-    let pipeline = pipeline.clone();
+
     let security = tls.peers.clone();
     let member = QuorumPeer::new(config, id, pipeline, stores, security, auth);
     member.await.map(Some)

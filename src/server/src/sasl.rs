@@ -9,10 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{Kerberos, QuorumSasl, Sasl};
+use connection::sasl::Mechanism;
 use net::peer_auth::{
     KerberosLearner, KerberosServer, LearnerMechanism, MemberHosts, PeerAuth, ServerMechanism,
 };
-use pipeline::sasl::Mechanism;
 use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
 use security::kerberos::{self, Acceptor, Initiator, Source};

@@ -4,44 +4,46 @@
 //! round-robin. The operators' pools are not used, so that a wave of logins does not delay monitoring.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
+use config::Config;
+use connection::job;
+use connection::job::Job;
+use connection::sasl::{Mechanism, SaslPool, SaslSettings, SaslWork};
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Pipeline;
-use pipeline::job::{self, Job};
-use pipeline::sasl::{SaslPool, SaslWork};
 use tokio::runtime::Handle;
 
 const THREADS: usize = 2;
 
-/// Runs the pipeline's SASL steps on the blocking threads of the current runtime.
-pub(crate) fn serve(pipeline: &Arc<Pipeline>) {
-    pipeline.serve_sasl(Box::new(Pool {
-        pipeline: Arc::downgrade(pipeline),
-        permits: Arc::new(FairSemaphore::new(THREADS, 0)),
-        runtime: Handle::current(),
-    }));
+/// Lets clients log in by SASL. The steps that block run on the blocking threads of the current runtime.
+pub(crate) fn serve(config: &Config, mechanism: Mechanism, pipeline: &Pipeline) {
+    let settings = SaslSettings {
+        mechanism,
+        super_users: config.auth.sasl_super_users.clone(),
+        lets_failed_go_on: config.auth.allow_sasl_failed_clients,
+    };
+    pipeline.serve_sasl(
+        Arc::new(settings),
+        Box::new(Pool {
+            permits: Arc::new(FairSemaphore::new(THREADS, 0)),
+            runtime: Handle::current(),
+        }),
+    );
 }
 
 struct Pool {
-    /// Weak, because the pipeline owns the pool.
-    pipeline: Weak<Pipeline>,
     permits: Arc<FairSemaphore>,
     runtime: Handle,
 }
 
 impl SaslPool for Pool {
     fn submit(&self, remote: IpAddr, work: SaslWork) -> Job {
-        let pipeline = self.pipeline.clone();
         let permits = self.permits.clone();
-        let run = move || {
-            if let Some(pipeline) = pipeline.upgrade() {
-                work(&pipeline);
-            }
-        };
+
         job::abort_on_drop(&self.runtime.spawn(async move {
             // Fails only while the server stops, which closes the connection.
-            let _ = permits.run(remote, run).await;
+            let _ = permits.run(remote, work).await;
         }))
     }
 }

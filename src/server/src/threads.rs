@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use admin::Status;
 use base::hooks;
 use base::threads::spawn_named;
+use checkpoint::{Checkpointer, Checkpoints, Policy};
 use config::Config;
 use pipeline::Pipeline;
-use pipeline::checkpoint::Policy;
 use quorum::QuorumPeer;
 use storage::fatal;
 
@@ -27,6 +28,7 @@ pub(crate) struct Threads {
     io: Vec<JoinHandle<()>>,
     sync: JoinHandle<()>,
     checkpoint: JoinHandle<()>,
+    checkpoints: Arc<Checkpoints>,
     /// These threads park between their rounds, and end once `stop` is set.
     periodic: Vec<JoinHandle<()>>,
     stop: Arc<AtomicBool>,
@@ -35,29 +37,31 @@ pub(crate) struct Threads {
 impl Threads {
     pub(crate) fn start(
         config: &Config,
-        pipeline: &Arc<Pipeline>,
+        status: &Arc<Status>,
         member: Option<&Arc<QuorumPeer>>,
         writers: Writers,
         tls: &TlsContexts,
     ) -> io::Result<Threads> {
+        let pipeline = &status.pipeline;
+        let checkpoints = writers.checkpoints.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
-        let (sync, checkpoint) = start_writers(config, pipeline, writers)?;
+        let (sync, checkpoint) = start_writers(config, pipeline, member.cloned(), writers)?;
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
-            let pipeline = pipeline.clone();
+            let status = status.clone();
             let member = member.cloned();
             let stop = stop.clone();
-            let run = move || housekeeper.run(&pipeline, member.as_ref(), &stop);
+            let run = move || housekeeper.run(&status, member.as_ref(), &stop);
             spawn_named("clock", run)?
         };
         let files = {
-            let pipeline = pipeline.clone();
+            let context = pipeline.context().clone();
             let member = member.cloned();
             let stop = stop.clone();
             let data_dir = config.data_dir.clone();
-            let run = move || write_files(&pipeline, member.as_ref(), &stop, &data_dir, &since);
+            let run = move || write_files(&context, member.as_ref(), &stop, &data_dir, &since);
             spawn_named("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
@@ -70,6 +74,7 @@ impl Threads {
             io,
             sync,
             checkpoint,
+            checkpoints,
             periodic,
             stop,
         })
@@ -87,9 +92,9 @@ impl Threads {
         if let Some(member) = self.member {
             member.leave();
         }
-        self.pipeline.sync.stop();
+        self.pipeline.stop_sync();
         let _ = self.sync.join();
-        self.pipeline.checkpoints.make_last();
+        self.checkpoints.make_last();
         let _ = self.checkpoint.join();
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.periodic {
@@ -103,18 +108,19 @@ impl Threads {
 fn start_writers(
     config: &Config,
     pipeline: &Arc<Pipeline>,
+    member: Option<Arc<QuorumPeer>>,
     writers: Writers,
 ) -> io::Result<(JoinHandle<()>, JoinHandle<()>)> {
     let log_handle = writers.log.handle();
     let sync = {
         let pipeline = pipeline.clone();
-        spawn_named("disk", move || match pipeline.sync.run(writers.log) {
+        spawn_named("disk", move || match pipeline.run_sync(writers.log) {
             Ok(log) => drop(log),
             Err(e) => fatal(&e),
         })?
     };
     let checkpoint = {
-        let pipeline = pipeline.clone();
+        let context = pipeline.context().clone();
         let policy = Policy {
             log_end_at_start: log_handle.last_zxid(),
             snapshot_txns: config.files.snapshot_txns,
@@ -124,8 +130,14 @@ fn start_writers(
             retained_age: config.log_retention,
         };
         spawn_named("checkpoint", move || {
-            let checkpointer = pipeline.checkpointer(&writers.state, &log_handle);
-            if let Err(e) = checkpointer.run(&writers.checkpoints, policy) {
+            let checkpointer = Checkpointer {
+                context: &context,
+                checkpoints: &writers.checkpoints,
+                state: &writers.state,
+                log: &log_handle,
+                may_purge: &|purge| member.as_ref().is_none_or(|member| member.may_purge(purge)),
+            };
+            if let Err(e) = checkpointer.run(&writers.stop_checkpoints, policy) {
                 fatal(&e);
             }
         })?

@@ -2,7 +2,7 @@
 //! equivalent.
 //!
 //! A request carries no trace. The stages compare durations that they measure anyway with the threshold, and
-//! `pipeline::slow` infers the cause afterwards, from pauses, the disk's stalls and the gate's history.
+//! `connection::waits` infers the cause afterwards, from pauses, the disk's stalls and the gate's history.
 //!
 //! Each cause has its own records, so a client that does not read cannot displace the records of an election. With the
 //! longest paths and identities the records take about 3 MiB.

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use admin::restore::begin_epoch;
 use base::ids::{Epoch, Zxid};
 use base::time::{AsMillis, WallTime};
+use checkpoint::recovery::check_types;
 use config::Config;
+use context::settings::rules;
 use datatree::session::RESTORED_TIMEOUT;
 use datatree::tree::Tree;
-use pipeline::checkpoint::recovery::check_types;
-use pipeline::restore::begin_epoch;
-use pipeline::settings::rules;
 use proto::additions::identity::MemberRecord;
 use server::storage_config;
 use storage::view::View;

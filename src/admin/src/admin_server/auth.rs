@@ -67,7 +67,7 @@ impl Viewer {
         let needs_certificate =
             only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
         let passes_tls = self.has_certificate || !needs_certificate;
-        access::is_super(&self.ids) || passes_tls && access::is_served(&status.pipeline, &self.ids)
+        access::is_super(&self.ids) || passes_tls && access::is_served(&status.context, &self.ids)
     }
 
     pub(super) fn authorize(&self, status: &Status, right: Right) -> Result<(), Forbidden> {
@@ -75,14 +75,14 @@ impl Viewer {
             return Err(Forbidden::NoAdministrator);
         }
         status
-            .pipeline
+            .context
             .user(&self.ids)
-            .authorize(right, status.pipeline.tree())
+            .authorize(right, status.context.tree.read())
     }
 }
 
 fn identities(status: &Status, request: &HttpRequest, given: &str) -> Result<Vec<Id>, Denied> {
-    let providers = &status.pipeline.rules().providers;
+    let providers = &status.context.rules.providers;
 
     let (scheme, credential) = parts(given).ok_or(Denied::NotAuthenticated)?;
     let ids = match scheme {

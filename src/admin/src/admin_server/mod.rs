@@ -161,16 +161,24 @@ impl AdminServer {
     /// Whether this server should get clients. Alarms do not count: all members may share a full disk or a full
     /// memory, and deletes must still arrive.
     fn readiness(&self) -> (bool, &'static str) {
-        let pipeline = &self.status.pipeline;
         match self.status.role() {
-            None if pipeline.alarms.is_raised(AlarmKind::Synchronising) => (false, "synchronising"),
+            None if self
+                .status
+                .context
+                .alarms
+                .is_raised(AlarmKind::Synchronising) =>
+            {
+                (false, "synchronising")
+            }
             None => (false, "not serving"),
-            Some(_) if !pipeline.context.serves_clients() => {
+            Some(_) if !self.status.context.serves_clients() => {
                 (false, "leads, and serves no clients")
             }
             Some(Role::ReadOnly) => (false, "read-only"),
-            Some(_) if pipeline.context.drain.is_on() => (false, "drained"),
-            Some(_) if pipeline.alarms.is_raised(AlarmKind::NotAMember) => (false, "not a member"),
+            Some(_) if self.status.connections.drain.is_on() => (false, "drained"),
+            Some(_) if self.status.context.alarms.is_raised(AlarmKind::NotAMember) => {
+                (false, "not a member")
+            }
             Some(_) => (true, "ready"),
         }
     }
@@ -234,7 +242,7 @@ impl AdminServer {
             )),
             Action::Snapshot => self.snapshot(command, request).await,
             Action::Restore => self.restore(command, request, body).await,
-            Action::Shed => match shed::shed(&self.status.pipeline, body).await {
+            Action::Shed => match shed::shed(&self.status.connections, body).await {
                 Ok(counts) => done(counts),
                 Err(why) => bare(StatusCode::BAD_REQUEST, command.name(), Some(why)),
             },
@@ -267,7 +275,7 @@ impl AdminServer {
     }
 
     async fn snapshot(&self, command: &Command, request: &HttpRequest) -> Response {
-        let metrics = &self.status.pipeline.stats.metrics;
+        let metrics = &self.status.context.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.snapshot_enabled {
             tracing::warn!("Snapshot command is disabled");
@@ -288,7 +296,7 @@ impl AdminServer {
             return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
         let backup = self.status.backup.clone();
-        let released = || self.status.pipeline.tree().released_protected_acls();
+        let released = || self.status.context.tree.read().released_protected_acls();
         let released_before = released();
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
         if streaming {
@@ -329,7 +337,7 @@ impl AdminServer {
         request: &HttpRequest,
         body: &mut Body<'_>,
     ) -> Response {
-        let metrics = &self.status.pipeline.stats.metrics;
+        let metrics = &self.status.context.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
         if !self.status.config.admin.restore_enabled {
             tracing::warn!("Restore command is disabled");
@@ -400,7 +408,7 @@ impl Site for AdminServer {
 
     fn on_plaintext(&self) {
         self.status
-            .pipeline
+            .context
             .stats
             .metrics
             .insecure_admin_count

@@ -1,17 +1,20 @@
 //! The `shed_connections` command: closes a percentage of client connections, so that their sessions move to other
 //! members. Corresponds to Java's `Commands.ShedConnectionsCommand`.
 
+use connection::Connections;
 use net::http::Body;
-use pipeline::Pipeline;
 use serde_json::{Map, Value, json};
 
 const BODY_BYTES_MAX: usize = 4096;
 const INVALID: &str = "Invalid JSON or failed to read request body: expected {\"percentage\": N}";
 
-pub(super) async fn shed(pipeline: &Pipeline, body: &mut Body<'_>) -> Result<Value, &'static str> {
+pub(super) async fn shed(
+    connections: &Connections,
+    body: &mut Body<'_>,
+) -> Result<Value, &'static str> {
     let body = body.whole(BODY_BYTES_MAX).await.ok().flatten();
     let percentage = percentage(&String::from_utf8_lossy(&body.ok_or(INVALID)?))?;
-    let mut clients = pipeline.connections.all();
+    let mut clients = connections.all();
     clients.retain(|_| getrandom::u32().is_ok_and(|chance| i64::from(chance % 100) < percentage));
     clients.iter().for_each(|client| client.shed());
     tracing::info!("Shed {} connections ({percentage}%)", clients.len());

@@ -7,8 +7,9 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
 use base::time::{AsMillis, WallTime};
-use pipeline::Pipeline;
-use pipeline::connection::client::Client;
+use connection::Connections;
+use connection::client::Client;
+use context::Context;
 pub(crate) use recent_requests::RecentRequests;
 use serde::{Deserialize, Serialize};
 
@@ -58,9 +59,9 @@ pub(crate) struct Ranking {
 
 impl ClientRow {
     /// Describes a connection, except for its rate of requests.
-    fn of(pipeline: &Pipeline, client: &Client) -> Option<ClientRow> {
+    fn of(context: &Context, connections: &Connections, client: &Client) -> Option<ClientRow> {
         let session = client.open_session()?;
-        let (ephemerals, _) = pipeline.tree().ephemerals_size(session.id);
+        let (ephemerals, _) = context.tree.read().ephemerals_size(session.id);
         Some(ClientRow {
             id: session.id.to_string(),
             address: client.remote.to_string(),
@@ -72,7 +73,7 @@ impl ClientRow {
             requests_per_hour: 0,
             queued: client.queued(),
             latency_max_ms: client.stats.max_latency_ms.load(Ordering::Relaxed),
-            watches: pipeline.connections.watch_count_of(client.id),
+            watches: connections.watch_count_of(client.id),
             ephemerals,
         })
     }
@@ -128,15 +129,14 @@ fn page(rankings: Vec<Sourced<Ranking>>, order: &str, offset: usize) -> Page {
 }
 
 pub(crate) fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
-    let pipeline = &status.pipeline;
-    status.recent_requests.beat(pipeline);
+    status.recent_requests.beat(&status.connections);
     let row = |client: &Client| {
         Some(ClientRow {
             requests_per_hour: status.recent_requests.per_hour(client),
-            ..ClientRow::of(pipeline, client)?
+            ..ClientRow::of(&status.context, &status.connections, client)?
         })
     };
-    let clients = pipeline.connections.all();
+    let clients = status.connections.all();
     let mut rows = Vec::from_iter(clients.iter().filter_map(|client| row(client)));
     let connected = rows.len();
     rows.sort_by_key(|row| row.rank(order));

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use base::ids::ConnId;
 use base::locks::{Mutex, Rank};
-use pipeline::Pipeline;
-use pipeline::connection::client::Client;
+use connection::Connections;
+use connection::client::Client;
 
 const RECENT_WINDOW: Duration = Duration::from_secs(60);
 
@@ -29,12 +29,12 @@ impl RecentRequests {
     }
 
     /// Records each client's request count, at most once a minute. Rates are averaged since the count before the last.
-    pub(crate) fn beat(&self, pipeline: &Pipeline) {
+    pub(crate) fn beat(&self, connections: &Connections) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {
             return;
         }
-        let clients = pipeline.connections.all().into_iter();
+        let clients = connections.all().into_iter();
         let received =
             clients.map(|client| (client.id, client.stats.received.load(Ordering::Relaxed)));
         totals.swap(0, 1);

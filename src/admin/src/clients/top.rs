@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use connection::Connections;
+use context::Context;
 use datatree::auth::Id;
-use pipeline::Pipeline;
-use pipeline::hot_paths::HotPath;
 use serde::{Deserialize, Serialize};
+use telemetry::hot_paths::HotPath;
 
 use super::ClientRow;
 use crate::access::may_find;
@@ -24,19 +25,25 @@ pub struct TopPage {
     pub paths: Vec<HotPath>,
 }
 
-pub(crate) fn list(pipeline: &Pipeline, from: i64, window: Duration, ids: &[Id]) -> TopPage {
-    let mut response = page(pipeline, from, PAGE_BYTES);
+pub(crate) fn list(
+    context: &Context,
+    connections: &Connections,
+    from: i64,
+    window: Duration,
+    ids: &[Id],
+) -> TopPage {
+    let mut response = page(context, connections, from, PAGE_BYTES);
     if from == 0 {
         // So the paths cover the time between two listings, like the rates of the connections.
-        pipeline.hot_paths.end_interval(&pipeline.stats.received);
-        response.paths = paths(pipeline, window, ids);
+        context.hot_paths.end_interval(&context.stats.received);
+        response.paths = paths(context, window, ids);
     }
     response
 }
 
 /// The connections whose ids are at least `from`, until the page has `bytes_max`.
-fn page(pipeline: &Pipeline, from: i64, bytes_max: usize) -> TopPage {
-    let mut clients = pipeline.connections.all();
+fn page(context: &Context, connections: &Connections, from: i64, bytes_max: usize) -> TopPage {
+    let mut clients = connections.all();
     clients.retain(|client| i64::from(client.id.0) >= from);
     clients.sort_unstable_by_key(|client| client.id);
     let mut response = TopPage::default();
@@ -46,7 +53,7 @@ fn page(pipeline: &Pipeline, from: i64, bytes_max: usize) -> TopPage {
             response.next = client.id.0.into();
             break;
         }
-        if let Some(connection) = ClientRow::of(pipeline, &client) {
+        if let Some(connection) = ClientRow::of(context, connections, &client) {
             let names = connection.users.iter().flatten();
             bytes += CONNECTION_BYTES + names.map(|name| 4 + name.len()).sum::<usize>();
             response.connections.push(connection);
@@ -56,10 +63,10 @@ fn page(pipeline: &Pipeline, from: i64, bytes_max: usize) -> TopPage {
 }
 
 /// The busiest of the paths that these identities could discover by listing children.
-fn paths(pipeline: &Pipeline, window: Duration, ids: &[Id]) -> Vec<HotPath> {
-    let providers = &pipeline.rules().providers;
-    let is_visible = |hot: &HotPath| may_find(&pipeline.tree(), providers, &hot.path, ids);
-    let busiest = pipeline.hot_paths.top(window).into_iter().take(PATHS_MAX);
+fn paths(context: &Context, window: Duration, ids: &[Id]) -> Vec<HotPath> {
+    let providers = &context.rules.providers;
+    let is_visible = |hot: &HotPath| may_find(&context.tree.read(), providers, &hot.path, ids);
+    let busiest = context.hot_paths.top(window).into_iter().take(PATHS_MAX);
     busiest.filter(is_visible).collect()
 }
 
@@ -77,7 +84,12 @@ mod tests {
         let mut from = 0;
         let mut pages = Vec::new();
         loop {
-            let page = page(&rig.pipeline, from, 2 * CONNECTION_BYTES);
+            let page = page(
+                rig.pipeline.context(),
+                rig.pipeline.connections(),
+                from,
+                2 * CONNECTION_BYTES,
+            );
             pages.push(Vec::from_iter(
                 page.connections.iter().map(|c| c.id.clone()),
             ));

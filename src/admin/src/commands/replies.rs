@@ -8,7 +8,7 @@ use base::ids::{SessionId, Zxid};
 use base::java_text::Address;
 use base::time::AsMillis;
 use base::version;
-use pipeline::connection::client::Client;
+use connection::client::Client;
 use proto::membership::{HostText, PeerAddress};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ pub(super) fn connections(status: &Status) -> Value {
 }
 
 fn list_connections(status: &Status, describe: fn(&Client) -> Value) -> Value {
-    let clients = status.pipeline.connections.all();
+    let clients = status.connections.all();
     let list = |is_secure| {
         let clients = clients.iter().filter(|c| c.is_secure() == is_secure);
         Value::from_iter(clients.map(|client| describe(client)))
@@ -95,11 +95,11 @@ pub(super) fn dirs(status: &Status) -> Value {
 
 pub(super) fn dump(status: &Status) -> Value {
     let mut by_time = Buckets::<SessionId>::new();
-    let sessions = listings::expiring_sessions(&status.pipeline);
+    let sessions = listings::expiring_sessions(&status.context);
     for (time, sessions) in sessions.into_iter().flatten().flatten() {
         by_time.entry(time).or_default().extend(sessions);
     }
-    let ephemerals = listings::ephemerals(&status.pipeline, status.pools.listing_bytes_max());
+    let ephemerals = listings::ephemerals(&status.context, status.pools.listing_bytes_max());
     let mut out = json!({ "expiry_time_to_session_ids": by_time });
     out["session_id_to_ephemeral_paths"] =
         grouped(ephemerals.into_iter().map(in_decimal), usize::MAX);
@@ -143,7 +143,7 @@ pub(super) fn is_read_only(status: &Status) -> Value {
 }
 
 pub(super) fn last_snapshot(status: &Status) -> Value {
-    let last = status.pipeline.checkpoints.last();
+    let last = status.backup.checkpoints.last();
     let (zxid, unix_s) = last.map_or((-1, -1), |last| (last.zxid.0, last.time.as_secs()));
     json!({ "zxid": format!("{zxid:x}"), "timestamp": unix_s })
 }
@@ -189,7 +189,7 @@ fn sizes([last, min, max]: [i64; 3]) -> Value {
 
 pub(super) fn server_stats(status: &Status) -> Value {
     let role = status.role();
-    let stats = &status.pipeline.stats;
+    let stats = &status.context.stats;
     let summary = status.summary(role);
     let latency_ms = stats.latency_ms.totals();
     let [data, log] = status.directory_sizes();
@@ -215,7 +215,7 @@ pub(super) fn server_stats(status: &Status) -> Value {
             "max_latency": latency_ms.max,
             "min_latency": latency_ms.min,
             "provider_null": false,
-            "uptime": status.pipeline.now().as_millis(),
+            "uptime": status.context.now().as_millis(),
         },
         "client_response": response_sizes,
     });
@@ -265,11 +265,12 @@ pub(super) fn voting_view(status: &Status) -> Value {
 }
 
 pub(super) fn watch_summary(status: &Status) -> Value {
-    json!(listings::watch_summary(&status.pipeline))
+    json!(listings::watch_summary(&status.connections))
 }
 
 pub(super) fn watches(status: &Status) -> Value {
-    let groups = listings::watches_by_session(&status.pipeline, status.pools.listing_bytes_max());
+    let groups =
+        listings::watches_by_session(&status.connections, status.pools.listing_bytes_max());
     Value::from_iter([(
         "session_id_to_watched_paths",
         grouped(groups.map(in_decimal), WATCHES_MAX),
@@ -277,7 +278,7 @@ pub(super) fn watches(status: &Status) -> Value {
 }
 
 pub(super) fn watches_by_path(status: &Status) -> Value {
-    let groups = listings::watches_by_path(&status.pipeline, status.pools.listing_bytes_max());
+    let groups = listings::watches_by_path(&status.connections, status.pools.listing_bytes_max());
     Value::from_iter([("path_to_session_ids", grouped(groups, WATCHES_MAX))])
 }
 
@@ -330,7 +331,7 @@ pub(super) fn zab_state(status: &Status) -> Value {
     let client = own.and_then(|own| own.client.as_ref());
     let client =
         client.map(|at| format!("{}:{}", at.host.as_deref().unwrap_or("0.0.0.0"), at.port));
-    let zxid = status.pipeline.tree().last_zxid();
+    let zxid = status.context.tree.read().last_zxid();
     json!({
         "myid": id,
         "is_leader": peer.leader == Some(id) && peer.epoch.is_some(),

@@ -7,7 +7,7 @@ use base::ids::SessionId;
 use base::java_text::{Address, Double};
 use base::timestamp::JAVA_DATE;
 use base::version;
-use pipeline::connection::client::Client;
+use connection::client::Client;
 use proto::four_letter::{Command, NOT_SERVING};
 use proto::membership::{self, Membership, PeerAddress};
 use serde_json::json;
@@ -28,14 +28,13 @@ pub(super) fn reply(
     out: &mut String,
 ) -> fmt::Result {
     use Command::*;
-    let pipeline = &status.pipeline;
     let bytes_max = status.pools.listing_bytes_max();
     let hand_over = |to| {
         if let Some(member) = &status.member {
             member.request_hand_over(to, SessionId::NONE.0);
         }
     };
-    let serves = role.is_some() && pipeline.context.serves_clients();
+    let serves = role.is_some() && status.context.serves_clients();
     match command {
         TelnetClose => Ok(()),
         Ruok => out.write_str("imok"),
@@ -76,18 +75,18 @@ pub(super) fn reply(
         }
         Dump => dump(status, out),
         Wchs => {
-            let watches = listings::watch_summary(pipeline);
+            let watches = listings::watch_summary(&status.connections);
             let connections = watches.num_connections;
             let paths = watches.num_paths;
             writeln!(out, "{connections} connections watching {paths} paths")?;
             writeln!(out, "Total watches:{}", watches.num_total_watches)
         }
         Wchc => {
-            let groups = listings::watches_by_session(pipeline, bytes_max);
+            let groups = listings::watches_by_session(&status.connections, bytes_max);
             watches(groups, bytes_max, out)
         }
         Wchp => {
-            let groups = listings::watches_by_path(pipeline, bytes_max);
+            let groups = listings::watches_by_path(&status.connections, bytes_max);
 
             watches(groups, bytes_max, out)
         }
@@ -134,7 +133,7 @@ fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut Stri
         connections(status, |_, _| Ok(()), out)?;
     }
     let summary = status.summary(role);
-    let stats = &status.pipeline.stats;
+    let stats = &status.context.stats;
     let latency = stats.latency_ms.totals();
     let min = latency.min;
     let avg = Double(latency.average());
@@ -162,7 +161,7 @@ fn connections(
     more_fields: fn(&Client, &mut String) -> fmt::Result,
     out: &mut String,
 ) -> fmt::Result {
-    for client in status.pipeline.connections.all() {
+    for client in status.connections.all() {
         let peer = Address(client.remote);
         let ops = listings::interest_ops(&client);
         write!(out, " {peer}[{ops:x}](queued={}", client.queued())?;
@@ -253,9 +252,8 @@ pub(super) fn ensemble(
 }
 
 fn dump(status: &Status, out: &mut String) -> fmt::Result {
-    let pipeline = &status.pipeline;
     out.write_str("SessionTracker dump:\n")?;
-    let [global, local] = listings::expiring_sessions(pipeline);
+    let [global, local] = listings::expiring_sessions(&status.context);
     let mut title = "Session";
     if let Some(local) = local {
         sets("Local Session", local, |id| id, out)?;
@@ -264,7 +262,7 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     if let Some(global) = global {
         sets(title, global, |id| id, out)?;
     } else {
-        let mut known = Vec::from_iter(pipeline.tree().sessions());
+        let mut known = Vec::from_iter(status.context.tree.read().sessions());
         known.sort_unstable();
         writeln!(out, "Global Sessions({}):", known.len())?;
         for (session, timeout) in known {
@@ -273,7 +271,7 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     }
 
     out.write_str("ephemeral nodes dump:\n")?;
-    let ephemerals = listings::ephemerals(pipeline, status.pools.listing_bytes_max());
+    let ephemerals = listings::ephemerals(&status.context, status.pools.listing_bytes_max());
     writeln!(out, "Sessions with Ephemerals ({}):", ephemerals.len())?;
     for (session, paths) in ephemerals {
         writeln!(out, "{session}:")?;
@@ -283,11 +281,11 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     }
 
     out.write_str("Connections dump:\n")?;
-    let clients = pipeline.connections.all().into_iter().filter_map(|client| {
+    let clients = status.connections.all().into_iter().filter_map(|client| {
         let session = client.session()?;
         Some(((client.remote, session.id), session.expires_at()))
     });
-    let buckets = listings::buckets(pipeline, clients);
+    let buckets = listings::buckets(&status.context, clients);
     let show = |(peer, session)| format!("ip: {} sessionId: {session}", Address(peer));
     sets("Connections", buckets, show, out)
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use base::ids::{Epoch, SessionId, Zxid};
 use base::time::{SessionTime, WallTime};
 use base::version;
-use pipeline::testing::{Rig, Wire, create, request, settings};
+use pipeline::testing::{Rig, Shorthand, Wire, create, request, settings};
 use proto::OpCode;
 
 use super::*;
@@ -118,7 +118,7 @@ fn commands_outside_the_whitelist_are_refused() {
 fn responses_while_not_serving() {
     let server = server();
     server.rig.pipeline.stop_serving();
-    server.rig.pipeline.stats.received.add(5);
+    server.rig.pipeline.context().stats.received.add(5);
     for word in words() {
         let expected = match word {
             "alrm" => "Alarms: 0\n",
@@ -147,10 +147,10 @@ fn responses_while_not_serving() {
 fn srvr_and_stat() {
     let server = server();
     let pipeline = &server.rig.pipeline;
-    let stats = &server.rig.pipeline.stats;
+    let stats = &server.rig.pipeline.context().stats;
     let remote = "[::1]:36306".parse().unwrap();
     pipeline
-        .connections
+        .connections()
         .add(remote, Vec::new(), Box::<Wire>::default(), Arc::default());
     stats.latency_ms.record_many(33, 0, 18, 8);
     stats.received.add(68);
@@ -183,7 +183,7 @@ fn leader() -> Server {
     pipeline.stop_serving();
     pipeline.lead(Epoch(1));
     for bytes in [32, 158, 36] {
-        pipeline.stats.proposal_bytes.record(bytes);
+        pipeline.context().stats.proposal_bytes.record(bytes);
     }
     server
 }
@@ -324,10 +324,17 @@ fn short_responses() {
         server.ask("wchs"),
         "64 connections watching 1 paths\nTotal watches:64\n"
     );
-    let digest = server.rig.pipeline.tree().digest_sum().unwrap();
+    let digest = server
+        .rig
+        .pipeline
+        .context()
+        .tree
+        .read()
+        .digest_sum()
+        .unwrap();
     assert_eq!(server.ask("hash"), format!("80: {digest}\n"));
     assert_eq!(server.ask("srst"), "Server stats reset.\n");
-    assert_eq!(server.rig.pipeline.stats.received.get(), 0);
+    assert_eq!(server.rig.pipeline.context().stats.received.get(), 0);
 }
 
 #[test]
@@ -352,7 +359,7 @@ fn the_trace_mask() {
 #[test]
 fn mntr() {
     let leader = leader();
-    let stats = &leader.rig.pipeline.stats;
+    let stats = &leader.rig.pipeline.context().stats;
     stats.metrics.fsynctime.record(3);
     stats.latency_ms.record_many(33, 0, 18, 8);
     let text = leader.ask_as(Some(Role::Leader), "mntr");

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
+use connection::client::Client;
 use datatree::access::{NEEDS_SUPER_USER, User};
 use datatree::tree::acl;
 use jute::Buffer;
-use pipeline::admin::AdminRequest;
-use pipeline::connection::client::Client;
+use pipeline::AdminRequest;
 use proto::additions::admin::AdminError;
 use proto::txn::{MultiTxn, SetAclTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
@@ -119,7 +119,7 @@ impl RemoteBackups {
                  with `ferrokeeper backup zoo.cfg DIR`",
             ));
         }
-        let reader = status.pipeline.user(&request.ids);
+        let reader = status.context.user(&request.ids);
         let BackupRequest { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&position(&status.backup, &status.log)?)?),
@@ -163,7 +163,7 @@ impl RemoteBackups {
 
 fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
     let identity = data_identity(&data.storage).map_err(refused)?;
-    let tree = data.pipeline.tree();
+    let tree = data.pipeline.context().tree.read();
     let applied = tree.applied_zxid();
     let digest = tree.digest_sum();
     drop(tree);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base::time::AsMillis;
-use pipeline::admin::AdminRequest;
+use pipeline::AdminRequest;
 use proto::additions::admin::{AdminError, LogLevelRequest, LogLevelResponse};
 use telemetry::logging::level;
 use tracing::Level;

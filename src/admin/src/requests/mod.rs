@@ -10,11 +10,11 @@ mod log_level;
 
 use std::sync::{Arc, Weak};
 
+use connection::job::{self, Job};
 use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
 use datatree::auth::Id;
 use net::fair_semaphore::FairSemaphore;
-use pipeline::admin::{AdminRequest, Administration};
-use pipeline::job::{self, Job};
+use pipeline::{AdminRequest, Administration};
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};
 use serde_json::{Value, json};
@@ -101,8 +101,8 @@ fn execute(
         command if KILL_STEPS.contains(&command) => Right::ReplaceTree,
         _ => Right::Operate,
     };
-    let user = status.pipeline.user(&request.ids);
-    let tree = status.pipeline.tree();
+    let user = status.context.user(&request.ids);
+    let tree = status.context.tree.read();
     let applied = tree.applied_zxid();
     user.authorize(right, tree).map_err(|why| match why {
         Forbidden::NoAdministrator => AdminError::Code(ErrorCode::NO_AUTH),
@@ -115,8 +115,8 @@ fn execute(
             let response = answer(status, query, &request.ids).map_err(AdminError::Refused)?;
             Ok(response.to_string().into())
         }
-        AdminCommand::REBALANCE => drain::rebalance(&status.pipeline, request),
-        AdminCommand::DRAIN => drain::execute(&status.pipeline, request),
+        AdminCommand::REBALANCE => drain::rebalance(&status.context, &status.connections, request),
+        AdminCommand::DRAIN => drain::execute(&status.context, &status.connections, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         command if KILL_STEPS.contains(&command) => kill::execute(&status.pipeline, request),
@@ -126,14 +126,25 @@ fn execute(
 
 /// Answers a query from a tool or a dashboard, or says why not. The caller has checked [`Right::Operate`].
 pub(crate) fn answer(status: &Status, query: Query, ids: &[Id]) -> Result<Value, String> {
-    let pipeline = &status.pipeline;
     Ok(match query {
-        Query::Events => json!(pipeline.context.events.list()),
-        Query::Slow { since } => json!(slow::report(pipeline, since, ids)),
-        Query::Lock { path, sessions } => json!(lock::report(pipeline, &path, sessions, ids)?),
+        Query::Events => json!(status.context.events.list()),
+        Query::Slow { since } => json!(slow::report(&status.context, since, ids)),
+        Query::Lock { path, sessions } => json!(lock::report(
+            &status.context,
+            &status.connections,
+            &path,
+            sessions,
+            ids
+        )?),
         Query::FindSessions { who, period } => json!(sessions::find(status, &who, period)),
         Query::ClientLog { sessions } => json!(sessions::entries(status, &sessions, ids)),
         Query::Clients { order, offset } => json!(clients::ranking(status, &order, offset.into())),
-        Query::Top { from, window } => json!(clients::top::list(pipeline, from, window.0, ids)),
+        Query::Top { from, window } => json!(clients::top::list(
+            &status.context,
+            &status.connections,
+            from,
+            window.0,
+            ids
+        )),
     })
 }

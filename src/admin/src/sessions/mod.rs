@@ -114,7 +114,7 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
             latest.pop_first();
         }
     }
-    let is_visible = history_filter(&status.pipeline, ids);
+    let is_visible = history_filter(&status.context, ids);
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
         if let ClientEvent::Session(record) = &mut entry.event {
@@ -126,21 +126,20 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
 
 /// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
 fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientLogEntry> + use<> {
-    let pipeline = &status.pipeline;
-    let now = pipeline.now();
+    let now = status.context.now();
     let started_at = WallTime::now() - (now - SessionTime::ZERO);
     let mut present = vec![ClientLogEntry::new(
         started_at,
         SessionId::NONE,
         ClientEvent::Started,
     )];
-    for client in pipeline.connections.all() {
+    for client in status.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now));
     }
-    let living = |id: &SessionId| pipeline.sessions().get(*id);
+    let living = |id: &SessionId| status.context.sessions.get(*id);
     for session in sessions.iter().filter_map(living) {
         let mut record = session.record(SessionState::Alive);
-        let tree = pipeline.tree();
+        let tree = status.context.tree.read();
         let paths = tree.ephemerals_of(session.id).map(|id| tree.path_of(id));
         record.set_ephemerals(tree.ephemerals_size(session.id).0, paths);
         present.push(ClientLogEntry::new(
@@ -149,6 +148,6 @@ fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientL
             ClientEvent::Session(record),
         ));
     }
-    let client_log = &pipeline.context.events.client_log;
+    let client_log = &status.context.events.client_log;
     client_log.entries(&status.config.data_dir).chain(present)
 }

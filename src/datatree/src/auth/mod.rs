@@ -113,6 +113,11 @@ pub fn without_hash<'a>(scheme: &str, id: &'a str) -> &'a str {
     }
 }
 
+/// The names of all identities, separated by commas and without password hashes.
+pub fn names_without_hashes(ids: &[Id]) -> String {
+    Vec::from_iter(ids.iter().map(|id| without_hash(&id.scheme, &id.id))).join(",")
+}
+
 /// An entry of a stored ACL. `fix_up` has validated the scheme and id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct AclEntry {

@@ -384,6 +384,13 @@ impl Tree {
         self.bytes
     }
 
+    /// The approximate size of the tree on disk, in the state or as a snapshot.
+    pub fn stored_bytes(&self) -> u64 {
+        /// A stored znode without its path and data.
+        const RECORD_BYTES: u64 = 100;
+        self.data_bytes() + self.acl_bytes() + self.node_count() as u64 * RECORD_BYTES
+    }
+
     /// Total encoded size of all ACLs. An ACL shared by several nodes counts once.
     pub fn acl_bytes(&self) -> u64 {
         self.acls.bytes()

@@ -11,7 +11,7 @@ const GROUPS_MAX: usize = 2;
 
 #[derive(Default)]
 pub(super) struct ApplyQueue {
-    state: Mutex<State>,
+    state: Mutex<DurableGroups>,
     /// Signalled when a group is added or the queue is closed.
     added: Condvar,
     /// Signalled when a group is removed.
@@ -19,7 +19,7 @@ pub(super) struct ApplyQueue {
 }
 
 #[derive(Default)]
-struct State {
+struct DurableGroups {
     groups: VecDeque<Group>,
     /// The apply thread is working on a group.
     is_applying: bool,

@@ -11,7 +11,7 @@
 //! This stage knows neither connections nor what a transaction does.
 
 mod apply_queue;
-mod quorum;
+
 mod uncommitted;
 
 use std::sync::{Arc, OnceLock};
@@ -20,15 +20,13 @@ use std::time::Duration;
 use apply_queue::ApplyQueue;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, MutexGuard, Rank};
 use base::time::{AsMillis, WallTime};
-pub use quorum::Quorum;
-use storage::{LogHandle, Purge, StorageError};
+use context::{Context, Role};
+use storage::{LogHandle, StorageError};
 use uncommitted::Uncommitted;
 
-use crate::context::Context;
+use crate::ensemble::Quorum;
 use crate::group::{Group, GroupPool};
-use crate::role::Role;
 
 /// Below this size, applying a group is cheaper than waking the apply thread.
 const HANDOFF_BYTES_MIN: usize = 16 << 10;
@@ -41,7 +39,8 @@ pub(crate) trait Final: Send + Sync {
     fn applied(&self) -> Zxid;
 }
 
-pub struct CommitProcessor {
+/// Holds transactions until they are committed.
+pub(crate) struct CommitProcessor {
     context: Arc<Context>,
     next: Arc<dyn Final>,
     /// Used only on a standalone server.
@@ -55,8 +54,6 @@ pub struct CommitProcessor {
 struct Member {
     quorum: Arc<dyn Quorum>,
     uncommitted: Uncommitted,
-    /// Held while transactions are applied, to keep deliveries in order.
-    applying: Mutex<()>,
 }
 
 impl CommitProcessor {
@@ -75,7 +72,6 @@ impl CommitProcessor {
         let member = Member {
             quorum,
             uncommitted: Uncommitted::new(log),
-            applying: Rank::Applying.mutex(()),
         };
         let is_first = self.member.set(member).is_ok();
         assert!(is_first, "a server joins its ensemble once");
@@ -132,7 +128,7 @@ impl CommitProcessor {
     }
 
     /// On a member: applies all transactions up to the committed zxid `up_to`.
-    pub fn deliver(&self, up_to: Zxid) -> Result<(), StorageError> {
+    pub(crate) fn deliver(&self, up_to: Zxid) -> Result<(), StorageError> {
         self.deliver_to(up_to, &*self.next)
     }
 
@@ -141,7 +137,7 @@ impl CommitProcessor {
             return Ok(());
         };
         loop {
-            let _applying = member.applying.lock();
+            let _applying = self.context.applying.lock();
             let applied = next.applied();
             if applied >= up_to {
                 return Ok(());
@@ -173,20 +169,14 @@ impl CommitProcessor {
         self.spare.take()
     }
 
-    /// Blocks delivery while the guard is held, so that transactions for the old tree are not applied to its
-    /// replacement. Acquired before the tree's lock.
-    pub(crate) fn no_delivery(&self) -> Option<MutexGuard<'_, ()>> {
-        self.member.get().map(|member| member.applying.lock())
-    }
-
     /// A snapshot at `zxid` is going to replace the log. Call in order with the appends.
-    pub fn reset_to(&self, zxid: Zxid) {
+    pub(crate) fn reset_to(&self, zxid: Zxid) {
         self.truncate_after(Zxid::ZERO);
         self.truncate_after(zxid);
     }
 
     /// The log is going to be truncated after `zxid`. Call in order with the appends, when all earlier ones are durable.
-    pub fn truncate_after(&self, zxid: Zxid) {
+    pub(crate) fn truncate_after(&self, zxid: Zxid) {
         if let Some(member) = self.member.get() {
             member.uncommitted.truncate_after(zxid);
         }
@@ -199,12 +189,7 @@ impl CommitProcessor {
         }
     }
 
-    /// Whether no other member needs the part of the log that `purge` would remove.
-    pub(crate) fn may_purge(&self, purge: Purge) -> bool {
-        self.quorum().is_none_or(|quorum| quorum.may_purge(purge))
-    }
-
-    /// Skips catch-up traffic, whose transactions may be old.
+    /// Records how old proposals are when they become durable. Skips catch-up traffic, whose transactions may be old.
     fn measure_ack(&self, group: &Group, quorum: &dyn Quorum) {
         if matches!(self.context.role(), Role::Leading | Role::Learner) && quorum.acknowledges() {
             let metrics = &self.context.stats.metrics;
@@ -212,6 +197,7 @@ impl CommitProcessor {
         }
     }
 
+    /// Records how old transactions are when they commit.
     /// Only for transactions that are still in memory: those read from the log may be old.
     fn measure_commit(&self, group: &Group) {
         let metrics = &self.context.stats.metrics;
@@ -239,7 +225,6 @@ impl CommitProcessor {
 
     #[cfg(test)]
     pub(crate) fn is_delivering(&self) -> bool {
-        let member = self.member.get().expect("the server is a member");
-        member.applying.try_lock().is_none()
+        self.context.applying.try_lock().is_none()
     }
 }

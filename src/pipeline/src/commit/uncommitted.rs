@@ -23,14 +23,14 @@ pub(super) struct Uncommitted {
 
 struct Cache {
     /// In log order, possibly with gaps.
-    entries: VecDeque<Entry>,
+    entries: VecDeque<CachedGroup>,
     /// The end of the log, including what is not written yet.
     last: Zxid,
     /// The total size of all groups so far.
     pushed_bytes: u64,
 }
 
-struct Entry {
+struct CachedGroup {
     /// The log's last zxid before this group.
     after: Zxid,
     /// [`Cache::pushed_bytes`] before this group.
@@ -54,7 +54,7 @@ impl Uncommitted {
         let after = std::mem::replace(&mut cache.last, group.last);
         let position = cache.pushed_bytes;
         cache.pushed_bytes += group.memory_bytes() as u64;
-        cache.entries.push_back(Entry {
+        cache.entries.push_back(CachedGroup {
             after,
             position,
             group,
@@ -73,7 +73,7 @@ impl Uncommitted {
             .is_some_and(|oldest| oldest.position < kept_from)
         {
             cache.entries.retain(
-                |Entry {
+                |CachedGroup {
                      position, group, ..
                  }| {
                     *position >= kept_from || group.last > durable || group.is_prepared

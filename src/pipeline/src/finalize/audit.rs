@@ -1,18 +1,17 @@
-//! The audit log: which client of this server changed what, as tab-separated `key=value` records. Records are built
-//! when a write completes, and written after all locks are released. Corresponds to Java's `AuditHelper`, `AuditEvent`
-//! and `Slf4jAuditLogger`.
+//! Builds the audit records of writes: which client of this server changed what. A record is built when its write
+//! completes, and logged after all locks are released. Corresponds to Java's `AuditHelper`.
 //!
 //! Unlike in Java, password hashes are omitted from ACLs.
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::fmt::Write as _;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use base::ids::SessionId;
 use base::locks::Mutex;
-use datatree::auth::{Id, acl_without_hashes, without_hash};
+use connection::client::Client;
+use datatree::auth::{Id, acl_without_hashes, names_without_hashes};
 use datatree::ops::{self, Applied, Write};
 use datatree::tree::Tree;
 use jute::Text;
@@ -22,66 +21,7 @@ use proto::client::{
     SetAclRequest, SetDataRequest,
 };
 use proto::txn::TxnHeader;
-
-use crate::admin::AdminRequest;
-use crate::connection::client::Client;
-
-/// The name of Java's logger, which log pipelines filter on.
-pub const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Success,
-    Failure,
-    Invoked,
-}
-
-pub(crate) struct Record {
-    text: String,
-    outcome: Outcome,
-}
-
-/// Logs an operation of the server itself.
-pub fn of_server(operation: &str, outcome: Outcome) {
-    write(&record(
-        &[
-            ("user", Some(process_user())),
-            ("operation", Some(operation)),
-        ],
-        outcome,
-    ));
-}
-
-/// Logs that an administrator ends a session.
-pub(crate) fn of_kill(session: SessionId, request: &AdminRequest) {
-    let ip = base::java_text::ip(request.client.remote.ip());
-    write(&record(
-        &[
-            ("session", Some(&session.to_string())),
-            ("user", Some(&users(&request.ids))),
-            ("ip", Some(&ip)),
-            ("operation", Some("killSession")),
-        ],
-        Outcome::Invoked,
-    ));
-}
-
-/// The user that runs this process. Cached, because records are built under the tree's lock.
-fn process_user() -> &'static str {
-    static USER: OnceLock<String> = OnceLock::new();
-    USER.get_or_init(look_up_user)
-}
-
-fn look_up_user() -> String {
-    let uid = nix::unistd::getuid();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let name = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)? == uid.to_string()).then(|| name.to_owned())
-    });
-    name.unwrap_or_else(|| uid.to_string())
-}
+use telemetry::audit::{AuditRecord, Outcome, process_user, record};
 
 /// Whether this operation is audited.
 fn covers(op: Write) -> bool {
@@ -107,17 +47,9 @@ fn covers(op: Write) -> bool {
     }
 }
 
-pub(crate) fn write(record: &Record) {
-    let text = &record.text;
-    match record.outcome {
-        Outcome::Failure => tracing::error!(target: TARGET, "{text}"),
-        _ => tracing::info!(target: TARGET, "{text}"),
-    }
-}
-
 /// Audits the ephemerals that a closeSession is about to delete, while they still exist.
 #[cold]
-pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
+pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<AuditRecord>) {
     let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
         return;
     };
@@ -141,19 +73,19 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
 /// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
 /// takes effect even if its client disconnects.
 #[derive(Default)]
-pub(crate) struct PendingAudits(Mutex<Requests>);
+pub(crate) struct PendingAudits(Mutex<AuditedRequests>);
 
 #[derive(Default)]
-struct Requests {
-    current: HashMap<Key, Request>,
+struct AuditedRequests {
+    current: HashMap<Key, AuditedRequest>,
     /// From a role that has ended. Their transactions may arrive until the undecided writes are resent.
-    suspended: HashMap<Key, Request>,
+    suspended: HashMap<Key, AuditedRequest>,
 }
 
 /// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
 type Key = (SessionId, i64);
 
-struct Request {
+struct AuditedRequest {
     address: IpAddr,
     ids: Arc<[Id]>,
     op: OpCode,
@@ -161,10 +93,10 @@ struct Request {
 }
 
 impl PendingAudits {
-    /// Call before releasing the tree lock under which the request was submitted.
+    /// Remembers a write. Call before releasing the tree lock under which the request was submitted.
     pub(crate) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
         if covers(op) {
-            let request = Request {
+            let request = AuditedRequest {
                 address: client.remote.ip(),
                 ids: ids.clone(),
                 op: op.code(),
@@ -175,7 +107,12 @@ impl PendingAudits {
     }
 
     /// Builds the records for a transaction, if it came from a client of this server.
-    pub(crate) fn applied(&self, key: Key, done: (&[u8], &Applied<'_>), records: &mut Vec<Record>) {
+    pub(crate) fn applied(
+        &self,
+        key: Key,
+        done: (&[u8], &Applied<'_>),
+        records: &mut Vec<AuditRecord>,
+    ) {
         let mut requests = self.0.lock();
         let current = requests.current.remove(&key);
         let Some(asked) = current.or_else(|| requests.suspended.remove(&key)) else {
@@ -185,9 +122,9 @@ impl PendingAudits {
         completed(key.0, &asked, done, records);
     }
 
-    /// Call when the role ends.
+    /// Sets the pending requests aside. Call when the role ends.
     pub(crate) fn suspend(&self) {
-        let Requests { current, suspended } = &mut *self.0.lock();
+        let AuditedRequests { current, suspended } = &mut *self.0.lock();
         suspended.extend(current.drain());
     }
 
@@ -199,15 +136,15 @@ impl PendingAudits {
 /// Builds the records for a completed request.
 fn completed(
     session: SessionId,
-    request: &Request,
+    request: &AuditedRequest,
     (txn, applied): (&[u8], &Applied<'_>),
-    records: &mut Vec<Record>,
+    records: &mut Vec<AuditRecord>,
 ) {
     let op = request.op;
     let mut body = &*request.body;
     let common = Common {
         session: session.to_string(),
-        users: users(&request.ids),
+        users: names_without_hashes(&request.ids),
         is_repeated: Cell::new(false),
         ip: base::java_text::ip(request.address),
     };
@@ -241,7 +178,7 @@ fn multi(
     common: &Common,
     mut body: &[u8],
     results: &[(OpCode, Applied<'_>)],
-    records: &mut Vec<Record>,
+    records: &mut Vec<AuditRecord>,
 ) {
     for (_, result) in results {
         let Ok(MultiHeader {
@@ -259,7 +196,13 @@ fn multi(
 }
 
 /// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes changed.
-fn extended(common: &Common, op: OpCode, mut body: &[u8], txn: &[u8], records: &mut Vec<Record>) {
+fn extended(
+    common: &Common,
+    op: OpCode,
+    mut body: &[u8],
+    txn: &[u8],
+    records: &mut Vec<AuditRecord>,
+) {
     let mut parts = ops::parts(txn);
     let mut add = |op, body: &mut &[u8]| {
         let asked = Asked::read(op, body)?;
@@ -363,7 +306,7 @@ impl Asked {
         })
     }
 
-    fn record(&self, common: &Common, made: Option<&str>, outcome: Outcome) -> Record {
+    fn record(&self, common: &Common, made: Option<&str>, outcome: Outcome) -> AuditRecord {
         let path = made.unwrap_or(&self.path);
         let acl = self.acl.as_deref();
         common.record(self.operation, Some(path), self.kind, acl, outcome)
@@ -374,6 +317,7 @@ impl Asked {
 /// of records.
 const REPEATED_BYTES_MAX: usize = 512;
 
+/// The fields that all records of one request share.
 struct Common {
     session: String,
     users: String,
@@ -390,7 +334,7 @@ impl Common {
         kind: Option<&str>,
         acl: Option<&str>,
         outcome: Outcome,
-    ) -> Record {
+    ) -> AuditRecord {
         let is_cut = self.is_repeated.replace(true) && self.users.len() > REPEATED_BYTES_MAX;
         let cut = is_cut.then(|| {
             let end = self.users.floor_char_boundary(REPEATED_BYTES_MAX);
@@ -409,28 +353,6 @@ impl Common {
             outcome,
         )
     }
-}
-
-fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> Record {
-    let mut text = String::new();
-    for (name, value) in fields {
-        let Some(value) = value else { continue };
-        let _ = write!(text, "{name}=");
-        // A path could contain a field or record separator.
-        text.extend(value.chars().map(|c| if c.is_control() { '?' } else { c }));
-        text.push('\t');
-    }
-    text.push_str(match outcome {
-        Outcome::Success => "result=success",
-        Outcome::Failure => "result=failure",
-        Outcome::Invoked => "result=invoked",
-    });
-    Record { text, outcome }
-}
-
-/// The names of all identities, without password hashes.
-fn users(ids: &[Id]) -> String {
-    Vec::from_iter(ids.iter().map(|id| without_hash(&id.scheme, &id.id))).join(",")
 }
 
 fn create_mode(flags: i32) -> Option<&'static str> {
@@ -460,7 +382,7 @@ mod tests {
         };
         Common {
             session: "0x1".to_owned(),
-            users: users(&[id("ip", "10.0.0.7"), id("digest", "bob:hash")]),
+            users: names_without_hashes(&[id("ip", "10.0.0.7"), id("digest", "bob:hash")]),
             is_repeated: Cell::new(false),
             ip: "10.0.0.7".to_owned(),
         }
@@ -525,7 +447,7 @@ mod tests {
             jute::write(&mut body, &DeleteRequest { path, version: -1 }).unwrap();
         }
         jute::write(&mut body, &MultiHeader::END).unwrap();
-        let request = Request {
+        let request = AuditedRequest {
             address: [10, 0, 0, 7].into(),
             ids: Arc::default(),
             op: OpCode::MULTI,

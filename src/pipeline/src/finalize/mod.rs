@@ -4,7 +4,8 @@
 //! This stage has no thread, and commit calls it for one group at a time. A group is applied in chunks, each under one
 //! acquisition of the tree's write lock. Sockets are written only after the lock is released.
 
-pub mod audit;
+mod audit;
+pub(crate) mod read;
 mod responses;
 mod watches;
 
@@ -14,24 +15,25 @@ use std::time::{Duration, Instant};
 use audit::PendingAudits;
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use connection::Connections;
+use connection::client::{Client, ClientState};
+use connection::outbox::deliver;
+use connection::request_queue::Waiting;
+use context::{Context, Role};
 use datatree::ops::{self, Applied};
 use datatree::tree::Tree;
 use proto::OpCode;
 use proto::txn::{CloseSessionTxn, TxnHeader};
 use responses::ResponseMetrics;
+use telemetry::audit::AuditRecord;
 use telemetry::client_log::{ConnectionState, SessionState};
 use watches::WatchDispatcher;
 
 use crate::commit::Final;
 use crate::completion::Completion;
-use crate::connection::client::Client;
-use crate::connection::connections::Connections;
-use crate::connection::outbox::deliver;
-use crate::context::Context;
 use crate::forward::{Forwarder, fence};
-use crate::group::{Group, Queued, Totals};
+use crate::group::{Group, GroupTxn, Totals};
 use crate::prep::PrepProcessor;
-use crate::role::Role;
 
 /// Limits on the transactions applied per acquisition of the tree's lock, which bound how long readers wait. One large
 /// transaction may touch thousands of znodes.
@@ -41,6 +43,7 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// flush charges output to the response budget.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 
+/// Applies committed transactions, and responds to the requests that waited for them.
 pub(crate) struct FinalProcessor {
     context: Arc<Context>,
     connections: Arc<Connections>,
@@ -56,7 +59,7 @@ struct Output<'a> {
     /// Connections with new responses or watch events, and the bytes that they got.
     to_flush: Vec<Arc<Client>>,
     bytes: usize,
-    audit: Vec<audit::Record>,
+    audit: Vec<AuditRecord>,
     metrics: ResponseMetrics<'a>,
 }
 
@@ -64,7 +67,7 @@ struct Output<'a> {
 struct Chunk<'c, 'a> {
     tree: &'c mut Tree,
     dispatcher: WatchDispatcher<'c>,
-    audit: &'c mut Vec<audit::Record>,
+    audit: &'c mut Vec<AuditRecord>,
     metrics: &'c mut ResponseMetrics<'a>,
 }
 
@@ -88,9 +91,12 @@ impl Final for FinalProcessor {
             let (count, last) = self.apply_chunk(&group.bytes, &mut txns[..len], &mut output);
             next += count;
             let prepared = if group.is_prepared { count } else { 0 };
-            output.audit.drain(..).for_each(|r| audit::write(&r));
+            output
+                .audit
+                .drain(..)
+                .for_each(|r| telemetry::audit::write(&r));
             self.prep.applied(last, Totals::of(&txns[..prepared]));
-            self.context.gate.applied(last);
+            self.connections.gate.applied(last);
             if output.bytes >= OUTPUT_BYTES_MAX {
                 output.to_flush.drain(..).for_each(|client| client.flush());
                 output.bytes = 0;
@@ -127,7 +133,7 @@ impl FinalProcessor {
     fn apply_chunk(
         &self,
         bytes: &[u8],
-        txns: &mut [Queued],
+        txns: &mut [GroupTxn],
         output: &mut Output<'_>,
     ) -> (usize, Zxid) {
         let Context { rules, stats, .. } = &*self.context;
@@ -149,7 +155,7 @@ impl FinalProcessor {
             // Prefetch even in a small tree: this thread has been waiting for the disk or the quorum, so its caches are
             // cold.
             if count == prefetched {
-                let path = |txn: &Queued| ops::path_of(&bytes[txn.start..txn.end]);
+                let path = |txn: &GroupTxn| ops::path_of(&bytes[txn.start..txn.end]);
                 prefetched += chunk.tree.fetch(txns[count..].iter().map(path));
             }
             let txn = &mut txns[count];
@@ -224,7 +230,7 @@ impl FinalProcessor {
         &self,
         header: &TxnHeader,
         done: (&[u8], &Applied<'_>),
-        records: &mut Vec<audit::Record>,
+        records: &mut Vec<AuditRecord>,
     ) {
         let number = match self.context.role() {
             Role::Learner | Role::Looking => header.cxid.into(),
@@ -300,6 +306,8 @@ impl FinalProcessor {
         }
     }
 
+    /// Completes the syncs that precede a transaction's request in a suspended queue.
+    ///
     /// Call before applying a transaction whose request may be from an earlier role. The responses to the syncs before
     /// that request were lost with the role, but the transaction is proof enough: it was committed after the syncs
     /// arrived. The reads behind those syncs must not see the transaction.
@@ -322,6 +330,32 @@ impl FinalProcessor {
         }
     }
 
+    /// Calls `respond` with the xid of the client's job, unless the connection has closed. The caller must hold no
+    /// lock.
+    pub(crate) fn complete_job(
+        &self,
+        client: &Client,
+        respond: impl FnOnce(&mut ClientState, &Tree, i32),
+    ) {
+        self.connections.enforce_response_budget();
+        let tree = self.context.tree.read();
+        let mut state = client.state();
+        if !state.is_open() {
+            return;
+        }
+        let Some(&Waiting::Job { xid, .. }) = state.queue.front() else {
+            return;
+        };
+        state.queue.pop_front();
+        respond(&mut state, &tree, xid);
+        // The session may have ended meanwhile, which queues the close.
+        let mut watches = self.connections.watches();
+        self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
+        drop((watches, state, tree));
+        client.flush();
+        client.wake();
+    }
+
     /// Responds to the client's oldest sync, whose preceding transactions are all applied, and to the reads behind the
     /// sync. The caller must hold no lock.
     pub(crate) fn complete_sync(&self, client: &Client) {
@@ -340,7 +374,7 @@ impl FinalProcessor {
 }
 
 /// How many of `txns` the next chunk may have.
-fn chunk_len(txns: &[Queued]) -> usize {
+fn chunk_len(txns: &[GroupTxn]) -> usize {
     let end = txns.first().map_or(0, |txn| txn.start + CHUNK_BYTES_MAX);
     let candidates = txns.iter().take(CHUNK_TXNS_MAX);
     candidates.take_while(|txn| txn.start < end).count()
@@ -353,7 +387,7 @@ mod tests {
     #[test]
     fn apply_chunks_are_bounded_by_count_and_bytes() {
         let chunks = |bytes: usize, count: usize| {
-            let txn = |n| Queued {
+            let txn = |n| GroupTxn {
                 start: n * bytes,
                 end: (n + 1) * bytes,
                 completion: Completion::default(),

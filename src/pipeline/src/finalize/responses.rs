@@ -6,6 +6,12 @@ use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::time::{AsMillis, SessionTime};
+use connection::client::{Client, ClientState};
+use connection::reply::put_reply;
+use connection::request_queue::Waiting;
+use connection::waits::WaitRecorder;
+use connection::welcome;
+use context::Context;
 use datatree::auth::Id;
 use datatree::ops::{self, Applied, Read, WatchTable, Write};
 use datatree::tree::Tree;
@@ -13,15 +19,9 @@ use proto::client::{ErrorResponse, MultiHeader};
 use proto::txn::TxnHeader;
 use proto::{ErrorCode, OpCode};
 
-use super::FinalProcessor;
 use super::watches::WatchDispatcher;
-use crate::connection::client::{Client, State};
-use crate::connection::reply::put_reply;
-use crate::connection::request_queue::Waiting;
-use crate::connection::welcome;
-use crate::context::Context;
+use super::{FinalProcessor, read};
 use crate::forward::fence;
-use crate::read;
 
 /// The responses that one transaction released on its connection.
 pub(super) struct Responses {
@@ -60,7 +60,12 @@ impl FinalProcessor {
     }
 
     /// Removes the transaction's request from the queue. Returns its arrival time if the request is a client's write.
-    fn complete_head(&self, client: &Client, state: &mut State, done: Done<'_>) -> Option<Instant> {
+    fn complete_head(
+        &self,
+        client: &Client,
+        state: &mut ClientState,
+        done: Done<'_>,
+    ) -> Option<Instant> {
         let (header, txn, applied) = done;
         match state.queue.pop_front() {
             Some(Waiting::Write {
@@ -121,7 +126,7 @@ impl FinalProcessor {
     pub(crate) fn respond_to_waiting(
         &self,
         client: &Client,
-        state: &mut State,
+        state: &mut ClientState,
         tree: &Tree,
         watches: &mut dyn WatchTable,
         oldest: &mut Option<Instant>,
@@ -140,7 +145,7 @@ impl FinalProcessor {
     fn respond(
         &self,
         client: &Client,
-        state: &mut State,
+        state: &mut ClientState,
         tree: &Tree,
         watches: &mut dyn WatchTable,
         request: Waiting,
@@ -179,7 +184,7 @@ impl FinalProcessor {
             } => {
                 drop(held);
                 let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
-                let recorder = context.waits(client, state, Instant::now());
+                let recorder = WaitRecorder::new(context, client, state, Instant::now());
                 recorder.queued(since, request, Duration::ZERO);
                 let op = Read::Sync;
                 let ids = state.ids.clone();
@@ -220,7 +225,7 @@ impl FinalProcessor {
     fn read(
         &self,
         client: &Client,
-        state: &mut State,
+        state: &mut ClientState,
         tree: &Tree,
         watches: &mut dyn WatchTable,
         read: QueuedRead<'_>,
@@ -233,13 +238,13 @@ impl FinalProcessor {
             since,
             estimate,
         } = read;
-        let may_cost = |state: &mut State, work: usize| {
+        let may_cost = |state: &mut ClientState, work: usize| {
             work <= estimate
                 || !state.queue.overruns(work - estimate, since)
                 || self.connections.may_overrun(work - estimate, since)
         };
         let context = &*self.context;
-        let mut execute = |state: &mut State| {
+        let mut execute = |state: &mut ClientState| {
             read::execute(context, client, state, tree, watches, xid, op, body, ids)
         };
         // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is charged up front.
@@ -313,8 +318,7 @@ impl ResponseMetrics<'_> {
             let since = responses.oldest.unwrap_or(self.now);
             let took = self.now.saturating_duration_since(since);
             if took >= self.context.settings.slow_threshold {
-                self.context
-                    .waits(client, &mut client.state(), self.now)
+                WaitRecorder::new(self.context, client, &mut client.state(), self.now)
                     .write(since, txn);
             }
             Unrecorded {

@@ -10,6 +10,10 @@ use std::sync::Arc;
 use base::hashing::RandomState;
 use base::ids::{ConnId, Zxid};
 use base::locks::MutexGuard;
+use connection::Watchers;
+use connection::client::{Client, ClientState};
+use connection::events::{EventCollector, EventCursor};
+use connection::send_buffer::SendBuffer;
 use datatree::auth::{self, Id, IndexedIds, Providers, perm};
 use datatree::ops::watches::put_event;
 use datatree::ops::{Change, ChangeListener, Rules};
@@ -19,11 +23,6 @@ use hashbrown::HashMap;
 use proto::EventType;
 use telemetry::client_log::ConnectionState;
 use telemetry::metrics::{Metrics, NamespaceCache};
-
-use crate::connection::client::{Client, State};
-use crate::connection::connections::Watchers;
-use crate::connection::events::{EventCollector, EventCursor};
-use crate::connection::send_buffer::SendBuffer;
 
 /// Sends watch notifications while transactions are applied.
 pub(super) struct WatchDispatcher<'a> {
@@ -64,6 +63,7 @@ struct Readers<'a> {
 }
 
 impl Readers<'_> {
+    /// Whether the ACL lets everybody read.
     /// Closing a session may repeat this check on the same parent for each ephemeral.
     fn all_may_read(&mut self, acl: &AclList) -> bool {
         let check = || self.providers.check(acl, perm::READ, &[]);
@@ -230,7 +230,7 @@ impl<'a> WatchDispatcher<'a> {
         }
     }
 
-    /// Call after each transaction.
+    /// Hands out the shared events. Call after each transaction.
     pub(crate) fn end_txn(&mut self) {
         self.copies = 0;
         if !self.shared.is_empty() {
@@ -240,13 +240,17 @@ impl<'a> WatchDispatcher<'a> {
 
     /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
     /// must precede the response.
-    pub(crate) fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+    pub(crate) fn state_for_response<'c>(
+        &mut self,
+        client: &'c Client,
+    ) -> MutexGuard<'c, ClientState> {
         if self.watchers.recipients.binary_search(&client.id).is_ok() {
             self.distribute();
         }
         client.state()
     }
 
+    /// Hands out the batched events.
     /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
     pub(crate) fn end(&mut self) {
         self.distribute();
@@ -324,7 +328,7 @@ impl<'a> WatchDispatcher<'a> {
 fn lock_if_open(
     watchers: &Watchers,
     conn: ConnId,
-) -> Option<(&Arc<Client>, MutexGuard<'_, State>)> {
+) -> Option<(&Arc<Client>, MutexGuard<'_, ClientState>)> {
     let client = watchers.clients.get(&conn)?;
     let state = client.state();
     state.is_open().then_some((client, state))
@@ -333,7 +337,7 @@ fn lock_if_open(
 /// The connection's send buffer. Adds the connection to `to_flush`, unless a flush is already scheduled.
 fn output<'s>(
     client: &Arc<Client>,
-    state: &'s mut State,
+    state: &'s mut ClientState,
     to_flush: &mut Vec<Arc<Client>>,
 ) -> &'s mut SendBuffer {
     if state.output.schedule_flush() {
@@ -415,13 +419,13 @@ mod tests {
         let to = [rig.connected().client.id];
         let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
         let lists = [list(perm::WRITE), list(perm::READ)];
-        let _tree = pipeline.context.tree.write();
-        let mut watchers = pipeline.connections.watchers();
+        let _tree = pipeline.context().tree.write();
+        let mut watchers = pipeline.connections().watchers();
         let mut to_flush = Vec::new();
-        let metrics = &pipeline.stats.metrics;
+        let metrics = &pipeline.context().stats.metrics;
         let mut dispatcher = WatchDispatcher::new(
             &mut watchers,
-            &pipeline.context.rules,
+            &pipeline.context().rules,
             metrics,
             &mut to_flush,
         );

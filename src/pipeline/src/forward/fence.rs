@@ -11,14 +11,13 @@
 //! A fence is a multi that checks the root. So a fence changes nothing, is valid for Java members, and fails with
 //! `SESSION_MOVED` if the session has moved again. Any other error, as on a full disk, leaves the fence in effect.
 
+use connection::client::{ClientState, Phase};
+use connection::request_queue::Waiting;
 use datatree::ops::{Applied, encoded};
 use jute::Text;
 use proto::client::{CheckVersionRequest, MultiHeader};
 use proto::txn::TxnHeader;
 use proto::{ErrorCode, OpCode};
-
-use crate::connection::client::{Phase, State};
-use crate::connection::request_queue::Waiting;
 
 /// The header, the number of operations, the check of the root with its type and length, and the digest.
 const TXN_BYTES_MAX: usize = TxnHeader::LEN + 4 + 8 + 9 + 12;
@@ -44,6 +43,6 @@ pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) ->
 
 /// Whether the connection still waits for its own fence. Until then the session's other fences are ignored: if one of
 /// them is from a newer connection, the awaited fence fails.
-pub(crate) fn is_awaited(state: &State) -> bool {
+pub(crate) fn is_awaited(state: &ClientState) -> bool {
     state.phase != Phase::Established || matches!(state.queue.front(), Some(Waiting::Fence { .. }))
 }

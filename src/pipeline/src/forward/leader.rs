@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use base::ids::{LinkId, SessionId, Zxid};
 use base::time::{WallTime, millis};
 use base::time_slice::TimeSlice;
+use context::Context;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
 use datatree::session::{Origin, Owner, Session};
@@ -17,14 +18,14 @@ use proto::{ErrorCode, OpCode};
 
 use super::{Forwarder, RequestNumbers, fence};
 use crate::completion::Completion;
-use crate::context::Context;
 use crate::group::GroupSource;
-use crate::prep::{Prep, PrepProcessor, Request, Wake};
+use crate::prep::{Prep, PrepProcessor, Wake, WriteRequest};
 use crate::sync::SyncProcessor;
 
 /// Requests prepared per acquisition of the locks.
 const REQUESTS_MAX: usize = 256;
 
+/// The stages that a learner's requests pass through.
 #[derive(Clone, Copy)]
 pub(crate) struct LearnerRequests<'a> {
     pub context: &'a Context,
@@ -145,7 +146,7 @@ impl LearnerRequests<'_> {
         {
             claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
         }
-        let request = Request {
+        let request = WriteRequest {
             session: id,
             session_error: claim.session_error,
             ephemeral_error: claim.ephemeral_error,
@@ -209,7 +210,8 @@ impl LearnerRequests<'_> {
     pub(crate) fn revalidate(
         &self,
         link: LinkId,
-        (id, timeout): (SessionId, Duration),
+        id: SessionId,
+        timeout: Duration,
         server_byte: Option<u8>,
     ) -> bool {
         let known = self.context.sessions.get(id);

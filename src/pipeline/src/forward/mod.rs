@@ -20,6 +20,12 @@ use base::ids::{AtomicZxid, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
 use base::time::{AsMillis, SessionTime, WallTime};
+use connection::Watchers;
+use connection::client::Client;
+use connection::flow::admission::Permit;
+use connection::handshake::PendingHandshake;
+use connection::request_queue::Waiting;
+use context::{Context, Role};
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
@@ -31,25 +37,10 @@ use proto::txn::TxnHeader;
 pub use resend::ServingPeriod;
 use resend::ServingPeriods;
 
-use crate::connection::client::Client;
-use crate::connection::connections::Watchers;
-use crate::connection::request_queue::Waiting;
-use crate::context::Context;
-use crate::flow::admission::Permit;
-use crate::intake::pending::PendingHandshake;
-use crate::role::Role;
+use crate::ensemble::Forward;
 
-/// The channel to the leader.
-pub trait Forward: Send + Sync {
-    // Called under the tree's read lock and a client's lock, so it must only enqueue.
-    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
-    fn revalidate(&self, request: Revalidate);
-
-    /// Sends the queued requests. Called with no lock held.
-    fn flush(&self);
-}
-
-pub struct Forwarder {
+/// Numbers a learner's requests, and remembers who waits for each response of the leader.
+pub(crate) struct Forwarder {
     context: Arc<Context>,
     /// Unset on a standalone server.
     forward: OnceLock<Arc<dyn Forward>>,
@@ -57,7 +48,7 @@ pub struct Forwarder {
     waiting: Mutex<Waiters>,
     /// The sessions that were touched since the other members were last told. Outlives roles.
     touched: Mutex<Vec<Arc<Session>>>,
-    /// Outlives roles. No other lock is taken under this one.
+    /// The current and the previous period of serving. No other lock is taken under this one.
     periods: Mutex<ServingPeriods>,
     joined_at: AtomicZxid,
     /// Some connections may have requests from an earlier role that are not resent yet.
@@ -184,7 +175,7 @@ impl Forwarder {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// Call when the role ends.
+    /// Forgets all that was asked of the leader. Call when the role ends.
     pub(crate) fn forget(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiters::default();
@@ -202,7 +193,7 @@ impl Forwarder {
         ids: &[Id],
     ) {
         if let Some(forward) = self.forward.get() {
-            forward.request(session, cxid, op, body, ids);
+            forward.request(session, cxid, op, body, ids, self.joined_at());
         }
     }
 
@@ -267,7 +258,7 @@ impl Forwarder {
         watchers.clients.get(&session.conn()?)
     }
 
-    /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
+    /// Releases the permits of the write with this number, which is applied, and of all earlier writes.
     fn release(&self, number: i32) {
         if !self.numbers.is_in_flight(number) {
             return;
@@ -317,7 +308,7 @@ impl Forwarder {
     }
 
     /// Revalidates a session with the leader on behalf of an observer.
-    pub fn revalidate_for_observer(
+    pub(crate) fn revalidate_for_observer(
         &self,
         link: LinkId,
         id: SessionId,
@@ -327,7 +318,7 @@ impl Forwarder {
         self.revalidate(Requester::Observer(link), id, timeout, pass_on);
     }
 
-    /// Sends under the lock, so that the queue order matches the order on the wire.
+    /// Queues the requester, and sends under the same lock, so that the queue order matches the order on the wire.
     fn revalidate(
         &self,
         requester: Requester,
@@ -354,7 +345,8 @@ impl Forwarder {
         self.waiting.lock().resuming.len()
     }
 
-    /// Call when a closeSession is applied. The close may overtake the leader's response that the session is valid.
+    /// Fails the session's pending revalidations, because its closeSession is applied.
+    /// The close may overtake the leader's response that the session is valid.
     pub(crate) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
         for revalidation in waiting.resuming.get_mut(&id).into_iter().flatten() {
@@ -388,11 +380,11 @@ impl Forwarder {
     }
 
     /// Forwards an observer's sync.
-    pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
+    pub(crate) fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
         self.sync_for(Syncer::Observer(link), None, pass_on);
     }
 
-    /// Sends under the lock, so that the queue order matches the order on the wire.
+    /// Queues the requester, and sends under the same lock, so that the queue order matches the order on the wire.
     fn sync_for(&self, syncer: Syncer, permit: Option<Permit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((syncer, permit));
@@ -411,13 +403,13 @@ impl Forwarder {
 
     /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that sync. The quorum must
     /// learn of a sync before any later transaction is proposed.
-    pub fn take_syncs(&self) -> Vec<Zxid> {
+    pub(crate) fn take_syncs(&self) -> Vec<Zxid> {
         std::mem::take(&mut self.waiting.lock().unreported_syncs)
     }
 
     /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a
-    /// client, [`Pipeline::synced`](crate::Pipeline::synced) follows.
-    pub fn sync_answered(&self) -> Option<LinkId> {
+    /// client, [`Replica::synced`](crate::Replica::synced) follows.
+    pub(crate) fn sync_answered(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
             Syncer::Here(then) => waiting.synced.push_back(then),
@@ -439,7 +431,7 @@ impl Forwarder {
     }
 
     /// Takes the queued sessions.
-    pub fn take_touched(&self) -> Vec<Arc<Session>> {
+    pub(crate) fn take_touched(&self) -> Vec<Arc<Session>> {
         let mut touched = std::mem::take(&mut *self.touched.lock());
         touched.retain(|_| !is_enabled(InjectedBug::TouchesLost));
         touched.iter().for_each(|session| session.clear_touched());

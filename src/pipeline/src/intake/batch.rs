@@ -7,20 +7,21 @@ use std::time::{Duration, Instant};
 use base::ids::SessionId;
 use base::locks::RwLockReadGuard;
 use base::time::{AsMillis, WallTime};
+use connection::client::Client;
+use connection::flow::cost::Cost;
+use connection::flow::throttle::{HeldPermits, Large, ThrottlePermit, held};
+use context::Role;
 use datatree::auth::Id;
 use datatree::ops::{Forwarding, Write, Written};
 use datatree::tree::Tree;
 
-use crate::connection::client::Client;
-use crate::flow::cost::Cost;
-use crate::flow::throttle::{Held, Large, ThrottlePermit, held};
 use crate::group::GroupSource;
-use crate::prep::{Prep, Preparing, Request};
-use crate::role::Role;
+use crate::prep::{Prep, Preparing, WriteRequest};
 use crate::stages::Stages;
 
+/// The locks of one batch, and what is left to do when they are released.
 pub(crate) struct Batch<'a> {
-    pub stages: Stages<'a>,
+    pub stages: &'a Stages,
     pub tree: RwLockReadGuard<'a, Tree>,
     /// The prep lock, acquired on first use.
     preparing: Option<Preparing<'a>>,
@@ -41,7 +42,7 @@ pub(crate) struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Takes the tree's read lock.
-    pub(crate) fn new(stages: Stages<'a>) -> Batch<'a> {
+    pub(crate) fn new(stages: &'a Stages) -> Batch<'a> {
         Batch {
             stages,
             tree: stages.context.tree.read(),
@@ -59,13 +60,13 @@ impl<'a> Batch<'a> {
     /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
     /// standalone.
     pub(crate) fn prep(&mut self) -> Option<&mut Prep> {
-        let prep = self.stages.prep;
+        let prep = &self.stages.prep;
         self.preparing.get_or_insert_with(|| prep.lock()).prep()
     }
 
     /// Makes a transaction of the request. `None` unless this server is leader or standalone.
     #[inline]
-    pub(crate) fn submit(&mut self, request: Request<'_>) -> Option<Written> {
+    pub(crate) fn submit(&mut self, request: WriteRequest<'_>) -> Option<Written> {
         let Stages { context, prep, .. } = self.stages;
         let time = *self.wall_time.get_or_insert_with(WallTime::now);
         let prep = self.preparing.get_or_insert_with(|| prep.lock()).prep()?;
@@ -85,13 +86,13 @@ impl<'a> Batch<'a> {
         body: &[u8],
         ids: &[Id],
     ) -> (i32, bool) {
-        let context = self.stages.context;
-        let forwarder = self.stages.forwarder;
+        let forwarder = &self.stages.forwarder;
         let number = forwarder.write(session, xid, op.code(), body, ids);
         self.forwarded = true;
         let forwarding = Forwarding::of(op, body, ids);
         let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);
-        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, bytes));
+        let permit = self.stages.connections.limits.admission.charge(1, bytes);
+        forwarder.hold_until_delivered(number, permit);
         (number, forwarding.is_extended)
     }
 
@@ -103,10 +104,15 @@ impl<'a> Batch<'a> {
         xid: i32,
         body: &[u8],
     ) -> bool {
-        let context = self.stages.context;
-        let forwarder = self.stages.forwarder;
+        let context = &self.stages.context;
+        let forwarder = &self.stages.forwarder;
         if context.role() == Role::Learner {
-            let permit = context.limits.admission.charge(1, body.len());
+            let permit = self
+                .stages
+                .connections
+                .limits
+                .admission
+                .charge(1, body.len());
             forwarder.sync(client, session, xid, body, permit);
             self.forwarded = true;
         } else if let Some(prep) = self.prep() {
@@ -128,7 +134,7 @@ impl<'a> Batch<'a> {
 
     /// The permits that the current request holds until the response.
     #[inline]
-    pub(crate) fn take_held(&mut self, large: Option<Large>) -> Held {
+    pub(crate) fn take_held(&mut self, large: Option<Large>) -> HeldPermits {
         held(self.throttle_permit.take(), large)
     }
 

@@ -9,6 +9,12 @@ use std::task::{Poll, Waker};
 
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::time::{AsMillis, millis};
+use connection::client::{Client, ClientState, Phase};
+use connection::client_log::client_entry;
+use connection::handshake::{PendingHandshake, SessionTerms};
+use connection::request_queue::Waiting;
+use connection::welcome::{refuse_session, session_opened, welcome};
+use context::{Context, Role};
 use datatree::ops::Write;
 use datatree::session::{Session, password};
 use proto::OpCode;
@@ -16,16 +22,10 @@ use proto::client::ConnectRequest;
 use telemetry::client_log::{ClientEvent, ConnectionState};
 
 use super::batch::Batch;
-use super::pending::PendingHandshake;
-use crate::client_log::client_entry;
+use super::pending::{is_ahead, must_wait};
 use crate::completion::Completion;
-use crate::connection::client::{Client, Phase, State};
-use crate::connection::request_queue::{SessionTerms, Waiting};
-use crate::connection::welcome::{refuse_session, session_opened, welcome};
-use crate::context::Context;
 use crate::forward::{Requester, fence};
-use crate::prep::Request;
-use crate::role::Role;
+use crate::prep::WriteRequest;
 use crate::stages::Stages;
 
 /// A session was resumed on a new connection, which is not served until [`take_over`].
@@ -39,21 +39,26 @@ pub(crate) struct Resumed {
 pub(crate) fn connect(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
-    state: &mut State,
+    state: &mut ClientState,
     frame: &[u8],
 ) -> Option<Resumed> {
-    let context = batch.stages.context;
+    let context = &batch.stages.context;
     let Ok(request) = jute::from_slice::<ConnectRequest<'_>>(frame) else {
         tracing::warn!(remote = %client.remote, "closing a connection: its first frame is not a connect request");
         state.finish();
         return None;
     };
     let id = request.session_id;
-    if !admits(context, client, id == SessionId::NONE) {
+    if !admits(batch.stages, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
-    let Some(drain_class) = context.drain.admit(&request, context.now()) else {
+    let Some(drain_class) = batch
+        .stages
+        .connections
+        .drain
+        .admit(&request, context.now())
+    else {
         tracing::debug!(remote = %client.remote, "refusing a session: this server is drained");
         state.finish();
         return None;
@@ -62,7 +67,7 @@ pub(crate) fn connect(
     let settings = &context.settings;
     let terms = SessionTerms {
         timeout: millis(request.time_out)
-            .max(context.gate.timeout_min())
+            .max(batch.stages.connections.gate.timeout_min())
             .clamp(settings.session_timeout_min, settings.session_timeout_max),
         legacy: request.read_only.0.is_none(),
     };
@@ -77,7 +82,7 @@ pub(crate) fn connect(
     };
     state.phase = Phase::Connecting;
     state.handshake = Some(Box::new(pending));
-    if pending.must_wait(batch) {
+    if must_wait(&pending, batch) {
         return None;
     }
     attempt(batch, client, state, &pending)
@@ -85,7 +90,7 @@ pub(crate) fn connect(
 
 /// Continues a handshake that waits. One that is overdue is refused, unless the member can serve it by now.
 pub(crate) fn poll_waiting(
-    stages: Stages<'_>,
+    stages: &Stages,
     client: &Arc<Client>,
     waker: &Waker,
     is_overdue: bool,
@@ -95,9 +100,9 @@ pub(crate) fn poll_waiting(
     let Some(pending) = state.waiting_handshake() else {
         return Poll::Ready(());
     };
-    if !is_overdue && pending.must_wait(&batch) {
-        let zxid = pending.is_ahead(&batch).then_some(pending.zxid_seen);
-        stages.context.gate.register(client.id, zxid, waker);
+    if !is_overdue && must_wait(&pending, &batch) {
+        let zxid = is_ahead(&pending, &batch).then_some(pending.zxid_seen);
+        stages.connections.gate.register(client.id, zxid, waker);
         return Poll::Pending;
     }
     let resumed = attempt(&mut batch, client, &mut state, &pending);
@@ -112,7 +117,7 @@ pub(crate) fn poll_waiting(
 fn attempt(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
-    state: &mut State,
+    state: &mut ClientState,
     pending: &PendingHandshake,
 ) -> Option<Resumed> {
     if !can_serve(batch, client, pending) {
@@ -121,7 +126,7 @@ fn attempt(
     }
     state.zxid_seen = pending.zxid_seen.min(batch.tree.last_zxid());
     let handshake = Handshake {
-        context: batch.stages.context,
+        context: &batch.stages.context,
         client,
         state,
         terms: pending.terms,
@@ -134,8 +139,10 @@ fn attempt(
     }
 }
 
-fn admits(context: &Context, client: &Client, is_new: bool) -> bool {
-    let Some(throttle) = &context.limits.connection_throttle else {
+/// Whether the connection throttle lets the handshake pass.
+fn admits(stages: &Stages, client: &Client, is_new: bool) -> bool {
+    let context = &stages.context;
+    let Some(throttle) = &stages.connections.limits.connection_throttle else {
         return true;
     };
     let metrics = &context.stats.metrics;
@@ -158,7 +165,7 @@ fn random() -> f64 {
 
 /// Whether this server, given the current role and tree, can serve the client.
 fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> bool {
-    let context = batch.stages.context;
+    let context = &batch.stages.context;
     if !context.serves_clients() {
         return false;
     }
@@ -170,7 +177,7 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
         );
         return false;
     }
-    if pending.is_ahead(batch) {
+    if is_ahead(pending, batch) {
         tracing::info!(
             remote = %client.remote,
             "refusing a client that has seen zxid {}: this server is at {}",
@@ -186,14 +193,14 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
 struct Handshake<'a> {
     context: &'a Context,
     client: &'a Arc<Client>,
-    state: &'a mut State,
+    state: &'a mut ClientState,
     terms: SessionTerms,
 }
 
 impl Handshake<'_> {
     fn open(self, batch: &mut Batch<'_>) {
         let role = self.context.role();
-        let prep = batch.stages.prep;
+        let prep = &batch.stages.prep;
         if self.context.settings.local_sessions && role != Role::Standalone {
             self.open_local();
         } else if role == Role::ReadOnly
@@ -213,20 +220,20 @@ impl Handshake<'_> {
         session_opened(context, self.client, self.state, session, self.terms);
     }
 
-    /// Finalize sends the response, once the createSession transaction is applied.
+    /// Submits a createSession. Finalize sends the response, once the createSession transaction is applied.
     fn open_global(mut self, batch: &mut Batch<'_>) {
         let id = self.context.sessions.new_id();
         self.wait_for_quorum();
         if self.context.role() == Role::Learner {
             batch.forwarded = true;
-            let forwarder = batch.stages.forwarder;
+            let forwarder = &batch.stages.forwarder;
             return forwarder.open_session(self.client, id, self.terms.timeout);
         }
         let completion = Completion::new(self.client.clone(), batch.take_held(None));
         let body = self.terms.timeout.millis_i32().to_be_bytes();
-        batch.submit(Request {
+        batch.submit(WriteRequest {
             completion,
-            ..Request::internal(id, Write::CreateSession, &body)
+            ..WriteRequest::internal(id, Write::CreateSession, &body)
         });
     }
 
@@ -248,7 +255,7 @@ impl Handshake<'_> {
             // The handshake continues in `revalidated`.
             self.wait_for_quorum();
             batch.forwarded = true;
-            let forwarder = batch.stages.forwarder;
+            let forwarder = &batch.stages.forwarder;
             forwarder.resume_session(self.client, pending);
         } else {
             return self.resume_here(batch, id);
@@ -275,7 +282,7 @@ impl Handshake<'_> {
                 Some(self.attach(&session))
             }
             // A leader that may have been replaced cannot tell a client that its session has expired.
-            None if !context.gate.has_lease(self.terms.timeout) => {
+            None if !batch.stages.connections.gate.has_lease(self.terms.timeout) => {
                 self.state.finish();
                 None
             }
@@ -309,8 +316,8 @@ impl Handshake<'_> {
 
 /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked. Must not
 /// run concurrently with applying transactions, or a closeSession could miss the session's new connection.
-pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> Option<LinkId> {
-    let context = stages.context;
+pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Option<LinkId> {
+    let context = &stages.context;
     let question = stages.forwarder.revalidated(id)?;
     let is_alive = is_valid && !question.has_ended;
     // The session's createSession may not be applied here yet.
@@ -343,7 +350,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
 
 /// Handles the leader's response that the session may have resumed elsewhere after this handshake arrived. Asks again
 /// unless the client may have given the handshake up. Returns the observer's link if an observer asked.
-pub(crate) fn contested(stages: Stages<'_>, id: SessionId) -> Option<LinkId> {
+pub(crate) fn contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
     let client = match stages.forwarder.revalidated(id)?.requester {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
@@ -362,7 +369,7 @@ pub(crate) fn contested(stages: Stages<'_>, id: SessionId) -> Option<LinkId> {
     None
 }
 
-/// `session` is `None` if the session has expired.
+/// Responds to a handshake that the leader has revalidated. `session` is `None` if the session has expired.
 fn finish_revalidation(
     context: &Context,
     client: &Arc<Client>,
@@ -387,7 +394,7 @@ fn finish_revalidation(
 }
 
 /// Closes the session's old connection and starts serving the new one. The caller must hold no lock.
-pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resumed) {
+pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed) {
     let mut before = resumed.before;
     while let Some(old) = before.and_then(|id| stages.connections.get(id)) {
         old.set_end_reason(ConnectionState::Moved);
@@ -409,10 +416,14 @@ pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resum
     batch.finish(client);
 }
 
-/// A local or expired session needs no fence.
+/// Whether the disk is too full for the session's fence. A local or expired session needs none.
 fn lacks_space_for_fence(batch: &Batch<'_>, id: SessionId) -> bool {
-    let prep = batch.stages.prep;
-    prep.disk_space.refuses_fence(prep.waiting_bytes())
+    let prep = &batch.stages.prep;
+    batch
+        .stages
+        .context
+        .disk_space
+        .refuses_fence(prep.waiting_bytes())
         && batch.stages.forwarder.fences()
         && batch.tree.session_timeout(id).is_some()
 }
@@ -423,7 +434,7 @@ fn submit_fence(
     client: &Arc<Client>,
     session: &Arc<Session>,
 ) -> Option<i32> {
-    let forwarder = batch.stages.forwarder;
+    let forwarder = &batch.stages.forwarder;
     forwarder.touched(session, session.heard_at());
     let may_have_moved = !session.is_local() && forwarder.fences();
     let applied = batch.tree.last_zxid();
@@ -441,10 +452,10 @@ fn submit_fence(
     if prep.last() <= applied && !may_have_moved {
         return None;
     }
-    let request = Request {
+    let request = WriteRequest {
         session_error: prep.refusal(session),
         completion: Completion::new(client.clone(), None),
-        ..Request::internal(session.id, Write::Multi, &body)
+        ..WriteRequest::internal(session.id, Write::Multi, &body)
     };
     batch.submit(request);
     Some(0)

@@ -5,29 +5,31 @@ use std::sync::atomic::Ordering;
 
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use connection::client::{Client, ClientState};
+use connection::client_log::client_entry;
+use connection::flow::Blocked;
+use connection::reply::header_frame;
+use connection::request_queue::Waiting;
+use connection::sasl::{Proved, SaslSettings, Step};
+use context::Context;
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, ReplyHeader, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
 use telemetry::client_log::ClientEvent;
 
-use crate::Pipeline;
-use crate::client_log::client_entry;
-use crate::connection::client::{Client, State};
-use crate::connection::reply::header_frame;
-use crate::connection::request_queue::Waiting;
-use crate::context::Context;
-use crate::flow::Blocked;
-use crate::sasl::{Proved, SaslSettings, Step};
+use crate::handlers::SaslHandler;
+use crate::stages::Stages;
 
 /// Handles an auth or sasl request. Requests read after it are checked against the new identities.
 pub(crate) fn authenticate(
-    context: &Context,
+    stages: &Stages,
     client: &Arc<Client>,
-    state: &mut State,
+    state: &mut ClientState,
     header: RequestHeader,
     body: &[u8],
 ) -> Result<(), Blocked> {
+    let context = &stages.context;
     if header.op != OpCode::SASL {
         add_auth(context, client, state, header.xid, body);
         return Ok(());
@@ -36,25 +38,25 @@ pub(crate) fn authenticate(
     let token = request
         .as_ref()
         .and_then(|request| request.token.as_bytes());
-    match (token, &context.settings.sasl) {
+    match (token, stages.handlers.sasl.get()) {
         (None, _) => state.close_in_order(),
         // To clients, a response without a token means that the server has no SASL.
         (Some(_), None) => state.respond_in_order(&sasl_frame(header.xid, ErrorCode::OK, None)),
-        (Some(token), Some(sasl)) if sasl.may_block(token) => {
+        (Some(token), Some(sasl)) if sasl.settings.may_block(token) => {
             if !state.queue.is_empty() {
                 return Err(Blocked::UNTIL_IDLE);
             }
-            submit_sasl(context, client, state, header.xid, token);
+            submit_sasl(stages, sasl, client, state, header.xid, token);
         }
         (Some(token), Some(sasl)) => {
-            let step = sasl.step(&mut state.sasl, token);
-            respond_to_sasl(context, sasl, client, state, header.xid, step);
+            let step = sasl.settings.step(&mut state.sasl, token);
+            respond_to_sasl(context, &sasl.settings, client, state, header.xid, step);
         }
     }
     Ok(())
 }
 
-fn add_auth(context: &Context, client: &Client, state: &mut State, xid: i32, body: &[u8]) {
+fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i32, body: &[u8]) {
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
     };
@@ -86,25 +88,36 @@ fn add_auth(context: &Context, client: &Client, state: &mut State, xid: i32, bod
 }
 
 /// Makes a job of one step of a SASL exchange.
-fn submit_sasl(context: &Context, client: &Arc<Client>, state: &mut State, xid: i32, token: &[u8]) {
-    let pool = context.sasl_pool.get();
-    let pool = pool.expect("the pool is set before the client ports open");
+fn submit_sasl(
+    stages: &Stages,
+    handler: &SaslHandler,
+    client: &Arc<Client>,
+    state: &mut ClientState,
+    xid: i32,
+    token: &[u8],
+) {
     let remote = client.remote.ip();
-    let charge = context.limits.input.account().reserve(token.len());
+    let charge = stages
+        .connections
+        .limits
+        .input
+        .account()
+        .reserve(token.len());
     let client = client.clone();
     let token = token.to_vec();
     let mut exchange = state.sasl.take();
-    let work = move |pipeline: &Pipeline| {
-        let sasl = pipeline.context.settings.sasl.as_ref();
-        let sasl = sasl.expect("only a server with SASL submits a step");
+    let sasl = handler.settings.clone();
+    let context = stages.context.clone();
+    let finalize = stages.finalize.clone();
+    let work = move || {
         let step = sasl.step(&mut exchange, &token);
         drop((token, charge));
-        pipeline.complete_job(&client, |state, _, xid| {
+        finalize.complete_job(&client, |state, _, xid| {
             state.sasl = exchange;
-            respond_to_sasl(&pipeline.context, sasl, &client, state, xid, step);
+            respond_to_sasl(&context, &sasl, &client, state, xid, step);
         });
     };
-    let _job = pool.submit(remote, Box::new(work));
+    let _job = handler.pool.submit(remote, Box::new(work));
     state.queue.push_back(Waiting::Job { xid, _job });
 }
 
@@ -112,7 +125,7 @@ fn respond_to_sasl(
     context: &Context,
     sasl: &SaslSettings,
     client: &Client,
-    state: &mut State,
+    state: &mut ClientState,
     xid: i32,
     step: Step,
 ) {
@@ -141,8 +154,8 @@ fn respond_to_sasl(
     state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
 }
 
-/// Operators search for these lines when they debug authentication failures.
-fn log_success(state: &State, proved: &Proved) {
+/// Logs a successful login in Java's words. Operators search for these lines when they debug authentication failures.
+fn log_success(state: &ClientState, proved: &Proved) {
     let Proved {
         authentication,
         user,
@@ -160,8 +173,9 @@ fn log_success(state: &State, proved: &Proved) {
 /// them, and a learner forwards them with every write.
 const IDS_BYTES_MAX: usize = 16 << 10;
 
-/// Returns false if the connection would exceed the limit. Most calls add no new identity, or a single one.
-fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id]) -> bool {
+/// Adds identities to the connection. Returns false if the connection would exceed the limit.
+/// Most calls add no new identity, or a single one.
+fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: &[Id]) -> bool {
     let has = |id: &&Id| state.ids.contains(id);
     if proved.iter().all(|id| has(&id)) {
         return true;
@@ -180,7 +194,7 @@ fn add_ids(context: &Context, client: &Client, state: &mut State, proved: &[Id])
     true
 }
 
-/// Clients expect a token field even with an error, so a null token is sent.
+/// Encodes a SASL response. Clients expect a token field even with an error, so a null token is sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
     let header = ReplyHeader {
         xid,

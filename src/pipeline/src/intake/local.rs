@@ -7,6 +7,9 @@
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, WallTime};
+use connection::client::{Client, ClientState};
+use connection::request_queue::Waiting;
+use context::{Context, Role};
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -14,12 +17,7 @@ use proto::{ErrorCode, OpCode};
 use telemetry::client_log::SessionState;
 
 use super::batch::Batch;
-use crate::connection::client::{Client, State};
-use crate::connection::connections::Connections;
-use crate::connection::request_queue::Waiting;
-use crate::context::Context;
-use crate::prep::Request;
-use crate::role::Role;
+use crate::prep::WriteRequest;
 
 /// Why a session was not upgraded although a request required it.
 pub(crate) enum NoUpgrade {
@@ -37,8 +35,8 @@ pub(crate) fn upgrade_for(
     op: Write,
     body: &[u8],
 ) -> Result<(), NoUpgrade> {
-    let context = batch.stages.context;
-    let forwarder = batch.stages.forwarder;
+    let context = &batch.stages.context;
+    let forwarder = &batch.stages.forwarder;
     if !ops::needs_global_session(op, body) {
         return Ok(());
     }
@@ -58,7 +56,11 @@ pub(crate) fn upgrade_for(
         forwarder.request(session.id, 0, OpCode::CREATE_SESSION, &body, &[]);
         batch.forwarded = true;
     } else {
-        batch.submit(Request::internal(session.id, Write::CreateSession, &body));
+        batch.submit(WriteRequest::internal(
+            session.id,
+            Write::CreateSession,
+            &body,
+        ));
     }
     Ok(())
 }
@@ -71,7 +73,7 @@ pub(crate) fn forgets_upgrade(context: &Context, session: &Session, tree: &Tree)
 }
 
 /// Closes a local session, after the client's earlier requests.
-pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut State, xid: i32) {
+pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut ClientState, xid: i32) {
     if let Some(session) = &state.session {
         let record = session.record(SessionState::Closed);
         let client_log = &batch.stages.context.events.client_log;
@@ -81,19 +83,9 @@ pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut State, x
     let since = batch.now;
     state.queue.push_back(Waiting::CloseLocal { xid, since });
     if is_first {
-        let finalize = batch.stages.finalize;
+        let finalize = &batch.stages.finalize;
         let tree = &batch.tree;
         let mut watches = batch.stages.connections.watches();
         batch.answered += finalize.respond_to_waiting(client, state, tree, &mut watches, &mut None);
-    }
-}
-
-/// Closes a connection that resumed a local session while an earlier connection was closing the session. The new
-/// connection would get no responses.
-pub(crate) fn close_latecomer(connections: &Connections, session: &Session) {
-    let client = session.conn().and_then(|conn| connections.get(conn));
-    // Spare the connection that sent the close: it accepts no more requests, but must still get its responses.
-    if let Some(client) = client.filter(|client| client.state().takes_requests()) {
-        client.kill();
     }
 }

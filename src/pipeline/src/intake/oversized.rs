@@ -2,12 +2,11 @@
 //! ConnectionLoss. ClickHouse would resend the request instead, so its requests are discarded without being buffered,
 //! and get an error response.
 
+use connection::client::{Client, ClientState, Oversized};
+use context::Context;
 use datatree::ops::{self, Read, Route};
 use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
-
-use crate::connection::client::{Client, Oversized, State};
-use crate::context::Context;
 
 /// A request longer than this closes the connection anyway.
 pub(super) const SKIPPED_BYTES_MAX: usize = 128 << 20;
@@ -31,7 +30,7 @@ pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usi
 pub(super) fn begin(
     context: &Context,
     client: &Client,
-    state: &mut State,
+    state: &mut ClientState,
     RequestHeader { xid, op }: RequestHeader,
     body: &[u8],
     length: usize,

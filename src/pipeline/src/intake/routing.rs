@@ -6,6 +6,13 @@ use std::sync::atomic::Ordering;
 use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
+use connection::client::{Client, ClientState};
+use connection::flow::Blocked;
+use connection::flow::cost::Cost;
+use connection::flow::throttle::Large;
+use connection::reply::header_frame;
+use connection::request_queue::Waiting;
+use context::{Context, Role};
 use datatree::ops::{self, Read, Route, Write, Written};
 use datatree::session::Owner;
 use proto::client::RequestHeader;
@@ -14,28 +21,23 @@ use smallvec::SmallVec;
 use telemetry::client_log::ConnectionState;
 
 use super::batch::Batch;
-use super::identity;
 use super::local::{self, NoUpgrade};
+use super::{admin, hand_over, identity};
 use crate::completion::Completion;
-use crate::connection::client::{Client, State};
-use crate::connection::reply::header_frame;
-use crate::connection::request_queue::Waiting;
-use crate::context::Context;
-use crate::flow::Blocked;
-use crate::flow::cost::Cost;
-use crate::flow::throttle::Large;
-use crate::prep::Request;
-use crate::role::Role;
-use crate::{admin, hand_over, read};
+use crate::finalize::read;
+use crate::prep::WriteRequest;
+use crate::session_tracker::SessionTracker;
 
 /// Routes the requests of one batch.
 pub(super) struct Router<'a, 'b> {
-    context: &'a Context,
+    pub context: &'a Context,
     pub client: &'b Arc<Client>,
-    pub state: &'b mut State,
+    pub state: &'b mut ClientState,
     pub batch: &'b mut Batch<'a>,
     /// The batch had a bulk request or a large response.
     pub may_be_slow: bool,
+    /// The batch has renewed the session.
+    is_touched: bool,
     /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one for reads.
     uncounted: [(OpCode, u64); 2],
 }
@@ -50,17 +52,35 @@ struct Incoming<'f> {
 impl<'a, 'b> Router<'a, 'b> {
     pub(crate) fn new(
         client: &'b Arc<Client>,
-        state: &'b mut State,
+        state: &'b mut ClientState,
         batch: &'b mut Batch<'a>,
     ) -> Self {
         Router {
-            context: batch.stages.context,
+            context: &batch.stages.context,
             client,
             state,
             batch,
             may_be_slow: false,
+            is_touched: false,
             uncounted: [(OpCode::ERROR, 0); 2],
         }
+    }
+
+    /// Renews the session, once per batch. Returns false if the session is closing.
+    #[inline]
+    pub(crate) fn touch_session(&mut self) -> bool {
+        if !self.is_touched
+            && let Some(session) = self
+                .state
+                .session
+                .as_ref()
+                .filter(|session| !session.is_closing())
+        {
+            let now = self.context.clock.at(self.batch.now);
+            SessionTracker(self.batch.stages).touch(self.client, session, now);
+            self.is_touched = true;
+        }
+        self.is_touched
     }
 
     /// Handles one request of an established session. After an error the request has had no effect, and must be
@@ -74,12 +94,13 @@ impl<'a, 'b> Router<'a, 'b> {
         let route = self.classify(header, body);
         let xid = header.xid;
         if route == Route::Identity {
-            identity::authenticate(self.context, self.client, self.state, header, body)?;
+            identity::authenticate(self.batch.stages, self.client, self.state, header, body)?;
         } else if !self.context.accepts_identities(&self.state.ids) {
             self.close_with(xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
             return Ok(());
         } else {
-            let Ok(large) = self.context.limits.large_requests.enter(body.len()) else {
+            let limits = &self.batch.stages.connections.limits;
+            let Ok(large) = limits.large_requests.enter(body.len()) else {
                 self.reject_large();
                 return Ok(());
             };
@@ -142,12 +163,18 @@ impl<'a, 'b> Router<'a, 'b> {
             }
             _ if op == OpCode::HAND_OVER => {
                 let Incoming { xid, body, .. } = request;
-                hand_over::serve(self.context, self.state, &self.batch.tree, xid, body);
+                hand_over::serve(self.batch.stages, self.state, &self.batch.tree, xid, body);
                 self.batch.answered += 1;
             }
             _ if op == OpCode::ADMIN => {
                 let Incoming { xid, body, .. } = request;
-                if let Err(code) = admin::submit(self.context, self.client, self.state, xid, body) {
+                if let Err(code) = admin::submit(
+                    &self.batch.stages.handlers,
+                    self.client,
+                    self.state,
+                    xid,
+                    body,
+                ) {
                     self.refuse(xid, code);
                 }
             }
@@ -187,9 +214,10 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Queues a read behind the connection's writes, unless the read is too expensive for the applying thread.
     fn queue_read(&mut self, op: Read, request: Incoming<'_>) -> Result<(), Blocked> {
-        let State { queue, ids, .. } = &mut *self.state;
+        let ClientState { queue, ids, .. } = &mut *self.state;
         let cost = Cost::of_read(&self.batch.tree, op, request.body, ids);
-        let bytes = queue.admit_read(op, cost.bytes, &self.context.limits.admission);
+        let admission = &self.batch.stages.connections.limits.admission;
+        let bytes = queue.admit_read(op, cost.bytes, admission);
         queue.push_back(Waiting::Read {
             bytes: bytes.ok_or(Blocked::UNTIL_IDLE)?,
             xid: request.xid,
@@ -202,6 +230,7 @@ impl<'a, 'b> Router<'a, 'b> {
         Ok(())
     }
 
+    /// Begins a client's sync on a member.
     /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
     /// become leader.
     fn sync(&mut self, Incoming { xid, body, large }: Incoming<'_>) {
@@ -236,7 +265,7 @@ impl<'a, 'b> Router<'a, 'b> {
         {
             return local::close(self.batch, self.client, self.state, *xid);
         }
-        let prep = self.batch.stages.prep;
+        let prep = &self.batch.stages.prep;
         if prep.refuses(op, body, self.batch.waiting_bytes()) {
             return self.refuse(*xid, ErrorCode::SYSTEM_ERROR);
         }
@@ -321,14 +350,14 @@ impl<'a, 'b> Router<'a, 'b> {
         };
         let is_checked = op != Write::CloseSession && !seemed_open;
         let session_error = is_checked.then(|| prep.refusal(session)).flatten();
-        let request = Request {
+        let request = WriteRequest {
             session_error,
             ephemeral_error: ephemeral_error.or(session_error),
             // A learner would take a negative cxid for the number of one of its forwarded writes.
             cxid: xid & i32::MAX,
             ids,
             completion: Completion::new(self.client.clone(), self.batch.take_held(large)),
-            ..Request::internal(session.id, op, body)
+            ..WriteRequest::internal(session.id, op, body)
         };
         let written = self.batch.submit(request);
         if written == Some(Written::Undecodable) {
@@ -396,7 +425,7 @@ impl<'a, 'b> Router<'a, 'b> {
         *count += u64::from(route != Route::Refused);
     }
 
-    /// Call at the end of the batch.
+    /// Adds the remaining counts to the metrics. Call at the end of the batch.
     pub(crate) fn count_requests(&mut self) {
         for (op, count) in &mut self.uncounted {
             self.context

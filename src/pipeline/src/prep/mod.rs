@@ -10,7 +10,6 @@
 //!
 //! Prep calls no other stage.
 
-mod disk_space;
 mod queue;
 mod validation;
 
@@ -20,24 +19,24 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use base::ids::{Epoch, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
+use connection::flow::admission::Admission;
+use context::{Context, Role};
 use datatree::ops::Write;
 use datatree::ops::members::Members;
-pub use disk_space::DiskSpace;
 pub use queue::LogJob;
 pub(crate) use queue::{Queue, Sealed};
-pub(crate) use validation::{Prep, Request};
+pub(crate) use validation::{Prep, WriteRequest};
 
-use crate::flow::admission::Admission;
 use crate::group::{Group, GroupSource, Totals};
-use crate::role::Role;
 
-pub struct PrepProcessor {
+/// Turns writes into transactions, and queues them for the sync stage.
+pub(crate) struct PrepProcessor {
     queue: Mutex<Queue>,
-    pub disk_space: DiskSpace,
+    context: Arc<Context>,
     admission: Arc<Admission>,
     /// The size of the open group, for readers that do not hold the lock. Written under the lock.
     waiting_bytes: AtomicUsize,
-    /// For a hand-over of leadership. The gate holds clients' requests, and the driver those of learners.
+    /// Set during a hand-over of leadership. The gate holds clients' requests, and the driver those of learners.
     is_paused: AtomicBool,
 }
 
@@ -54,10 +53,14 @@ pub enum Wake {
 
 impl PrepProcessor {
     /// Starts in the standalone role, for a tree whose last zxid is `last`.
-    pub(crate) fn new(last: Zxid, admission: Arc<Admission>) -> PrepProcessor {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        last: Zxid,
+        admission: Arc<Admission>,
+    ) -> PrepProcessor {
         PrepProcessor {
             queue: Rank::Prep.mutex(Queue::new(Prep::standalone(last))),
-            disk_space: DiskSpace::default(),
+            context,
             admission,
             waiting_bytes: AtomicUsize::new(0),
             is_paused: AtomicBool::new(false),
@@ -94,7 +97,7 @@ impl PrepProcessor {
     }
 
     #[inline]
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.is_paused.load(Ordering::Relaxed)
     }
 
@@ -114,7 +117,7 @@ impl PrepProcessor {
 
     /// Whether to reject this write for lack of disk space. `waiting_bytes` is the size of the open group.
     pub(crate) fn refuses(&self, op: Write, body: &[u8], waiting_bytes: usize) -> bool {
-        self.disk_space.refuses(op, body, waiting_bytes)
+        self.context.disk_space.refuses(op, body, waiting_bytes)
     }
 
     /// Takes the prep lock, for the sync stage.
@@ -130,7 +133,7 @@ impl PrepProcessor {
     ) -> Option<Group> {
         let group = queue.take_prepared(spare)?;
         self.waiting_bytes.store(0, Ordering::Relaxed);
-        self.disk_space.take(group.bytes.len());
+        self.context.disk_space.take(group.bytes.len());
         Some(group)
     }
 
@@ -144,22 +147,22 @@ impl PrepProcessor {
 
     /// The size of the open group.
     #[inline]
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes.load(Ordering::Relaxed)
     }
 
     /// The zxid of the last prepared transaction, proposed or not. `None` unless this server is leader or standalone.
-    pub fn prepared(&self) -> Option<Zxid> {
+    pub(crate) fn prepared(&self) -> Option<Zxid> {
         self.queue.lock().prep.as_ref().map(Prep::last)
     }
 
     /// Sets the membership that a leader validates requests against. Call before the server starts to lead.
-    pub fn set_members(&self, members: Members) {
+    pub(crate) fn set_members(&self, members: Members) {
         self.queue.lock().members = Some(members);
     }
 
     /// Updates prep's view of the ensemble.
-    pub fn change_members(&self, change: impl FnOnce(&mut Members)) {
+    pub(crate) fn change_members(&self, change: impl FnOnce(&mut Members)) {
         if let Some(members) = self.queue.lock().members() {
             change(members);
         }

@@ -11,7 +11,7 @@ use datatree::tree::Tree;
 use proto::ErrorCode;
 
 use crate::completion::Completion;
-use crate::group::{Group, Queued, Totals};
+use crate::group::{Group, GroupTxn, Totals};
 
 /// How much longer than its request a transaction usually is, at most. Growing the group for the fields that follow a
 /// large value would copy the value.
@@ -38,7 +38,7 @@ pub(crate) struct Prep {
 }
 
 /// A write request to be prepared.
-pub(crate) struct Request<'a> {
+pub(crate) struct WriteRequest<'a> {
     pub session: SessionId,
     pub session_error: Option<ErrorCode>,
     pub ephemeral_error: Option<ErrorCode>,
@@ -51,10 +51,10 @@ pub(crate) struct Request<'a> {
     pub completion: Completion,
 }
 
-impl Request<'_> {
+impl WriteRequest<'_> {
     /// A request that the server generates: without identities, and without a connection that waits.
-    pub(crate) fn internal(session: SessionId, op: Write, body: &[u8]) -> Request<'_> {
-        Request {
+    pub(crate) fn internal(session: SessionId, op: Write, body: &[u8]) -> WriteRequest<'_> {
+        WriteRequest {
             session,
             session_error: None,
             ephemeral_error: None,
@@ -102,7 +102,7 @@ impl Prep {
         tree: &Tree,
         rules: &Rules,
         time: WallTime,
-        request: Request<'_>,
+        request: WriteRequest<'_>,
     ) -> Written {
         let zxid = self.last.next();
         if self.end == Some(zxid) {
@@ -129,7 +129,7 @@ impl Prep {
             members: self.members.as_mut(),
             work_meter: Default::default(),
         };
-        let Request { cxid, op, body, .. } = request;
+        let WriteRequest { cxid, op, body, .. } = request;
         let written = ops::write(&mut ctx, cxid, op, body, &mut group.bytes);
         if written == Written::Undecodable {
             group.bytes.truncate(length_at);
@@ -138,7 +138,7 @@ impl Prep {
         let end = group.bytes.len();
         let len = (end - start) as u32;
         group.bytes[length_at..start].copy_from_slice(&len.to_be_bytes());
-        group.txns.push(Queued {
+        group.txns.push(GroupTxn {
             start,
             end,
             completion: request.completion,

@@ -16,14 +16,15 @@ use std::time::{Duration, Instant};
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
+use connection::Connections;
+use context::Context;
 use disk::DiskTimer;
+pub use proposals::Proposal;
 use storage::{Log, StorageError};
 use telemetry::client_log::Outage;
 use telemetry::slow_log::STALL_FRACTION;
 
-use crate::checkpoint::stored_bytes;
 use crate::commit::CommitProcessor;
-use crate::context::Context;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
 
@@ -40,8 +41,10 @@ const IDLE_CHECK: Duration = Duration::from_secs(1);
 const OBSERVER_FLUSH_DELAY: Duration = Duration::from_millis(5);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
-pub struct SyncProcessor {
+/// Writes transactions to the log, a group at a time.
+pub(crate) struct SyncProcessor {
     context: Arc<Context>,
+    connections: Arc<Connections>,
     prep: Arc<PrepProcessor>,
     commit: Arc<CommitProcessor>,
     /// `None` before the sync thread starts, after it exits, and after an error.
@@ -61,11 +64,13 @@ pub struct SyncProcessor {
 impl SyncProcessor {
     pub(crate) fn new(
         context: Arc<Context>,
+        connections: Arc<Connections>,
         prep: Arc<PrepProcessor>,
         commit: Arc<CommitProcessor>,
     ) -> SyncProcessor {
         SyncProcessor {
             context,
+            connections,
             prep,
             commit,
             log: Rank::Log.mutex(None),
@@ -79,7 +84,7 @@ impl SyncProcessor {
 
     /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted before that is done.
     /// After an error nothing may be acknowledged any more, and the process must exit.
-    pub fn run(&self, log: Log) -> Result<Log, StorageError> {
+    pub(crate) fn run(&self, log: Log) -> Result<Log, StorageError> {
         *self.log.lock() = Some(log);
         let written = std::thread::scope(|scope| {
             // A member needs no apply thread: the thread that learns of a commit applies the transactions.
@@ -98,14 +103,14 @@ impl SyncProcessor {
         written.map(|()| log.expect("the log is taken only once"))
     }
 
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.prep.queue().is_stopping = true;
         self.has_work.notify_all();
     }
 
     /// Flushes queued transactions: inline if `wake` asks for that and the disk is fast, otherwise on the sync thread.
     /// The caller must hold no lock.
-    pub fn schedule_flush(&self, wake: Wake) {
+    pub(crate) fn schedule_flush(&self, wake: Wake) {
         let is_inline = match wake {
             Wake::Nobody => return,
             Wake::WriteHere => self.may_write_inline(),
@@ -127,14 +132,14 @@ impl SyncProcessor {
     }
 
     /// Queues a job to run after everything appended so far, and before everything appended later.
-    pub fn log_job(&self, job: LogJob) {
+    pub(crate) fn log_job(&self, job: LogJob) {
         let mut queue = self.prep.queue();
         queue.push_job(job);
         self.has_work.notify_one();
     }
 
     /// How long the current write has taken so far.
-    pub fn is_busy_for(&self) -> Duration {
+    pub(crate) fn is_busy_for(&self) -> Duration {
         let elapsed = |since| self.context.started_at().elapsed().saturating_sub(since);
         self.disk.writing_since().map_or(Duration::ZERO, elapsed)
     }
@@ -146,9 +151,9 @@ impl SyncProcessor {
     }
 
     /// Polls the free disk space. The caller must be the only user of the log.
-    pub fn poll_free_space(&self, log: &Log) {
-        let tree_bytes = self.context.tree.try_read().map(|tree| stored_bytes(&tree));
-        let disk_space = &self.prep.disk_space;
+    pub(crate) fn poll_free_space(&self, log: &Log) {
+        let tree_bytes = self.context.tree.try_read().map(|tree| tree.stored_bytes());
+        let disk_space = &self.context.disk_space;
         disk_space.poll(
             self.context.now(),
             &log.handle(),
@@ -299,9 +304,10 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// The group is durable when this returns. The log asserts that the group's zxids follow its own.
+    /// Appends a group to the log. The group is durable when this returns.
+    /// The log asserts that the group's zxids follow its own.
     fn append_group(&self, log: &mut Log, group: &Group) -> Result<(), StorageError> {
-        let disk_space = &self.prep.disk_space;
+        let disk_space = &self.context.disk_space;
         // Prep rejects writes when the disk is nearly full, but transactions from a leader cannot be rejected.
         if disk_space.is_exhausted() && !group.is_prepared {
             self.await_space(log, group.bytes.len())?;
@@ -343,7 +349,7 @@ impl SyncProcessor {
             self.context.slow_log.add_disk_stall(began..began + took);
         }
         if took >= PAUSE_MIN && self.disk.is_inline() {
-            self.context
+            self.connections
                 .liveness
                 .record_disk_stall(self.context.now(), took);
         }
@@ -358,7 +364,7 @@ impl SyncProcessor {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl SyncProcessor {
     /// Writes all groups and runs all jobs.
     pub(crate) fn write_all(&self, log: &mut Option<Log>) {

@@ -20,7 +20,7 @@ pub struct Proposal(Group);
 /// The driver takes and appends under one lock, which keeps the proposals in order.
 impl SyncProcessor {
     /// Takes what prep has for the quorum, unless the backlog is full.
-    pub fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)> {
+    pub(crate) fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)> {
         // A hand-over needs prep's last transactions.
         if self.is_backlog_full() && !self.prep.is_paused() {
             return None;
@@ -48,15 +48,15 @@ impl SyncProcessor {
     }
 
     /// Queues this leader's proposal. The thread that asked for the proposal wakes the sync thread.
-    pub fn append_own(&self, Proposal(group): Proposal) {
+    pub(crate) fn append_own(&self, Proposal(group): Proposal) {
         self.enqueue(group);
     }
 
     /// Queues the proposals of another leader.
-    pub fn append(&self, txns: &[Txn]) {
+    pub(crate) fn append(&self, txns: &[Txn]) {
         let mut group = self.commit.spare_group();
         txns.iter().for_each(|txn| group.push(txn.zxid, &txn.bytes));
-        self.prep.disk_space.take(group.bytes.len());
+        self.context.disk_space.take(group.bytes.len());
         self.enqueue(group);
         self.has_work.notify_one();
     }
@@ -70,8 +70,8 @@ impl SyncProcessor {
         self.commit.proposed(group);
     }
 
-    /// Call after a delivery, and after prep has paused.
-    pub fn propose_if_due(&self) {
+    /// Proposes prep's group if that must not wait for the log writer. Call after a delivery, and after prep has paused.
+    pub(crate) fn propose_if_due(&self) {
         let is_due = self.prep.queue().is_proposal_due();
         if let Some(quorum) = self.commit.quorum().filter(|_| is_due) {
             quorum.propose();
@@ -79,11 +79,11 @@ impl SyncProcessor {
         }
     }
 
-    pub fn backlog_bytes(&self) -> usize {
+    pub(crate) fn backlog_bytes(&self) -> usize {
         self.backlog_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn is_backlog_full(&self) -> bool {
+    pub(crate) fn is_backlog_full(&self) -> bool {
         self.backlog_bytes() > self.backlog_bytes_max()
     }
 

@@ -1,10 +1,10 @@
 //! Administrative requests, which another thread completes.
 
+use connection::job::Job;
 use proto::additions::admin::{AdminCommand, AdminError};
 
 use super::*;
-use crate::admin::{AdminRequest, Administration};
-use crate::job::Job;
+use crate::handlers::{AdminRequest, Administration};
 
 /// Records the bodies. Each job is another reference to the list.
 struct Recorder(Arc<Mutex<Vec<Vec<u8>>>>);
@@ -38,7 +38,7 @@ fn request_runs_alone_and_in_order() {
     let (rig, bodies) = administered();
     let peer = rig.connected();
     let other = rig.connected();
-    let consumed = |input: &[u8]| rig.pipeline.receive(&peer.client, input, None).consumed;
+    let consumed = |input: &[u8]| rig.pipeline.receive_unpaced(&peer.client, input).consumed;
     let command = admin(2, b"body");
     let write = create(3, "/b", 0);
     rig.send(&peer, &create(1, "/a", 0));

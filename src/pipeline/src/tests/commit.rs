@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
+use context::Role;
 use proto::Txn;
 
 use super::member::*;
 use super::*;
 use crate::commit::Final;
 use crate::group::Group;
-use crate::role::Role;
 
 #[test]
 fn leader_proposes_and_responds_while_its_log_is_stalled() {
@@ -19,12 +19,12 @@ fn leader_proposes_and_responds_while_its_log_is_stalled() {
     leader.commit();
     leader.rig.connect_responses(&peer);
     leader.told.durable.lock().clear();
-    leader.pipeline().prep.queue().is_writer_busy = true;
+    leader.pipeline().stages.prep.queue().is_writer_busy = true;
     let mut zxids = Vec::new();
     for (xid, path) in (1..).zip(["/a", "/b", "/c", "/d"]) {
         if xid == 3 {
             let before = zxids[1];
-            leader.pipeline().sync.log_job(Box::new(move |log| {
+            leader.pipeline().stages.sync.log_job(Box::new(move |log| {
                 assert_eq!(log.last_zxid(), before);
                 Ok(())
             }));
@@ -36,10 +36,10 @@ fn leader_proposes_and_responds_while_its_log_is_stalled() {
         zxids.push(proposal.zxid);
     }
     assert!(leader.told.durable.lock().is_empty());
-    assert!(leader.pipeline().sync.backlog_bytes() > 0);
+    assert!(leader.pipeline().stages.sync.backlog_bytes() > 0);
     leader.write();
     assert_eq!(*leader.told.durable.lock(), [zxids[1].0, zxids[3].0]);
-    assert_eq!(leader.pipeline().sync.backlog_bytes(), 0);
+    assert_eq!(leader.pipeline().stages.sync.backlog_bytes(), 0);
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn learner_applies_what_it_has_not_written() {
     let learner = Server::learner();
     leader.rig.send(&leader.rig.peer(), &connect());
     let txns = leader.commit();
-    learner.pipeline().sync.append(&txns);
+    learner.pipeline().stages.sync.append(&txns);
     learner.deliver(&txns[0]);
     assert_eq!(learner.pipeline().tree().applied_zxid(), txns[0].zxid);
     assert!(learner.told.durable.lock().is_empty());
@@ -90,10 +90,10 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
         leader.rig.send(&peer, &create(xid as i32, path, 0));
         txns.extend(leader.commit());
     }
-    learner.pipeline().sync.append(&txns[..2]);
+    learner.pipeline().stages.sync.append(&txns[..2]);
     learner.write();
     learner.pipeline().learn(Epoch(1));
-    learner.pipeline().sync.append(&txns[2..]);
+    learner.pipeline().stages.sync.append(&txns[2..]);
     learner.write();
     learner.deliver(&txns[0]);
     assert!(learner.pipeline().tree().get("/a").is_none());
@@ -113,17 +113,18 @@ fn member_tracks_disk_latency() {
     leader.rig.send(&peer, &connect());
     learner
         .pipeline()
+        .stages
         .sync
         .disk
         .set_usual_latency(Duration::from_secs(3600));
-    let before = learner.pipeline().sync.disk.usual_latency();
+    let before = learner.pipeline().stages.sync.disk.usual_latency();
     learner.follow(&leader.commit());
-    assert!(learner.pipeline().sync.disk.usual_latency() < before);
+    assert!(learner.pipeline().stages.sync.disk.usual_latency() < before);
 }
 
 /// The number of samples in each metric.
 fn counts(server: &Server) -> [u64; 4] {
-    let metrics = &server.pipeline().stats.metrics;
+    let metrics = &server.pipeline().context().stats.metrics;
     [
         &metrics.proposal_ack_creation_latency,
         &metrics.quorum_ack_latency,
@@ -147,7 +148,15 @@ fn a_leader_and_a_learner_measure_how_long_a_transaction_takes() {
     assert_eq!(counts(&leader), [3, 3, 3, 2]);
     learner.follow(&txns);
     assert_eq!(counts(&learner), [3, 0, 3, 1]);
-    let committed = |server: &Server| server.pipeline().stats.metrics.request_commit_queued.get();
+    let committed = |server: &Server| {
+        server
+            .pipeline()
+            .context()
+            .stats
+            .metrics
+            .request_commit_queued
+            .get()
+    };
     assert_eq!((committed(&leader), committed(&learner)), (3, 3));
 }
 
@@ -190,14 +199,22 @@ fn a_long_history_is_written_in_groups_and_its_start_is_read_from_the_log() {
             let mut bytes = vec![0; (1 << 20) - 4];
             bytes[12..20].copy_from_slice(&zxid.0.to_be_bytes());
             let bytes = bytes.into();
-            pipeline.sync.append(&[Txn { zxid, bytes }]);
+            pipeline.stages.sync.append(&[Txn { zxid, bytes }]);
         }
         learner.write();
     };
     receive(1..=74);
-    pipeline.commit.deliver_to(Zxid(65), &delivered).unwrap();
+    pipeline
+        .stages
+        .commit
+        .deliver_to(Zxid(65), &delivered)
+        .unwrap();
     receive(75..=76);
-    pipeline.commit.deliver_to(Zxid(76), &delivered).unwrap();
+    pipeline
+        .stages
+        .commit
+        .deliver_to(Zxid(76), &delivered)
+        .unwrap();
     assert_eq!(*learner.told.durable.lock(), [32, 64, 74, 76]);
     let expected: Vec<i64> = [8].into_iter().chain(11..=76).collect();
     assert_eq!(*delivered.0.lock(), expected);
@@ -206,7 +223,7 @@ fn a_long_history_is_written_in_groups_and_its_start_is_read_from_the_log() {
 /// Prepares a create, and takes its group as the log writer would.
 fn prepared_create(rig: &Rig, path: &'static str) -> Group {
     rig.send(&rig.connected(), &create(1, path, 0));
-    rig.pipeline.prep.take_prepared()
+    rig.pipeline.stages.prep.take_prepared()
 }
 
 #[test]
@@ -216,8 +233,8 @@ fn finalize_stops_at_a_repeated_transaction() {
     let mut group = prepared_create(&rig, "/a");
     let mut copy = Group::default();
     copy.push(group.last, &group.bytes[4..]);
-    rig.pipeline.finalize.finalize(&mut group);
-    rig.pipeline.finalize.finalize(&mut copy);
+    rig.pipeline.stages.finalize.finalize(&mut group);
+    rig.pipeline.stages.finalize.finalize(&mut copy);
 }
 
 #[test]
@@ -225,7 +242,7 @@ fn finalize_stops_at_a_repeated_transaction() {
 fn commit_stops_at_a_gap() {
     let rig = Rig::new();
     let group = prepared_create(&rig, "/a");
-    rig.pipeline.commit.logged(Zxid::ZERO, group, false);
+    rig.pipeline.stages.commit.logged(Zxid::ZERO, group, false);
 }
 
 /// A former leader's transactions may be applied after the server has begun its next term.
@@ -237,7 +254,7 @@ fn txns_of_an_earlier_term_do_not_count_against_the_next() {
     let earlier = std::mem::take(&mut *leader.told.proposed.lock());
     leader.pipeline().stop_serving();
     leader.pipeline().lead(Epoch(2));
-    leader.pipeline().submit_empty();
+    leader.pipeline().stages.prepare_empty();
     let outstanding = |server: &Server| server.pipeline().outstanding();
     leader.deliver(&earlier[0]);
     assert_eq!(outstanding(&leader), 1);

@@ -7,16 +7,11 @@ use base::ids::{Epoch, Zxid};
 use config::GroupCommitSettings;
 use proto::Txn;
 use proto::client::MultiHeader;
+use storage::Log;
 use storage::testing::SmallDisk;
-use storage::{Headroom, Log, StorageConfig};
 
 use super::member::Server;
 use super::*;
-
-pub(super) fn stores(dir: &std::path::Path) -> (Log, storage::StateStore) {
-    let (store, _) = storage::open(&StorageConfig::new(dir)).unwrap();
-    (store.log, store.state)
-}
 
 /// Runs the sync thread for the duration of `work`. Returns the zxids in the log afterwards.
 fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
@@ -24,9 +19,9 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     let (log, _state) = stores(dir.path());
     let handle = log.handle();
     std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
+        scope.spawn(|| rig.pipeline.stages.sync.run(log).unwrap());
         let _stop = Stop(&rig.pipeline);
-        rig.pipeline.sync.await_disk();
+        rig.pipeline.stages.sync.await_disk();
         work();
     });
     let mut reader = handle.read_from(Zxid(1));
@@ -35,29 +30,6 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
         zxids.push(zxid.0);
     }
     zxids
-}
-
-/// Stops the sync thread on drop, so that a failing test does not hang.
-pub(super) struct Stop<'a>(pub &'a Pipeline);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.sync.stop();
-    }
-}
-
-/// Opens a session and consumes the connect response, which may arrive some time after the phase changes.
-pub(super) fn opened(rig: &Rig) -> Peer {
-    let peer = rig.peer();
-    rig.send(&peer, &connect());
-    wait_until(|| !rig.answers(&peer).is_empty());
-    peer
-}
-
-pub(super) fn wait_until(mut done: impl FnMut() -> bool) {
-    while !done() {
-        std::thread::sleep(Duration::from_micros(100));
-    }
 }
 
 /// So long that another limit always ends the wait.
@@ -94,6 +66,7 @@ fn single_writer_is_flushed_inline() {
         // is not inline.
         let at_once = (0..200).filter(|xid| {
             rig.pipeline
+                .stages
                 .sync
                 .disk
                 .set_usual_latency(Duration::from_micros(10));
@@ -164,8 +137,8 @@ fn stop_drains_accepted_writes() {
     log.append(Zxid(before), &group_of(before, 0)).unwrap();
     let burst: Vec<u8> = (0..1000).flat_map(|x| create(x, "/n-", 2)).collect();
     rig.send(&peer, &burst);
-    rig.pipeline.sync.stop();
-    let log = rig.pipeline.sync.run(log).unwrap();
+    rig.pipeline.stages.sync.stop();
+    let log = rig.pipeline.stages.sync.run(log).unwrap();
     assert_eq!(log.last_zxid(), Zxid(before + 1000));
     assert_eq!(rig.answers(&peer).len(), 1000);
 }
@@ -178,29 +151,17 @@ fn queued_jobs_do_not_run_after_log_error() {
     let mut held = Some(log);
     let place = dir.path().to_owned();
     let fails = move |_: &mut Log| Err(storage::StorageError::Poisoned { place });
-    rig.pipeline.sync.log_job(Box::new(fails));
+    rig.pipeline.stages.sync.log_job(Box::new(fails));
     rig.pipeline
+        .stages
         .sync
         .log_job(Box::new(|_| panic!("it got a log that failed")));
-    assert!(rig.pipeline.sync.write_one(&mut held).is_err());
+    assert!(rig.pipeline.stages.sync.write_one(&mut held).is_err());
     assert!(held.is_none());
-    rig.pipeline.sync.write_one(&mut held).unwrap();
+    rig.pipeline.stages.sync.write_one(&mut held).unwrap();
 }
 
 const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
-
-pub(super) fn leave(rig: &Rig, bytes: i64) {
-    let reserved = 1000;
-    rig.pipeline.prep.disk_space.note(
-        base::time::SessionTime::ZERO,
-        Headroom {
-            bytes,
-            reserved,
-            ..Headroom::default()
-        },
-        None,
-    );
-}
 
 #[test]
 fn nearly_full_disk_still_accepts_deletes() {
@@ -274,15 +235,16 @@ fn a_member_waits_for_space_before_it_gives_up() {
         disk.leave(1 << 20);
         server
             .pipeline()
+            .stages
             .sync
             .poll_free_space(server.log.as_ref().unwrap());
         let zxid = Zxid::new(Epoch(1), 1);
         let bytes = group_of(zxid.0, 1 << 20).split_off(4).into();
-        server.pipeline().sync.append(&[Txn { zxid, bytes }]);
+        server.pipeline().stages.sync.append(&[Txn { zxid, bytes }]);
         let pipeline = server.rig.pipeline.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                wait_until(|| !pipeline.sync.is_busy_for().is_zero());
+                wait_until(|| !pipeline.stages.sync.is_busy_for().is_zero());
                 disk.leave_all();
             });
             server.write();

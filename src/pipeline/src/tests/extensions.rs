@@ -185,7 +185,7 @@ fn extensions_are_not_advertised_unless_all_members_have_them() {
         filter: 0,
     };
     for (reach, known) in [(Reach::Here, true), (Reach::Nowhere, false)] {
-        rig.pipeline.context.rules.extensions.set_reach(reach);
+        rig.pipeline.context().rules.extensions.set_reach(reach);
         rig.send(&peer, &get(1, "/keeper/feature_flags"));
         assert_eq!(rig.answers(&peer), [(1, NO_NODE)]);
         rig.send(&peer, &request(2, OpCode::FILTERED_LIST, &list));

@@ -22,11 +22,15 @@ fn server(session_id_byte: u8, handshake_wait: Duration) -> Server {
         session_timeout_max: millis(HOUR_MS),
         ..settings()
     });
-    server.pipeline().forwarder.set_period(ServingPeriod {
-        epoch: Epoch(1),
-        fenced_since: Some(Epoch(1)),
-        is_relayed: false,
-    });
+    server
+        .pipeline()
+        .stages
+        .forwarder
+        .set_period(ServingPeriod {
+            epoch: Epoch(1),
+            fenced_since: Some(Epoch(1)),
+            is_relayed: false,
+        });
     server
 }
 
@@ -71,7 +75,11 @@ fn proceed(server: &Server, peer: &Peer) {
 
 fn is_contested(leader: &Server, learner: &Server) -> bool {
     let request = learner.upstream.last_revalidation.lock().take().unwrap();
-    leader.pipeline().is_contested(LINK, request)
+    leader
+        .pipeline()
+        .stages
+        .learner_requests()
+        .is_contested(LINK, request)
 }
 
 #[test]
@@ -150,7 +158,7 @@ fn member_that_has_long_been_without_a_leader_refuses_at_once() {
 fn client_that_is_ahead_waits_for_a_zxid_that_is_near() {
     let (mut leader, mut learner, session) = members();
     create_as(&leader, LINK, session, 1, "/early");
-    let proposed = leader.pipeline().prep.prepared().unwrap();
+    let proposed = leader.pipeline().stages.prep.prepared().unwrap();
     assert!(has_ended(&greet(&leader, session, 4000, proposed.next())));
     assert!(has_ended(&greet(
         &learner,
@@ -179,7 +187,10 @@ fn abandoned_handshake_does_not_take_the_session_back() {
     std::thread::sleep(Duration::from_millis(5));
     greet(&leader, session, 4000, Zxid::ZERO);
     assert!(is_contested(&leader, &learner));
-    learner.pipeline().contested(session);
+    learner
+        .pipeline()
+        .stages
+        .revalidated(session, Validity::Contested);
     assert!(has_ended(&abandoned));
     assert!(
         abandoned.wire.0.lock().is_empty(),
@@ -190,14 +201,18 @@ fn abandoned_handshake_does_not_take_the_session_back() {
 #[test]
 fn client_that_moves_twice_in_quick_succession_is_served() {
     let (leader, learner, session) = members();
-    assert!(
-        leader
-            .pipeline()
-            .revalidate_remote(LinkId(8), session, millis(HOUR_MS), Some(3))
-    );
+    assert!(leader.pipeline().stages.learner_requests().revalidate(
+        LinkId(8),
+        session,
+        millis(HOUR_MS),
+        Some(3)
+    ));
     let peer = greet(&learner, session, HOUR_MS, Zxid::ZERO);
     assert!(is_contested(&leader, &learner));
-    learner.pipeline().contested(session);
+    learner
+        .pipeline()
+        .stages
+        .revalidated(session, Validity::Contested);
     proceed(&learner, &peer);
     assert!(!is_contested(&leader, &learner));
     learner.pipeline().revalidated(session, true);

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::memory::{Account, MemoryBudget};
+use connection::flow::Blocked;
 use proto::client::MultiHeader;
 
 use super::*;
-use crate::flow::Blocked;
 
 const VALUE_BYTES: usize = 100_000;
 
@@ -49,17 +49,17 @@ impl Reader {
     fn send(rig: &Rig, mut requests: &[u8]) -> Reader {
         let socket = Socket::default();
         let remote = "127.0.0.1:1000".parse().unwrap();
-        let connections = &rig.pipeline.connections;
+        let connections = &rig.pipeline.connections();
         let sink = Box::new(socket.clone());
         let client = connections.add(remote, Vec::new(), sink, Arc::default());
-        rig.pipeline.receive(&client, &connect(), None);
+        rig.pipeline.receive_unpaced(&client, &connect());
         rig.disk();
         let reader = Reader { client, socket };
         reader.drain(100);
         while !requests.is_empty() {
             let consumed = rig
                 .pipeline
-                .receive(&reader.client, requests, None)
+                .receive_unpaced(&reader.client, requests)
                 .consumed;
             requests = &requests[consumed..];
             if reader.client.blocked() == Some(Blocked::OutputMemory) {

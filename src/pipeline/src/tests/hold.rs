@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
 use base::time::{SessionTime, millis};
+use connection::flow::Blocked;
 use datatree::ops::keeper::Reach;
 
 use super::member::{LINK, Server, client_of, has_ended};
 use super::*;
-use crate::flow::Blocked;
 use crate::forward::ServingPeriod;
 
 const EVENT: i32 = -1;
@@ -29,11 +29,15 @@ impl std::task::Wake for Wakes {
 /// Lets the server take both the leader before the next election and the one after it for Ferrokeeper's.
 fn expect_fences(server: &Server) {
     for epoch in [Epoch(1), Epoch(2)] {
-        server.pipeline().forwarder.set_period(ServingPeriod {
-            epoch,
-            fenced_since: Some(Epoch(1)),
-            is_relayed: false,
-        });
+        server
+            .pipeline()
+            .stages
+            .forwarder
+            .set_period(ServingPeriod {
+                epoch,
+                fenced_since: Some(Epoch(1)),
+                is_relayed: false,
+            });
     }
 }
 
@@ -46,7 +50,7 @@ fn learner_with_client() -> (Server, Server, Peer) {
 }
 
 fn is_held(server: &Server, peer: &Peer) -> bool {
-    let received = server.pipeline().receive(&peer.client, &ping(), None);
+    let received = server.pipeline().receive_unpaced(&peer.client, &ping());
     (received.consumed, received.blocked) == (0, Some(Blocked::Quorum))
 }
 
@@ -78,7 +82,7 @@ fn renew(server: &Server) {
     let contact = server.pipeline().now() + Duration::from_secs(3600);
     server
         .pipeline()
-        .context
+        .connections()
         .gate
         .set_quorum_contact(Some(contact));
 }
@@ -97,7 +101,7 @@ fn requests_wait_for_the_next_role_which_wakes_the_connection() {
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert_eq!(peer.client.next(&waker, true), Next::Read);
     assert!(responds(&learner, &peer));
-    let metrics = &learner.pipeline().stats.metrics;
+    let metrics = &learner.pipeline().context().stats.metrics;
     assert_eq!(metrics.election_held_connections.get(), 1);
     assert_eq!(metrics.election_closed_connections.get(), 0);
 }
@@ -112,16 +116,16 @@ fn pause_for_a_hand_over_holds_new_requests_and_completes_the_others() {
     peer.client.flush();
     peer.wire.0.lock().clear();
     leader.rig.send(&peer, &create(1, "/a", 0));
-    let last = leader.pipeline().pause_prep();
+    let last = leader.pipeline().stages.pause_prep();
     assert!(is_held(&leader, &peer));
     assert_eq!(leader.commit().last().map(|txn| txn.zxid), last);
     assert_eq!(leader.rig.answers(&peer), [(1, OK)]);
-    leader.pipeline().resume_prep();
+    leader.pipeline().stages.resume_prep();
     assert!(responds(&leader, &peer));
 
-    leader.pipeline().pause_prep();
+    leader.pipeline().stages.pause_prep();
     leader.pipeline().hold_clients();
-    leader.pipeline().resume_prep();
+    leader.pipeline().stages.resume_prep();
     assert!(is_held(&leader, &peer));
     leader.pipeline().learn(Epoch(2));
     assert!(responds(&leader, &peer));
@@ -160,10 +164,7 @@ fn held_session_is_reported_to_the_new_leader() {
     assert!(responds(&learner, &peer));
     learner.pipeline().hold_clients();
     learner.pipeline().learn(Epoch(2));
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 4000)]
-    );
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 4000)]);
 }
 
 #[test]
@@ -172,16 +173,13 @@ fn change_of_role_is_no_sign_of_life() {
     let pipeline = learner.pipeline();
     let session = peer.client.session().unwrap();
     assert!(responds(&learner, &peer));
-    pipeline.forwarder.take_touched();
+    pipeline.stages.forwarder.take_touched();
     pipeline.hold_clients();
     pipeline.learn(Epoch(2));
     member::rejoin_after_contact(pipeline, session.touched_at());
-    assert_eq!(
-        pipeline.forwarder.take_touched_timeouts(),
-        [(session.id, 4000)]
-    );
+    assert_eq!(pipeline.take_touched_timeouts(), [(session.id, 4000)]);
     member::rejoin_after_contact(pipeline, session.touched_at() + millis(1));
-    assert_eq!(pipeline.forwarder.take_touched_timeouts(), []);
+    assert_eq!(pipeline.take_touched_timeouts(), []);
 }
 
 #[test]
@@ -189,13 +187,18 @@ fn member_that_rides_out_a_silence_reads_while_its_lease_lasts() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
     renew(&learner);
-    pipeline.context.gate.extend_hold(Duration::from_secs(600));
+    pipeline
+        .connections()
+        .gate
+        .extend_hold(Duration::from_secs(600));
     pipeline.hold_clients();
-    pipeline.close_overdue_at(pipeline.now() + millis(9000));
+    pipeline
+        .stages
+        .close_overdue_at(pipeline.now() + millis(9000));
     assert!(responds(&learner, &peer));
     learner.rig.send(&peer, &[ping(), get(1, "/")].concat());
     assert_eq!(learner.rig.answers(&peer), [(PING, OK), (1, OK)]);
-    pipeline.context.gate.set_contact_age(STALE);
+    pipeline.connections().gate.set_contact_age(STALE);
     assert!(is_held(&learner, &peer));
 }
 
@@ -209,7 +212,7 @@ fn read_during_a_hold_overtakes_nothing() {
     assert!(is_held(&learner, &writer));
     for held in [create(2, "/b", 0), member::sync(2), close(2)] {
         let input = [get(1, "/"), held, get(3, "/")].concat();
-        let receive = |input| learner.pipeline().receive(&idle.client, input, None);
+        let receive = |input| learner.pipeline().receive_unpaced(&idle.client, input);
         let rest = receive(&input[receive(&input).consumed..]);
         assert_eq!((rest.consumed, rest.blocked), (0, Some(Blocked::Quorum)));
         assert_eq!(learner.rig.answers(&idle), [(1, OK)]);
@@ -220,22 +223,22 @@ fn read_during_a_hold_overtakes_nothing() {
 fn connection_whose_leases_all_arrive_too_late_is_closed() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
-    pipeline.context.gate.set_contact_age(STALE);
+    pipeline.connections().gate.set_contact_age(STALE);
     assert!(is_held(&learner, &peer));
-    let now = pipeline.context.gate.contact() + STALE;
-    pipeline.close_overdue_at(now);
+    let now = pipeline.connections().gate.contact() + STALE;
+    pipeline.stages.close_overdue_at(now);
     assert!(!has_ended(&peer));
     // Three leases later, the contact is just as old.
     let mut state = peer.client.state();
     state.lease_lapsed_at = Some(state.lease_lapsed_at.unwrap() - millis(3000));
     drop(state);
-    pipeline.close_overdue_at(now);
+    pipeline.stages.close_overdue_at(now);
     assert!(has_ended(&peer));
 }
 
 #[test]
 fn distant_member_grants_a_timeout_that_its_lease_can_cover() {
-    let gate = crate::flow::gate::Gate::new(base::time::Clock::start());
+    let gate = connection::flow::gate::Gate::new(base::time::Clock::start());
     let contact = SessionTime::ZERO;
     std::thread::sleep(Duration::from_millis(700));
     gate.set_quorum_contact(Some(contact));
@@ -295,11 +298,11 @@ fn local_sessions_survive_with_and_without_a_connection() {
 fn held_connection_is_closed_under_a_java_leader() {
     let (_, learner, peer) = learner_with_client();
     learner.pipeline().hold_clients();
-    let forwarder = &learner.pipeline().forwarder;
+    let forwarder = &learner.pipeline().stages.forwarder;
     forwarder.set_period(ServingPeriod::default());
     learner.pipeline().learn(Epoch(2));
     assert!(has_ended(&peer));
-    let metrics = &learner.pipeline().stats.metrics;
+    let metrics = &learner.pipeline().context().stats.metrics;
     assert_eq!(metrics.election_closed_connections.get(), 1);
 }
 
@@ -307,13 +310,13 @@ fn held_connection_is_closed_under_a_java_leader() {
 fn connection_is_closed_after_a_third_of_its_timeout() {
     let (_, learner, peer) = learner_with_client();
     let pipeline = learner.pipeline();
-    assert_eq!(pipeline.close_overdue_at(FAR_FUTURE), None);
+    assert_eq!(pipeline.stages.close_overdue_at(FAR_FUTURE), None);
     let before = pipeline.now();
     pipeline.hold_clients();
     let after = pipeline.now();
-    pipeline.close_overdue_at(before + millis(1300));
+    pipeline.stages.close_overdue_at(before + millis(1300));
     assert!(!has_ended(&peer));
-    assert_eq!(pipeline.close_overdue_at(after + millis(1334)), None);
+    assert_eq!(pipeline.stages.close_overdue_at(after + millis(1334)), None);
     assert!(has_ended(&peer));
 }
 
@@ -324,7 +327,7 @@ fn lease_holds_requests_events_and_queued_responses() {
     let requests = [create(2, "/a", 0), get(3, "/a")].concat();
     learner.rig.send(&peer, &requests);
     learner.pass_on(LINK, &leader);
-    learner.pipeline().context.gate.set_contact_age(STALE);
+    learner.pipeline().connections().gate.set_contact_age(STALE);
     learner.follow(&leader.commit());
     assert_eq!(learner.rig.answers(&peer), []);
     assert_eq!(peer.client.next(Waker::noop(), false), Next::Hold);
@@ -338,7 +341,7 @@ fn lease_holds_requests_events_and_queued_responses() {
 #[test]
 fn leader_without_a_lease_responds_to_no_handshake() {
     let (leader, _, peer) = learner_with_client();
-    leader.pipeline().context.gate.set_contact_age(STALE);
+    leader.pipeline().connections().gate.set_contact_age(STALE);
     for session in [peer.client.session().unwrap().id, SessionId(77)] {
         let other = leader.rig.peer();
         leader.rig.send(&other, &greeting(session, 4000, false));
@@ -351,7 +354,7 @@ fn leader_without_a_lease_responds_to_no_handshake() {
 fn read_only_mode_closes_connections_at_both_ends() {
     let (_, learner) = local::leader_and_learner(true);
     let (held, _) = local::client_of(&learner);
-    learner.pipeline().context.gate.set_contact_age(STALE);
+    learner.pipeline().connections().gate.set_contact_age(STALE);
     learner.pipeline().hold_clients();
     learner.pipeline().serve_read_only();
     assert!(has_ended(&held));
@@ -365,7 +368,7 @@ fn read_only_mode_closes_connections_at_both_ends() {
     learner.pipeline().hold_clients();
     assert!(has_ended(&reader));
     learner.pipeline().learn(Epoch(2));
-    assert_eq!(learner.pipeline().local_session_count(), 0);
+    assert_eq!(learner.pipeline().context().local_session_count(), 0);
 }
 
 #[test]
@@ -375,7 +378,12 @@ fn users_of_extensions_are_closed_if_the_new_leader_lacks_them() {
     extended.client.is_extended.store(true, Ordering::Relaxed);
     for (epoch, reach) in [(2, Reach::Everywhere), (3, Reach::Nowhere)] {
         learner.pipeline().hold_clients();
-        learner.pipeline().rules().extensions.set_reach(reach);
+        learner
+            .pipeline()
+            .context()
+            .rules
+            .extensions
+            .set_reach(reach);
         learner.pipeline().learn(Epoch(epoch));
         assert_eq!(has_ended(&extended), reach == Reach::Nowhere);
         assert!(!has_ended(&plain));
@@ -391,7 +399,7 @@ fn configuration_that_changes_without_a_transaction_closes_connections() {
             ..Default::default()
         };
         learner.pipeline().hold_clients();
-        learner.pipeline().set_configuration(&membership);
+        learner.pipeline().stages.set_configuration(&membership);
         learner.pipeline().learn(Epoch(epoch));
         assert_eq!(has_ended(&peer), version != 0);
     }

@@ -84,7 +84,7 @@ fn local_session_either_expires_or_is_upgraded() {
             seed,
             vec![
                 Box::new(move || {
-                    pipeline.receive(&client.client, &create(1, "/e", EPHEMERAL), None);
+                    pipeline.receive_unpaced(&client.client, &create(1, "/e", EPHEMERAL));
                 }),
                 Box::new(move || expiring.session_tracker().check_sessions(FAR_FUTURE)),
             ],
@@ -123,7 +123,7 @@ fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
             Box::new(move || {
                 rig.send(&peer, &greeting(session, 4000, false));
                 rig.connect_responses(&peer);
-                rig.pipeline.receive(&peer.client, &get(2, "/lock"), None);
+                rig.pipeline.receive_unpaced(&peer.client, &get(2, "/lock"));
             })
         };
         interleave(seed, peers.iter().map(resume).collect());
@@ -151,7 +151,7 @@ fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
             seed,
             vec![
                 Box::new(move || {
-                    pipeline.receive(&client.client, &shorter, None);
+                    pipeline.receive_unpaced(&client.client, &shorter);
                 }),
                 Box::new(move || expiring.session_tracker().check_sessions(FAR_FUTURE)),
             ],
@@ -171,7 +171,7 @@ fn a_local_session_that_is_closed_while_it_is_resumed_leaves_no_connection() {
             let pipeline = learner.rig.pipeline.clone();
             let client = peer.client.clone();
             Box::new(move || {
-                pipeline.receive(&client, &frame, None);
+                pipeline.receive_unpaced(&client, &frame);
             })
         };
         let resume = greeting(session.id, session.timeout().millis_i32(), false);

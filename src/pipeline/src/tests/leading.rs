@@ -102,11 +102,12 @@ fn moved_session_cannot_write_on_old_server() {
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
     let elsewhere = LinkId(8);
-    assert!(
-        leader
-            .pipeline()
-            .revalidate_remote(elsewhere, session, millis(4000), None)
-    );
+    assert!(leader.pipeline().stages.learner_requests().revalidate(
+        elsewhere,
+        session,
+        millis(4000),
+        None
+    ));
     create_as(&leader, elsewhere, session, 5, "/new");
     learner.rig.send(&peer, &create(1, "/old", 0));
     learner.pass_on(LINK, &leader);
@@ -182,11 +183,12 @@ fn moved_session_cannot_read_on_leader() {
     leader.rig.send(&peer, &get(1, "/a"));
     assert_eq!(leader.rig.answers(&peer), [(1, NO_NODE)]);
     let session = peer.client.session().unwrap().id;
-    assert!(
-        leader
-            .pipeline()
-            .revalidate_remote(LINK, session, millis(4000), None)
-    );
+    assert!(leader.pipeline().stages.learner_requests().revalidate(
+        LINK,
+        session,
+        millis(4000),
+        None
+    ));
     leader.rig.send(&peer, &get(2, "/a"));
     assert!(leader.rig.answers(&peer).is_empty());
     assert!(has_ended(&peer));
@@ -198,7 +200,7 @@ fn zookeeper_1277_epoch_ends_before_zxid_counter_overflows() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
-    let last = leader.pipeline().prep.end_epoch_after(1);
+    let last = leader.pipeline().stages.prep.end_epoch_after(1);
     let writes = [create(1, "/a", 0), create(2, "/b", 0), create(3, "/c", 0)];
     leader.rig.send(&peer, &writes.concat());
     leader.write();
@@ -276,11 +278,11 @@ fn leader_serves_off_rejects_clients() {
         has_ended(&peer)
     };
     server.pipeline().lead(Epoch(1));
-    assert!(!server.pipeline().context.serves_clients());
+    assert!(!server.pipeline().context().serves_clients());
     assert!(turned_away());
     server.pipeline().stop_serving();
     server.pipeline().learn(Epoch(2));
-    assert!(server.pipeline().context.serves_clients());
+    assert!(server.pipeline().context().serves_clients());
     assert!(!turned_away());
 }
 
@@ -297,7 +299,7 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
         version: -1,
     };
     for xid in 1..=34 {
-        assert!(!leader.pipeline().context.limits.admission.is_full());
+        assert!(!leader.pipeline().connections().limits.admission.is_full());
         leader
             .rig
             .send(&peer, &request(xid, OpCode::SET_DATA, &record));
@@ -305,11 +307,11 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
             leader.write();
         }
     }
-    assert!(leader.pipeline().context.limits.admission.is_full());
+    assert!(leader.pipeline().connections().limits.admission.is_full());
     // Commit part of a group first.
     let second = leader.told.proposed.lock()[1].clone();
     leader.deliver(&second);
-    assert!(!leader.pipeline().context.limits.admission.is_full());
+    assert!(!leader.pipeline().connections().limits.admission.is_full());
     leader.commit();
     assert_eq!(leader.pipeline().outstanding_bytes(), 0);
 }

@@ -93,8 +93,8 @@ fn syncs_complete_in_order_after_earlier_writes() {
         .lock()
         .retain(|r| r.2 != OpCode::SYNC);
     let answer = |learner: &Server| {
-        assert_eq!(learner.pipeline().forwarder.sync_answered(), None);
-        learner.pipeline().synced();
+        assert_eq!(learner.pipeline().stages.forwarder.sync_answered(), None);
+        learner.pipeline().stages.synced();
     };
     answer(&learner);
     assert!(learner.rig.answers(&peer).is_empty());
@@ -162,16 +162,17 @@ fn touched_sessions_are_reported_once() {
         .rig
         .send(&peer, &[get(1, "/"), get(2, "/")].concat());
     learner.rig.send(&peer, &get(3, "/"));
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 4000)]
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 4000)]);
+    assert!(
+        learner
+            .pipeline()
+            .stages
+            .forwarder
+            .take_touched()
+            .is_empty()
     );
-    assert!(learner.pipeline().forwarder.take_touched().is_empty());
     learner.rig.send(&peer, &get(4, "/"));
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 4000)]
-    );
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 4000)]);
 }
 
 #[test]
@@ -187,10 +188,7 @@ fn late_create_session_keeps_new_timeout() {
     learner.pipeline().revalidated(id, true);
     learner.follow(&beginning);
     learner.rig.send(&peer, &ping());
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 20_000)]
-    );
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 20_000)]);
 }
 
 /// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
@@ -203,15 +201,9 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     learner.rig.send(&old, &ping());
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 4000)]
-    );
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 4000)]);
     learner.pipeline().revalidated(id, true);
-    assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
-        [(id, 20_000)]
-    );
+    assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 20_000)]);
 }
 
 #[test]
@@ -224,9 +216,9 @@ fn renegotiated_timeout_is_reported_to_each_leader() {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
     pipeline.revalidated(id, true);
-    pipeline.forwarder.take_touched();
+    pipeline.stages.forwarder.take_touched();
     member::rejoin_after_contact(pipeline, pipeline.now() + millis(1));
-    assert_eq!(pipeline.forwarder.take_touched_timeouts(), [(id, 20_000)]);
+    assert_eq!(pipeline.take_touched_timeouts(), [(id, 20_000)]);
 }
 
 #[test]
@@ -237,14 +229,14 @@ fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     pipeline
         .sessions()
         .track_created(id, millis(4000), SessionTime::ZERO);
-    let forwarder = &pipeline.forwarder;
+    let forwarder = &pipeline.stages.forwarder;
     let observer = base::ids::LinkId(99);
     forwarder.revalidate_for_observer(observer, id, millis(20_000), || {});
     pipeline.revalidated(id, true);
     pipeline
         .session_tracker()
         .touch_remote(LINK, id, millis(4000), Duration::ZERO);
-    assert_eq!(forwarder.take_touched_timeouts(), [(id, 20_000)]);
+    assert_eq!(pipeline.take_touched_timeouts(), [(id, 20_000)]);
 }
 
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
@@ -259,7 +251,7 @@ fn session_closed_during_revalidation_is_not_resumed() {
     let valid = learner.rig.peer();
     learner.rig.send(&late, &greeting(id, 4000, false));
     learner.rig.send(&valid, &greeting(other_id, 4000, false));
-    let upstream = &learner.pipeline().forwarder;
+    let upstream = &learner.pipeline().stages.forwarder;
     upstream.revalidate_for_observer(LINK, id, millis(4000), || {});
     learner.rig.send(&old, &close(1));
     learner.pass_on(LINK, &leader);
@@ -286,7 +278,7 @@ fn a_learner_forgets_sessions_that_ended() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
-    learner.pipeline().forwarder.take_touched();
+    learner.pipeline().stages.forwarder.take_touched();
     learner
         .pipeline()
         .session_tracker()
@@ -348,15 +340,15 @@ fn forwarded_bytes_are_bounded() {
     let frames: Vec<u8> = (1..=40).flat_map(write).collect();
     let pipeline = learner.pipeline();
     let mut taken = 0;
-    while !pipeline.context.limits.admission.is_full() {
-        let received = pipeline.receive(&peer.client, &frames[taken..], None);
+    while !pipeline.connections().limits.admission.is_full() {
+        let received = pipeline.receive_unpaced(&peer.client, &frames[taken..]);
         taken += received.consumed;
     }
     assert!((32 << 20..35 << 20).contains(&taken), "{taken}");
     pipeline.disconnect(&peer.client);
-    assert!(pipeline.context.limits.admission.is_full());
+    assert!(pipeline.connections().limits.admission.is_full());
     pipeline.stop_serving();
-    assert!(!pipeline.context.limits.admission.is_full());
+    assert!(!pipeline.connections().limits.admission.is_full());
 }
 
 /// The zxid in a read response to a client that reconnects having seen `seen`.

@@ -1,6 +1,9 @@
 //! Limits on the resources that one connection can use.
 
 use base::ids::Zxid;
+use connection::flow::Blocked;
+use connection::flow::pacer::Grants;
+use connection::flow::scheduler::CpuShare;
 use proto::client::{
     AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
     MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
@@ -9,9 +12,6 @@ use proto::quorum::{ForwardedRequest, QuorumPacket};
 
 use super::member::{LINK, Server, client_of};
 use super::*;
-use crate::flow::Blocked;
-use crate::flow::pacer::Grants;
-use crate::flow::scheduler::CpuShare;
 
 fn identify(user: &str) -> Vec<u8> {
     let record = AuthPacket {
@@ -65,7 +65,7 @@ fn receive_with(rig: &Rig, peer: &Peer, input: &[u8], cpu: CpuShare) -> crate::R
         cpu,
         ..Grants::default()
     };
-    rig.pipeline.receive(&peer.client, input, Some(&mut grants))
+    rig.pipeline.receive(&peer.client, input, &mut grants)
 }
 
 /// Whether the request has to wait while other slow work is queued on its thread.
@@ -169,7 +169,7 @@ fn expensive_reads_are_not_queued_behind_a_write() {
     };
     let counts = request(2, OpCode::GET_ALL_CHILDREN_NUMBER, &count).repeat(100);
     let burst = [create(1, "/a", 0), counts].concat();
-    rig.pipeline.receive(&peer.client, &burst, None);
+    rig.pipeline.receive_unpaced(&peer.client, &burst);
     assert_eq!(peer.client.queued(), 1, "the write");
 }
 
@@ -184,17 +184,17 @@ fn large_syncs_trigger_backpressure() {
     };
     let long = request(1, OpCode::SYNC, &long);
     let pipeline = learner.pipeline();
-    let received = pipeline.receive(&peer.client, &long.repeat(20), None);
+    let received = pipeline.receive_unpaced(&peer.client, &long.repeat(20));
     assert_eq!(received.consumed, 3 * long.len());
     let under_way = || pipeline.outstanding_bytes();
     assert!(under_way() > 1_200_000);
     for _ in 0..3 {
-        pipeline.forwarder.sync_answered();
-        pipeline.synced();
+        pipeline.stages.forwarder.sync_answered();
+        pipeline.stages.synced();
     }
     assert_eq!(learner.rig.answers(&peer), [(1, OK); 3]);
     assert_eq!(under_way(), 0);
-    let received = pipeline.receive(&peer.client, &long, None);
+    let received = pipeline.receive_unpaced(&peer.client, &long);
     assert_eq!(received.consumed, long.len());
 }
 
@@ -206,7 +206,7 @@ fn send_in_pieces(rig: &Rig, peer: &Peer, bytes: &[u8]) -> usize {
     for piece in bytes.chunks(1000) {
         unread.extend_from_slice(piece);
         while !unread.is_empty() && unread.len() >= wanted {
-            let received = rig.pipeline.receive(&peer.client, &unread, None);
+            let received = rig.pipeline.receive_unpaced(&peer.client, &unread);
             unread.drain(..received.consumed);
             wanted = received.wanted;
         }
@@ -229,7 +229,7 @@ fn oversized_request_closes_connection() {
     for op in [OpCode::SET_DATA, OpCode::MULTI_READ] {
         let peer = rig.connected();
         let frame = request(1, op, &vec![0i32; 1 << 19]);
-        rig.pipeline.receive(&peer.client, &frame, None);
+        rig.pipeline.receive_unpaced(&peer.client, &frame);
         assert!(!peer.client.state().is_open());
         assert_eq!(rig.answers(&peer), []);
     }
@@ -291,7 +291,7 @@ fn discarded_bytes_are_not_parsed_as_a_frame() {
     let peer = clickhouse(&rig);
     let mut frame = request(1, OpCode::SET_DATA, &vec![0i32; 5000]);
     frame[..4].copy_from_slice(&(2u32 << 20).to_be_bytes());
-    let received = rig.pipeline.receive(&peer.client, &frame, None);
+    let received = rig.pipeline.receive_unpaced(&peer.client, &frame);
     assert_eq!((received.consumed, received.wanted), (frame.len(), 0));
 }
 
@@ -300,7 +300,7 @@ fn only_the_beginning_of_an_oversized_request_is_buffered() {
     let rig = Rig::new();
     let peer = rig.connected();
     let beginning = (100u32 << 20).to_be_bytes();
-    let received = rig.pipeline.receive(&peer.client, &beginning, None);
+    let received = rig.pipeline.receive_unpaced(&peer.client, &beginning);
     assert_eq!(received.consumed, 0);
     assert!(received.wanted < 5000, "{}", received.wanted);
 }
@@ -312,7 +312,7 @@ fn huge_or_essential_oversized_request_closes_connection() {
         let peer = clickhouse(&rig);
         let mut frame = request(1, op, &vec![0i32; 5000]);
         frame[..4].copy_from_slice(&length.to_be_bytes());
-        rig.pipeline.receive(&peer.client, &frame, None);
+        rig.pipeline.receive_unpaced(&peer.client, &frame);
         peer.client.state().is_open()
     };
     assert!(begin(OpCode::SET_DATA, 100 << 20));
@@ -321,7 +321,7 @@ fn huge_or_essential_oversized_request_closes_connection() {
     assert!(!begin(OpCode::AUTH, 2 << 20));
     // The length prefix alone is enough to close the connection.
     let peer = rig.connected();
-    rig.pipeline.receive(&peer.client, b"ruok", None);
+    rig.pipeline.receive_unpaced(&peer.client, b"ruok");
     assert!(!peer.client.state().is_open());
 }
 
@@ -405,40 +405,6 @@ fn a_quota_that_is_malformed_or_has_no_path_is_refused() {
 }
 
 #[test]
-fn znodes_near_client_limit_are_reported() {
-    let rig = Rig::new();
-    let peer = rig.connected();
-    let data = SetDataRequest {
-        path: Text::from("/data"),
-        data: Buffer::from(&[1; 900_000][..]),
-        version: -1,
-    };
-    rig.send(&peer, &create(1, "/data", 0));
-    rig.send(&peer, &request(2, OpCode::SET_DATA, &data));
-    rig.send(&peer, &create(3, "/list", 0));
-    for child in 0..4000 {
-        let path = format!("/list/{child:0200}");
-        rig.send(&peer, &create(4, path.leak(), 0));
-        rig.disk();
-    }
-    rig.pipeline.scan_large_nodes();
-    let found = rig.pipeline.large_nodes.found();
-    let named = found
-        .named
-        .iter()
-        .map(|one| (&*one.path, one.has_long_list));
-    assert_eq!(found.count, 2);
-    assert_eq!(
-        named.collect::<Vec<_>>(),
-        [("/data", false), ("/list", true)]
-    );
-    rig.send(&peer, &delete(5, "/data"));
-    rig.disk();
-    rig.pipeline.scan_large_nodes();
-    assert_eq!(rig.pipeline.large_nodes.found().count, 1);
-}
-
-#[test]
 fn learner_limits_short_but_expensive_requests() {
     let multi = |op, frame: &[u8], parts| {
         framed(|out| {
@@ -488,7 +454,7 @@ fn learner_limits_short_but_expensive_requests() {
         learner
             .rig
             .send(&peer, &identify(&format!("{}:secret", "u".repeat(10_000))));
-        while !learner.pipeline().context.limits.admission.is_full() {
+        while !learner.pipeline().connections().limits.admission.is_full() {
             learner.rig.send(&peer, &costly);
             assert!(learner.pipeline().outstanding() < 100);
         }
@@ -511,7 +477,10 @@ fn a_filtered_list_behind_a_write_stays_in_the_input() {
     };
     rig.send(&peer, &create(1, "/a", 0));
     let list = request(2, OpCode::FILTERED_LIST, &list);
-    assert_eq!(rig.pipeline.receive(&peer.client, &list, None).consumed, 0);
+    assert_eq!(
+        rig.pipeline.receive_unpaced(&peer.client, &list).consumed,
+        0
+    );
     assert_eq!(peer.client.next(Waker::noop(), true), Next::Pause);
 }
 
@@ -569,7 +538,7 @@ fn forwarded_syncs_stay_charged_after_disconnect() {
     learner.rig.send(&peer, &super::member::sync(1));
     learner.pipeline().disconnect(&peer.client);
     assert_ne!(learner.pipeline().outstanding_bytes(), 0);
-    learner.pipeline().forwarder.sync_answered();
+    learner.pipeline().stages.forwarder.sync_answered();
     assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }
 
@@ -589,7 +558,7 @@ fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
         let mut learner = Server::learner();
         let peer = client_of(&mut learner, &mut leader);
         let mut sent = 0;
-        while !learner.pipeline().context.limits.admission.is_full() {
+        while !learner.pipeline().connections().limits.admission.is_full() {
             learner.rig.send(&peer, &multi);
             sent += 1;
         }

@@ -96,14 +96,14 @@ fn a_session_begins_without_a_transaction() {
         let (peer, session) = client_of(server);
         server.rig.send(&peer, &get(1, "/"));
         assert_eq!(server.rig.answers(&peer), [(1, OK)]);
-        let prepared = server.pipeline().prep.prepared();
+        let prepared = server.pipeline().stages.prep.prepared();
         assert!(prepared.is_none_or(|last| last.counter() == 0));
-        assert_eq!(server.pipeline().local_session_count(), 1);
+        assert_eq!(server.pipeline().context().local_session_count(), 1);
         assert_eq!(
             session.id.0.to_be_bytes()[0],
-            server.pipeline().settings().session_id_byte
+            server.pipeline().context().settings.session_id_byte
         );
-        assert!(server.pipeline().forwarder.take_touched().is_empty());
+        assert!(server.pipeline().stages.forwarder.take_touched().is_empty());
     }
     assert!(sent_up(&learner).is_empty());
 }
@@ -141,7 +141,7 @@ fn ephemeral_upgrades_session_on_learner() {
     learner.rig.send(&peer, &create(8, "/f", EPHEMERAL));
     assert_eq!(sent_up(&learner), [OpCode::CREATE]);
     assert_eq!(
-        learner.pipeline().forwarder.take_touched_timeouts(),
+        learner.pipeline().take_touched_timeouts(),
         [(session.id, 4000)]
     );
 }
@@ -255,7 +255,7 @@ fn local_session_expires_without_txn() {
         .check_sessions(FAR_FUTURE);
     assert!(has_ended(&silent));
     assert!(sent_up(&learner).is_empty());
-    assert_eq!(learner.pipeline().local_session_count(), 0);
+    assert_eq!(learner.pipeline().context().local_session_count(), 0);
     // Only the leader expires a global session.
     assert!(!has_ended(&upgraded) && !session.is_closing());
 }
@@ -275,7 +275,9 @@ fn local_session_resumes_only_on_its_own_server() {
     let knows = |leader: &Server, id| {
         leader
             .pipeline()
-            .revalidate_remote(LINK, id, millis(4000), None)
+            .stages
+            .learner_requests()
+            .revalidate(LINK, id, millis(4000), None)
     };
     assert!(!knows(&leader, session.id));
     let (_own, of_leader) = client_of(&leader);

@@ -1,7 +1,6 @@
 //! A member's pipeline, with a mock quorum and a mock leader that only record their calls.
 
 use std::sync::Weak;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{SessionTime, millis};
@@ -9,19 +8,16 @@ use proto::Txn;
 use proto::additions::piggyback::Revalidate;
 use proto::client::SyncRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use storage::{Log, Purge};
+use storage::Log;
 
 use super::*;
-use crate::commit::Quorum;
-use crate::forward::Forward;
+use crate::ensemble::{Forward, Quorum};
 
 #[derive(Default)]
 pub(super) struct MockQuorum {
     pub(super) proposed: Mutex<Vec<Txn>>,
     pub(super) durable: Mutex<Vec<i64>>,
     pipeline: Weak<Pipeline>,
-    /// Simulates a learner that is catching up from the log.
-    pub(super) needs_log: AtomicBool,
 }
 
 impl leases::Voters for MockQuorum {
@@ -51,7 +47,7 @@ pub(super) fn step_leases(pipeline: &Pipeline, now: SessionTime, input: leases::
         sessions: &mut pipeline.session_tracker(),
         out: &mut Vec::new(),
     };
-    pipeline.context.leases.lock().step(input, &mut ctx);
+    pipeline.context().leases.lock().step(input, &mut ctx);
 }
 
 /// A learner reports its touches at that time, gets a lease for the report, and rejoins.
@@ -75,7 +71,7 @@ pub(super) fn rejoin_after_contact(pipeline: &Pipeline, contact: SessionTime) {
 
 impl Quorum for MockQuorum {
     fn propose(&self) {
-        let sync = &self.pipeline.upgrade().unwrap().sync;
+        let sync = &self.pipeline.upgrade().unwrap().stages.sync;
         if let Some((txns, proposal)) = sync.take_proposal() {
             let ends_epoch = txns[0].bytes.is_empty();
             self.proposed.lock().extend(txns);
@@ -91,10 +87,6 @@ impl Quorum for MockQuorum {
 
     fn acknowledges(&self) -> bool {
         true
-    }
-
-    fn may_purge(&self, purge: Purge) -> bool {
-        purge.is_pressing || !self.needs_log.load(Ordering::Relaxed)
     }
 
     fn sync(&self) {}
@@ -120,6 +112,7 @@ impl Forward for Upstream {
         op: OpCode,
         body: &[u8],
         _ids: &[datatree::auth::Id],
+        _joined_at: Zxid,
     ) {
         let request = (session, cxid, op, body.to_vec());
         self.requests.lock().push(request);
@@ -163,7 +156,7 @@ impl Server {
     }
 
     pub(super) fn at(dir: &std::path::Path, settings: Settings) -> Server {
-        let (log, state) = disk::stores(dir);
+        let (log, state) = stores(dir);
         let rig = Rig::of(settings);
         let told = Arc::new(MockQuorum {
             pipeline: Arc::downgrade(&rig.pipeline),
@@ -201,16 +194,16 @@ impl Server {
     /// Does the log writer's pending work.
     pub(super) fn write(&mut self) {
         let pipeline = &*self.rig.pipeline;
-        pipeline.sync.write_all(&mut self.log);
+        pipeline.stages.sync.write_all(&mut self.log);
     }
 
     /// Proposes, logs and commits what the leader has prepared. Returns the proposals.
     pub(super) fn commit(&mut self) -> Vec<Txn> {
         self.write();
         let txns = std::mem::take(&mut *self.told.proposed.lock());
-        for before in self.pipeline().forwarder.take_syncs() {
+        for before in self.pipeline().stages.forwarder.take_syncs() {
             if before.counter() > 0 {
-                self.pipeline().commit.deliver(before).unwrap();
+                self.pipeline().stages.commit.deliver(before).unwrap();
             }
             self.pipeline().synced_here();
         }
@@ -222,13 +215,13 @@ impl Server {
 
     /// Logs and delivers transactions that a leader has committed.
     pub(super) fn follow(&mut self, txns: &[Txn]) {
-        self.pipeline().sync.append(txns);
+        self.pipeline().stages.sync.append(txns);
         self.write();
         self.deliver(txns.last().unwrap());
     }
 
     pub(super) fn deliver(&self, up_to: &Txn) {
-        self.pipeline().commit.deliver(up_to.zxid).unwrap();
+        self.pipeline().stages.commit.deliver(up_to.zxid).unwrap();
     }
 
     /// Passes all of the learner's forwarded requests to the leader.
@@ -242,7 +235,7 @@ impl Server {
         let packets = requests
             .into_iter()
             .map(|(session, cxid, op, body)| forwarded(session, cxid, op, &body));
-        let zxid = self.pipeline().forwarder.joined_at();
+        let zxid = self.pipeline().stages.forwarder.joined_at();
         packets
             .map(|packet| QuorumPacket { zxid, ..packet })
             .collect()
@@ -253,7 +246,8 @@ impl Server {
         let mut time_left = std::time::Duration::from_secs(3600);
         let taken = self
             .pipeline()
-            .remote_requests(link, packets, &mut time_left);
+            .stages
+            .prepare_forwarded(link, packets, &mut time_left);
         assert_eq!(taken.unwrap(), packets.len());
     }
 }

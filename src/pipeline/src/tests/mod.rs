@@ -4,7 +4,6 @@
 
 mod admin;
 mod audit;
-mod checkpoints;
 mod commit;
 mod disk;
 mod events;
@@ -24,7 +23,6 @@ mod read_only;
 mod resend;
 mod roles;
 mod slow_clients;
-mod snapshots;
 mod xid64;
 
 use std::cell::RefCell;
@@ -35,6 +33,8 @@ use std::task::Waker;
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::time::SessionTime;
+use connection::client::{Client, Next, Phase, Sink};
+use context::Settings;
 use datatree::ops::put;
 use datatree::tree::Tree;
 use proto::client::{
@@ -43,9 +43,8 @@ use proto::client::{
 };
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text};
 
-use crate::connection::client::{Client, Next, Phase, Sink};
 use crate::testing::*;
-use crate::{Pipeline, Settings};
+use crate::{Pipeline, Replica, Validity};
 
 /// After every deadline.
 const FAR_FUTURE: SessionTime = SessionTime::from_millis(i64::MAX / 2);

@@ -105,7 +105,7 @@ fn connecting_client_is_paused_only_if_it_sends_more() {
     let peer = rig.peer();
     rig.send(&peer, &connect());
     assert_eq!(peer.client.next(Waker::noop(), false), Next::Read);
-    let early = rig.pipeline.receive(&peer.client, &get(1, "/"), None);
+    let early = rig.pipeline.receive_unpaced(&peer.client, &get(1, "/"));
     assert_eq!(early.consumed, 0);
     assert_eq!(peer.client.next(Waker::noop(), true), Next::Pause);
     rig.disk();
@@ -156,7 +156,7 @@ fn unsent_responses_apply_backpressure() {
     assert_eq!(rig.answers(&peer), [(1, OK), (2, OK)]);
     // Nothing is flushed in between: the second response fills the buffer, so the third request has to wait.
     let burst = [get(3, "/a"), get(4, "/a"), get(5, "/a")].concat();
-    let received = rig.pipeline.receive(&peer.client, &burst, None);
+    let received = rig.pipeline.receive_unpaced(&peer.client, &burst);
     assert_eq!(received.consumed, burst.len() * 2 / 3);
     assert!(burst.len() - received.consumed >= received.wanted);
     assert_eq!(rig.answers(&peer), [(3, OK), (4, OK)]);

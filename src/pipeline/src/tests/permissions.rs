@@ -35,7 +35,13 @@ fn x509_auth_requires_client_certificate() {
     let rig = Rig::new();
     let shown = rig.connected();
     let other = rig.connected();
-    shown.client.state().ids = rig.pipeline.rules().providers.x509_ids("CN=a").into();
+    shown.client.state().ids = rig
+        .pipeline
+        .context()
+        .rules
+        .providers
+        .x509_ids("CN=a")
+        .into();
     for (peer, error) in [(shown, ErrorCode::OK), (other, ErrorCode::AUTH_FAILED)] {
         let before = peer.client.ids();
         rig.send(&peer, &request(-4, OpCode::AUTH, &(0, "x509", "CN=b")));

@@ -1,11 +1,11 @@
 //! Read-only mode of a member without a leader.
 
 use base::ids::Epoch;
+use context::Role;
 use proto::client::ConnectResponse;
 
 use super::member::{Server, has_ended, sync};
 use super::*;
-use crate::role::Role;
 
 /// Returns a read-only server with the ephemeral `/e`, and the id of the global session that owns the ephemeral.
 fn secluded(local_sessions: bool) -> (Server, SessionId) {

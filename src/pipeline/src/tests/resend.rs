@@ -35,12 +35,12 @@ fn look(server: &Server) {
 }
 
 fn lead(server: &Server, period: ServingPeriod) {
-    server.pipeline().forwarder.set_period(period);
+    server.pipeline().stages.forwarder.set_period(period);
     server.pipeline().lead(period.epoch);
 }
 
 fn learn(server: &Server, period: ServingPeriod) {
-    server.pipeline().forwarder.set_period(period);
+    server.pipeline().stages.forwarder.set_period(period);
     server.pipeline().learn(period.epoch);
 }
 
@@ -105,8 +105,11 @@ impl Members {
     }
 
     fn answer_sync(&self) {
-        assert_eq!(self.learner.pipeline().forwarder.sync_answered(), None);
-        self.learner.pipeline().synced();
+        assert_eq!(
+            self.learner.pipeline().stages.forwarder.sync_answered(),
+            None
+        );
+        self.learner.pipeline().stages.synced();
     }
 
     /// Resumes the session at the learner. The fence is forwarded, and the leader has not read the fence yet.
@@ -114,7 +117,12 @@ impl Members {
         let peer = self.learner.rig.peer();
         self.send(&peer, &[greeting(session, 4000, false)]);
         let leader = self.leader.pipeline();
-        assert!(leader.revalidate_remote(LINK, session, millis(4000), Some(1)));
+        assert!(
+            leader
+                .stages
+                .learner_requests()
+                .revalidate(LINK, session, millis(4000), Some(1))
+        );
         self.learner.pipeline().revalidated(session, true);
         self.learner.rig.connect_responses(&peer);
         peer
@@ -123,7 +131,12 @@ impl Members {
     /// Resumes the session at a Java follower. Returns the fence.
     fn move_to_java(&mut self, session: SessionId) -> Vec<Txn> {
         let leader = self.leader.pipeline();
-        assert!(leader.revalidate_remote(OTHER_LINK, session, millis(4000), None));
+        assert!(leader.stages.learner_requests().revalidate(
+            OTHER_LINK,
+            session,
+            millis(4000),
+            None
+        ));
         self.leader.commit()
     }
 }
@@ -190,7 +203,7 @@ fn same_epoch_resends_after_a_sync() {
     assert_eq!(forwarded_ops(&members.learner), [OpCode::SYNC]);
     let overtaking = create(3, "/c", 0);
     let pipeline = members.learner.pipeline();
-    let received = pipeline.receive(&peer.client, &overtaking, None);
+    let received = pipeline.receive_unpaced(&peer.client, &overtaking);
     assert_eq!(received.consumed, 0);
 
     members.learner.follow(&late);
@@ -335,7 +348,12 @@ fn write_is_rejected_if_the_session_moved_within_a_link() {
     let (mut members, peer) = Members::with_client();
     members.send(&peer, &[create(1, "/a", 0)]);
     let leader = members.leader.pipeline();
-    assert!(leader.revalidate_remote(LINK, session_of(&peer), millis(4000), Some(9)));
+    assert!(leader.stages.learner_requests().revalidate(
+        LINK,
+        session_of(&peer),
+        millis(4000),
+        Some(9)
+    ));
     let codes: Vec<i32> = members.commit_all().iter().map(error_of).collect();
     assert_eq!(codes, [ErrorCode::SESSION_MOVED.0]);
 }
@@ -436,11 +454,11 @@ fn fences_leave_the_end_of_the_reserve_for_deletes() {
     let session = session_of(&old);
     members.send(&old, &[create(1, "/a", 0)]);
     members.commit_all();
-    super::disk::leave(&members.learner.rig, 500);
+    super::leave(&members.learner.rig, 500);
     let resumed = members.resume(session);
     assert_eq!(members.commit_all().len(), 1);
     for rig in [&members.leader.rig, &members.learner.rig] {
-        super::disk::leave(rig, 249);
+        super::leave(rig, 249);
         let refused = rig.peer();
         rig.send(&refused, &greeting(session, 4000, false));
         assert!(has_ended(&refused));

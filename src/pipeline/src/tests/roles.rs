@@ -1,18 +1,10 @@
 //! Only a leader or a standalone server prepares transactions, and each transaction completes only its own request.
 
-use std::sync::mpsc::channel;
-
-use base::child_process::in_mount_namespace;
 use base::ids::{Epoch, LinkId, Zxid};
-use base::time::{WallTime, millis};
-use datatree::tree::stored::StoredNode;
-use datatree::tree::{Kind, NewNode};
-use storage::testing::SmallDisk;
+use base::time::millis;
 
-use super::disk::{Stop, opened, stores, wait_until};
 use super::member::{LINK, Server, client_of, create_as, error_of};
 use super::*;
-use crate::role::Role;
 
 #[test]
 fn former_leader_prepares_nothing_and_logs_proposals() {
@@ -33,7 +25,7 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     assert!(!old.pipeline().remove_outdated("/container"));
     old.pipeline().learn(Epoch(2));
     for txn in &sent {
-        old.pipeline().sync.append(std::slice::from_ref(txn));
+        old.pipeline().stages.sync.append(std::slice::from_ref(txn));
         assert!(!old.pipeline().remove_outdated("/container"));
         old.pipeline().session_tracker().check_sessions(FAR_FUTURE);
     }
@@ -43,117 +35,6 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     assert!(old.pipeline().tree().get("/a").is_some());
 }
 
-#[test]
-fn containers_are_not_removed_during_restore() {
-    let dir = tempfile::tempdir().unwrap();
-    let (log, state) = stores(dir.path());
-    let rig = Rig::new();
-    let mut other = Tree::new(true);
-    let acl = other.open_acl();
-    let orphan = NewNode {
-        path: "/lock",
-        data: None,
-        acl,
-        kind: Kind::Ephemeral(SessionId(7)),
-        parent_cversion: -1,
-        zxid: Zxid(1),
-        time: WallTime::ZERO,
-    };
-    other.create(orphan).unwrap();
-    let zxid = Zxid(1000);
-    other.set_last_zxid(zxid);
-    std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
-        let _stop = Stop(&rig.pipeline);
-        rig.pipeline.sync.await_disk();
-        let pipeline = rig.pipeline.clone();
-        let (tell, told) = channel();
-        // This job continues once the restore is queued for the log.
-        rig.pipeline.sync.log_job(Box::new(move |_| {
-            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
-            tell.send(pipeline.remove_outdated("/container")).unwrap();
-            Ok(())
-        }));
-        rig.pipeline.restore(other, Arc::new(state)).unwrap();
-        assert!(!told.recv().unwrap(), "there is nobody to ask");
-        assert_eq!(rig.pipeline.role(), Role::Standalone);
-        let peer = opened(&rig);
-        rig.send(&peer, &create(1, "/a", 0));
-        wait_until(|| rig.answers(&peer) == [(1, OK)]);
-    });
-    assert_eq!(rig.pipeline.tree().last_zxid(), Zxid(zxid.0 + 2));
-    assert!(rig.pipeline.tree().get("/lock").is_none(), "of no session");
-}
-
-/// Servers reject a client that has seen a later zxid, and no session may continue with stale knowledge.
-#[test]
-fn restoring_older_tree_advances_zxid_and_closes_sessions() {
-    let dir = tempfile::tempdir().unwrap();
-    let (log, state) = stores(dir.path());
-    let rig = Rig::new();
-    let mut earlier = Tree::new(true);
-    let at = Zxid(1);
-    earlier.add_session(SessionId(7), millis(4000));
-    earlier.set_last_zxid(at);
-    std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
-        let _stop = Stop(&rig.pipeline);
-        rig.pipeline.sync.await_disk();
-        let peer = opened(&rig);
-        rig.send(&peer, &create(1, "/a", 0));
-        wait_until(|| rig.answers(&peer) == [(1, OK)]);
-        let seen = rig.pipeline.tree().last_zxid();
-        let pipeline = rig.pipeline.clone();
-        let (restored, is_restored) = channel();
-        let (found, finds) = channel();
-        // Block writes until the restore returns: the disk then holds what a restart would find.
-        rig.pipeline.sync.log_job(Box::new(move |_| {
-            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
-            pipeline.sync.log_job(Box::new(move |log| {
-                is_restored.recv().unwrap();
-                found.send(log.last_zxid()).unwrap();
-                Ok(())
-            }));
-            Ok(())
-        }));
-        rig.pipeline.restore(earlier, Arc::new(state)).unwrap();
-        restored.send(()).unwrap();
-        assert!(finds.recv().unwrap() > seen);
-        let tree = rig.pipeline.tree();
-        assert!(tree.applied_zxid() > seen);
-        assert_eq!(tree.session_count(), 0);
-    });
-}
-
-#[test]
-#[ignore = "needs a mount namespace"]
-fn restore_without_disk_space_changes_nothing() {
-    in_mount_namespace(|| {
-        let disk = SmallDisk::mount(30);
-        let (log, state) = stores(disk.dir.path());
-        let rig = Rig::new();
-        let mut other = Tree::new(true);
-        let data = vec![1; 1 << 20];
-        for n in 0..40 {
-            let node = StoredNode {
-                data: Some(&data),
-                ..StoredNode::default()
-            };
-            other.restore_node(&format!("/{n}"), node).unwrap();
-        }
-        std::thread::scope(|scope| {
-            scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
-            let _stop = Stop(&rig.pipeline);
-            rig.pipeline.sync.await_disk();
-            let peer = opened(&rig);
-            let refused = rig.pipeline.restore(other, Arc::new(state));
-            assert!(refused.unwrap_err().to_string().contains("no space"));
-            rig.send(&peer, &create(1, "/a", 0));
-            wait_until(|| rig.answers(&peer) == [(1, OK)]);
-        });
-    });
-}
-
 /// Otherwise a link could seal the open group, queue a job behind it and append more, which would be written first.
 #[test]
 fn queue_stays_locked_between_sealed_check_and_open_group() {
@@ -161,7 +42,9 @@ fn queue_stays_locked_between_sealed_check_and_open_group() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     let pipeline = leader.rig.pipeline.clone();
-    BEFORE_OPEN_GROUP.set(Some(Box::new(move || assert!(pipeline.prep.is_locked()))));
+    BEFORE_OPEN_GROUP.set(Some(Box::new(move || {
+        assert!(pipeline.stages.prep.is_locked())
+    })));
     assert_eq!(leader.commit().len(), 1);
     assert!(BEFORE_OPEN_GROUP.take().is_none(), "it was called");
 }
@@ -178,7 +61,7 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
         create_as(&leader, LINK, session, number, "/a");
     }
     let txns = leader.commit();
-    learner.pipeline().sync.append(&txns);
+    learner.pipeline().stages.sync.append(&txns);
     learner.write();
     let next = Zxid::new(Epoch(2), 7);
     let mut other = Tree::new(true);
@@ -189,16 +72,21 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
     let state = &learner.state;
     std::thread::scope(|scope| {
         // The applying thread needs this lock between two chunks.
-        let queue = pipeline.prep.queue();
+        let queue = pipeline.stages.prep.queue();
         let last = txns.last().unwrap().zxid;
-        scope.spawn(move || pipeline.commit.deliver(last).unwrap());
-        wait_until(|| pipeline.try_tree().map(|tree| tree.applied_zxid()) > Some(txns[0].zxid));
-        assert!(pipeline.commit.is_delivering());
+        scope.spawn(move || pipeline.stages.commit.deliver(last).unwrap());
+        wait_until(|| {
+            pipeline
+                .context()
+                .tree
+                .try_read()
+                .map(|tree| tree.applied_zxid())
+                > Some(txns[0].zxid)
+        });
+        assert!(pipeline.stages.commit.is_delivering());
         let log = &mut log;
         scope.spawn(move || {
-            let handle = log.handle();
-            let checkpointer = pipeline.checkpointer(state, &handle);
-            checkpointer.install(other, install, log).unwrap();
+            checkpoint::replace::install(pipeline.context(), state, other, install, log).unwrap();
         });
         drop(queue);
     });
@@ -210,9 +98,12 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
 fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(session, 4000, false));
-    let is_valid = leader
-        .pipeline()
-        .revalidate_remote(LINK, session, millis(4000), None);
+    let is_valid =
+        leader
+            .pipeline()
+            .stages
+            .learner_requests()
+            .revalidate(LINK, session, millis(4000), None);
     learner.pipeline().revalidated(session, is_valid);
     learner.rig.connect_responses(&peer);
     assert_eq!(peer.client.phase(), Phase::Established);
@@ -229,9 +120,12 @@ fn txn_from_earlier_connection_completes_no_request() {
     let elsewhere = LinkId(8);
     for is_elsewhere in [true, false] {
         if is_elsewhere {
-            leader
-                .pipeline()
-                .revalidate_remote(elsewhere, session, millis(4000), None);
+            leader.pipeline().stages.learner_requests().revalidate(
+                elsewhere,
+                session,
+                millis(4000),
+                None,
+            );
             create_as(&leader, elsewhere, session, 1, "/a");
         } else {
             let before = resumed(&learner, &leader, session);
@@ -260,14 +154,14 @@ fn sync_response_is_routed_to_its_requester() {
     let peer = client_of(&mut learner, &mut leader);
     let observer = LinkId(9);
     let pipeline = learner.rig.pipeline.clone();
-    pipeline.forwarder.sync_for_observer(observer, || {});
+    pipeline.stages.forwarder.sync_for_observer(observer, || {});
     learner.rig.send(&peer, &member::sync(1));
-    pipeline.forwarder.sync_for_observer(observer, || {});
+    pipeline.stages.forwarder.sync_for_observer(observer, || {});
     // The leader's responses arrive before anything is delivered.
-    let answers = [(); 4].map(|()| pipeline.forwarder.sync_answered());
+    let answers = [(); 4].map(|()| pipeline.stages.forwarder.sync_answered());
     assert_eq!(answers, [Some(observer), None, Some(observer), None]);
     assert!(learner.rig.answers(&peer).is_empty());
-    pipeline.synced();
+    pipeline.stages.synced();
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 }
 
@@ -293,7 +187,7 @@ fn server_pause_does_not_expire_sessions() {
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now() + millis(10_000);
     rig.pipeline
-        .context
+        .connections()
         .liveness
         .record_disk_stall(later, millis(10_000));
     rig.pipeline.session_tracker().check_sessions(later);
@@ -312,14 +206,17 @@ fn server_pause_does_not_expire_sessions() {
         .sessions()
         .track(other, millis(4000), later + millis(10_000));
     rig.pipeline
-        .context
+        .connections()
         .liveness
         .detect_process_pause(last - millis(5000));
-    rig.pipeline.context.liveness.detect_process_pause(last);
+    rig.pipeline
+        .connections()
+        .liveness
+        .detect_process_pause(last);
     rig.pipeline.session_tracker().check_sessions(last);
     assert!(!other.is_closing());
     rig.pipeline
-        .context
+        .connections()
         .liveness
         .detect_process_pause(last + millis(1000));
     rig.pipeline
@@ -337,7 +234,7 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let ended = (1..20).find(|second| {
         let now = began + millis(second * 1000);
         rig.pipeline
-            .context
+            .connections()
             .liveness
             .record_disk_stall(now, millis(150));
         rig.pipeline.session_tracker().check_sessions(now);
@@ -361,33 +258,4 @@ fn a_read_at_a_learner_waits_for_writes_of_the_last_connection() {
     learner.pass_on(LINK, &leader);
     learner.follow(&leader.commit());
     assert_eq!(learner.rig.answers(&new), [(2, OK)]);
-}
-
-/// After a failed switch the disk may hold either tree, and the process is about to stop.
-#[test]
-fn failed_install_does_not_resume_serving() {
-    let dir = tempfile::tempdir().unwrap();
-    let (log, state) = stores(dir.path());
-    let rig = Rig::new();
-    // The switch creates this file, which fails if a directory has its name.
-    let snapshot = dir.path().join("version-2/snapshot.1");
-    let mut other = Tree::new(true);
-    other.set_last_zxid(Zxid(1));
-    std::thread::scope(|scope| {
-        let sync_thread = scope.spawn(|| rig.pipeline.sync.run(log).map(drop));
-        let _stop = Stop(&rig.pipeline);
-        let pipeline = rig.pipeline.clone();
-        let (started, has_started) = channel();
-        rig.pipeline.sync.log_job(Box::new(move |_| {
-            started.send(()).unwrap();
-            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
-            std::fs::create_dir(snapshot).unwrap();
-            Ok(())
-        }));
-        has_started.recv().unwrap();
-        let restored = rig.pipeline.restore(other, Arc::new(state));
-        assert!(restored.unwrap_err().to_string().contains("Is a directory"));
-        assert!(sync_thread.join().unwrap().is_err());
-    });
-    assert!(!rig.pipeline.context.serves_clients());
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::memory::{Account, MemoryBudget};
 use base::time::{WallTime, millis};
+use connection::flow::Blocked;
+use connection::flow::buffer_budget::SCARCE_CHECKS_MAX;
 use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 use super::*;
-use crate::flow::Blocked;
-use crate::flow::buffer_budget::SCARCE_CHECKS_MAX;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -78,9 +78,9 @@ fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
     let sink = Box::new(socket.clone());
     let client = rig
         .pipeline
-        .connections
+        .connections()
         .add(remote, Vec::new(), sink, Arc::default());
-    rig.pipeline.receive(&client, &connect(), None);
+    rig.pipeline.receive_unpaced(&client, &connect());
     rig.disk();
     socket.makes_room(usize::MAX);
     assert!(client.flush_rest());
@@ -104,8 +104,8 @@ fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
 
 /// Leaves the client with an unsent megabyte that the tree no longer has. The read has waited for memory in vain.
 fn ask(rig: &Rig, client: &Arc<Client>) {
-    (0..SCARCE_CHECKS_MAX).for_each(|_| rig.pipeline.connections.output.check());
-    rig.pipeline.receive(client, &get(1, "/big"), None);
+    (0..SCARCE_CHECKS_MAX).for_each(|_| rig.pipeline.connections().output.check());
+    rig.pipeline.receive_unpaced(client, &get(1, "/big"));
     client.flush();
     rig.send(&rig.connected(), &set(1, "/big", 1_000_000));
     rig.disk();
@@ -174,7 +174,7 @@ fn responses_queued_behind_one_group_are_bounded() {
     let burst = [delete(1, "/none"), copied_reads(&rig)].concat();
     rig.send(&quick, &burst);
     for (client, _) in &clients {
-        rig.pipeline.receive(client, &burst, None);
+        rig.pipeline.receive_unpaced(client, &burst);
     }
     rig.disk();
     assert!(kept_bytes(&clients) < 50_000_000);
@@ -191,7 +191,7 @@ fn events_of_one_group_are_bounded() {
     };
     let watch = request(1, OpCode::ADD_WATCH, &watch);
     for (client, _) in &clients {
-        rig.pipeline.receive(client, &watch, None);
+        rig.pipeline.receive_unpaced(client, &watch);
     }
     let writer = rig.connected();
     rig.send(&writer, &create(1, path, 0));
@@ -207,11 +207,11 @@ fn responses_queued_behind_syncs_are_bounded() {
     rig.pipeline.learn(base::ids::Epoch(1));
     let burst = [member::sync(1), reads].concat();
     for (client, _) in &clients {
-        rig.pipeline.receive(client, &burst, None);
+        rig.pipeline.receive_unpaced(client, &burst);
     }
     for _ in &clients {
-        rig.pipeline.forwarder.sync_answered();
-        rig.pipeline.synced();
+        rig.pipeline.stages.forwarder.sync_answered();
+        rig.pipeline.stages.synced();
     }
     assert!((1..3_000_000).contains(&kept_bytes(&clients)));
 }
@@ -221,7 +221,7 @@ fn event_after_huge_response_does_not_close_connection() {
     let (rig, client, socket) = slow();
     let writer = rig.connected();
     {
-        let mut tree = rig.pipeline.context.tree.write();
+        let mut tree = rig.pipeline.context().tree.write();
         let big = tree.find("/big").unwrap();
         let zxid = tree.last_zxid().0;
         tree.set_data(big, Some(&vec![7; 65 << 20]), 1, Zxid(zxid), WallTime::ZERO);
@@ -231,7 +231,7 @@ fn event_after_huge_response_does_not_close_connection() {
         watch: true,
     };
     let read = request(1, OpCode::GET_DATA, &read);
-    rig.pipeline.receive(&client, &read, None);
+    rig.pipeline.receive_unpaced(&client, &read);
     client.flush();
     rig.send(&writer, &set(1, "/big", 1));
     rig.disk();
@@ -273,7 +273,7 @@ fn large_responses_behind_a_write_come_a_few_at_a_time() {
     let mut rest = &burst[..];
     let mut answers = Vec::new();
     while !rest.is_empty() {
-        let received = rig.pipeline.receive(&peer.client, rest, None);
+        let received = rig.pipeline.receive_unpaced(&peer.client, rest);
         rest = &rest[received.consumed..];
         rig.disk();
         peer.client.flush();
@@ -303,9 +303,9 @@ fn partial_sends_keep_responses_intact_and_ordered() {
     let sink = Box::new(Both(room.clone(), wire));
     let client = rig
         .pipeline
-        .connections
+        .connections()
         .add(remote, Vec::new(), sink, Arc::default());
-    rig.pipeline.receive(&client, &connect(), None);
+    rig.pipeline.receive_unpaced(&client, &connect());
     rig.disk();
     let peer = Peer { client, wire: peer };
     for xid in 1..20 {
@@ -324,7 +324,7 @@ fn partial_sends_keep_responses_intact_and_ordered() {
 #[test]
 fn only_connection_task_retries_full_socket() {
     let (rig, client, socket) = slow();
-    rig.pipeline.receive(&client, &get(1, "/big"), None);
+    rig.pipeline.receive_unpaced(&client, &get(1, "/big"));
     client.flush();
     let wakes = Arc::new(Wakes::default());
     assert_eq!(
@@ -344,7 +344,7 @@ fn only_connection_task_retries_full_socket() {
 fn stalled_client_times_out_after_session_close() {
     let (rig, client, socket) = slow();
     let last = [get(1, "/big"), close(2)].concat();
-    let received = rig.pipeline.receive(&client, &last, None);
+    let received = rig.pipeline.receive_unpaced(&client, &last);
     assert_eq!(received.consumed, last.len());
     rig.disk();
     assert_eq!(client.next(Waker::noop(), false), Next::AwaitWritable);
@@ -364,7 +364,7 @@ fn waiting_for_slow_disk_does_not_expire_session() {
     let (rig, client, socket) = slow();
     let session = client.session().unwrap();
     let burst = [create(1, "/a", 0), get(2, "/big"), get(3, "/big")].concat();
-    rig.pipeline.receive(&client, &burst, None);
+    rig.pipeline.receive_unpaced(&client, &burst);
     assert_eq!(client.next(Waker::noop(), true), Next::Pause);
     let long = rig.pipeline.now() + millis(100_000);
     rig.pipeline.session_tracker().check_sessions(long);
@@ -382,7 +382,7 @@ fn waiting_for_slow_disk_does_not_expire_session() {
 #[test]
 fn idle_timeout_applies_only_without_session() {
     let (rig, client, _) = slow();
-    rig.pipeline.receive(&client, &get(1, "/big"), None);
+    rig.pipeline.receive_unpaced(&client, &get(1, "/big"));
     client.flush();
     let now = Instant::now();
     assert!(!client.is_idle_too_long(now, PATIENCE));
@@ -395,7 +395,7 @@ fn idle_timeout_applies_only_without_session() {
 #[test]
 fn reading_large_response_keeps_session_alive() {
     let (rig, client, socket) = slow();
-    rig.pipeline.receive(&client, &get(1, "/big"), None);
+    rig.pipeline.receive_unpaced(&client, &get(1, "/big"));
     client.flush();
     let session = client.session().unwrap();
     let is_heard = || {
@@ -457,7 +457,7 @@ fn large_read_waits_until_others_have_received_their_responses() {
     let late = &clients[2].0;
     let wakes = Arc::new(Wakes::default());
     let reads = [get(1, "/"), get(2, "/big")];
-    let received = rig.pipeline.receive(late, &reads.concat(), None);
+    let received = rig.pipeline.receive_unpaced(late, &reads.concat());
     assert_eq!(received.consumed, reads[0].len());
     assert_eq!(received.blocked, Some(Blocked::OutputMemory));
     clients[2].1.makes_room(usize::MAX);
@@ -469,7 +469,7 @@ fn large_read_waits_until_others_have_received_their_responses() {
     assert!(clients[0].0.flush_rest());
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert_eq!(late.next(Waker::noop(), true), Next::Read);
-    assert_eq!(rig.pipeline.receive(late, &reads[1], None).blocked, None);
+    assert_eq!(rig.pipeline.receive_unpaced(late, &reads[1]).blocked, None);
 }
 
 #[test]
@@ -477,7 +477,7 @@ fn pipelined_reads_are_slowed_down_before_anybody_is_evicted() {
     let (rig, clients) = crowd(10);
     let reads = copied_reads(&rig).repeat(5);
     for (client, _) in &clients {
-        assert!(rig.pipeline.receive(client, &reads, None).consumed > 0);
+        assert!(rig.pipeline.receive_unpaced(client, &reads).consumed > 0);
         client.flush();
     }
     assert!(clients.iter().all(|(client, _)| client.state().is_open()));
@@ -488,7 +488,7 @@ fn pipelined_reads_are_slowed_down_before_anybody_is_evicted() {
 fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
     let mut rounds = Vec::new();
     while !rest.is_empty() {
-        let received = rig.pipeline.receive(&peer.client, rest, None);
+        let received = rig.pipeline.receive_unpaced(&peer.client, rest);
         rest = &rest[received.consumed..];
         if received.blocked.is_some() || rest.is_empty() {
             rig.disk();
@@ -522,7 +522,10 @@ fn expensive_read_behind_a_write_is_served_by_its_own_task() {
     let peer = rig.connected();
     let reads = [request(2, OpCode::GET_EPHEMERALS, &"/"), get(3, "/a")].concat();
     rig.send(&peer, &create(1, "/a", 0));
-    assert_eq!(rig.pipeline.receive(&peer.client, &reads, None).consumed, 0);
+    assert_eq!(
+        rig.pipeline.receive_unpaced(&peer.client, &reads).consumed,
+        0
+    );
     let wakes = Arc::new(Wakes::default());
     assert_eq!(peer.client.next(&wakes.clone().into(), true), Next::Pause);
     assert!(peer.client.is_kept_waiting());
@@ -562,7 +565,7 @@ fn chatty_client_does_not_monopolise_flushing_thread() {
         fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
             let next = self.1.lock().pop();
             if let Some(client) = next {
-                self.0.receive(&client, &ping(), None);
+                self.0.receive_unpaced(&client, &ping());
             }
             Ok(bytes.len())
         }
@@ -573,10 +576,10 @@ fn chatty_client_does_not_monopolise_flushing_thread() {
     let socket = Asking(rig.pipeline.clone(), Arc::default());
     let remote = "127.0.0.1:1000".parse().unwrap();
     let sink = Box::new(socket.clone());
-    let connections = &rig.pipeline.connections;
+    let connections = &rig.pipeline.connections();
     let client = connections.add(remote, Vec::new(), sink, Arc::default());
     *socket.1.lock() = vec![client.clone(); 100];
-    rig.pipeline.receive(&client, &connect(), None);
+    rig.pipeline.receive_unpaced(&client, &connect());
     let wakes = Arc::new(Wakes::default());
     client.next(&wakes.clone().into(), false);
     rig.disk();
@@ -616,7 +619,7 @@ fn heavy_readers_are_limited() {
     let waits = |peer: &&Peer| {
         rig.send(peer, &[delete(2, "/none"), get(3, "/none")].concat());
         rig.pipeline
-            .receive(&peer.client, &get(4, "/"), None)
+            .receive_unpaced(&peer.client, &get(4, "/"))
             .consumed
             > 0
     };

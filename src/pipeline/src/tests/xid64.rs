@@ -4,10 +4,10 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
+use connection::client::Sink;
 use proto::client::{AddWatchRequest, MultiHeader};
 
 use super::*;
-use crate::connection::client::Sink;
 
 fn handshake(wants_compression: bool) -> Vec<u8> {
     let mut bytes = connect();
@@ -72,7 +72,7 @@ fn connected(rig: &Rig) -> Peer {
         wire: wire.clone(),
         sends: AtomicUsize::new(0),
     });
-    let connections = &rig.pipeline.connections;
+    let connections = &rig.pipeline.connections();
     let client = connections.add(remote, Vec::new(), sink, Arc::default());
     let peer = Peer { client, wire };
     rig.send(&peer, &handshake(false));
@@ -98,7 +98,7 @@ fn handshake_waits_for_the_byte_beyond_its_length() {
     let peer = rig.peer();
     let bytes = handshake(false);
     for length in 1..bytes.len() {
-        let received = rig.pipeline.receive(&peer.client, &bytes[..length], None);
+        let received = rig.pipeline.receive_unpaced(&peer.client, &bytes[..length]);
         assert_eq!(received.consumed, 0);
         assert!((length + 1..=bytes.len()).contains(&received.wanted));
     }

@@ -12,8 +12,8 @@ use bytes::BytesMut;
 use datatree::ops;
 use net::election::ElectionInbox;
 use net::quorum::{Events, Link};
-use pipeline::commit::Quorum;
-use pipeline::prep::Wake;
+use pipeline::Wake;
+use pipeline::ensemble::Quorum;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::Purge;
 use zab::{Input, Mark, Output, Write};
@@ -30,7 +30,7 @@ pub(crate) const JOINING_BYTES_MAX: usize = 16 << 20;
 impl QuorumPeer {
     pub(super) async fn read_notifications(self: Arc<Self>, mut inbox: ElectionInbox) {
         let mut duplicates = Duplicates::new(self.settings.sync_limit);
-        let alarms = &self.pipeline.alarms;
+        let alarms = &self.context.alarms;
         loop {
             let (from, notification) = inbox.recv().await;
             let trailer = notification.trailer.clone();
@@ -58,9 +58,21 @@ impl QuorumPeer {
         self.feed.input_later(Input::HandOver { to, ticket });
     }
 
+    /// Asked before the log is purged. Returns false if a member still needs that part, unless disk space is short.
+    pub fn may_purge(&self, purge: Purge) -> bool {
+        let mut core = self.core.lock();
+        let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
+        let may = purge.is_pressing || !is_needed || is_enabled(InjectedBug::PurgedLogSkipped);
+        if may {
+            self.step(&mut core, Input::Purged(purge.up_to));
+        }
+        self.finish(core);
+        may
+    }
+
     /// Feeds the sync requests of the leader's own clients to the state machine.
     fn ask_for_syncs(&self, core: &mut Core) {
-        for last in self.pipeline.forwarder.take_syncs() {
+        for last in self.replica.take_syncs() {
             self.step(core, Input::SyncHere(last));
         }
     }
@@ -77,7 +89,7 @@ impl QuorumPeer {
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {
-        let metric = &self.pipeline.stats.metrics.socket_closing_time;
+        let metric = &self.context.stats.metrics.socket_closing_time;
         metric.record(closing.millis_i64());
         self.links.remove(link.id);
         self.input(Input::Down(link.id));
@@ -88,8 +100,8 @@ impl QuorumPeer {
 impl Quorum for QuorumPeer {
     fn propose(&self) {
         let mut core = self.core.lock();
-        let sync = &self.pipeline.sync;
-        let Some((txns, proposal)) = sync.take_proposal() else {
+        let replica = &self.replica;
+        let Some((txns, proposal)) = replica.take_proposal() else {
             return;
         };
         self.ask_for_syncs(&mut core);
@@ -99,7 +111,7 @@ impl Quorum for QuorumPeer {
         let mut proposal = Some(proposal);
         let execute = |core: &mut Core, output| match output {
             Output::Persist(Write::Append(_)) => {
-                sync.append_own(proposal.take().expect("one append per proposal"))
+                replica.append_own(proposal.take().expect("one append per proposal"))
             }
             output => self.execute(core, output),
         };
@@ -109,12 +121,12 @@ impl Quorum for QuorumPeer {
 
     fn durable(&self, zxid: Zxid) {
         if is_enabled(InjectedBug::UnappliedSessionNotRelayed)
-            && self.pipeline.role() == pipeline::Role::Learner
+            && self.context.role() == context::Role::Learner
         {
-            for (id, timeout) in self.pipeline.tree().sessions() {
-                self.pipeline
-                    .sessions()
-                    .track_created(id, timeout, self.pipeline.now());
+            for (id, timeout) in self.context.tree.read().sessions() {
+                self.context
+                    .sessions
+                    .track_created(id, timeout, self.context.now());
             }
         }
         self.input(Input::Persisted(Mark::Log(zxid)));
@@ -122,17 +134,6 @@ impl Quorum for QuorumPeer {
 
     fn acknowledges(&self) -> bool {
         !self.forwarding.is_observer()
-    }
-
-    fn may_purge(&self, purge: Purge) -> bool {
-        let mut core = self.core.lock();
-        let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
-        let may = purge.is_pressing || !is_needed || is_enabled(InjectedBug::PurgedLogSkipped);
-        if may {
-            self.step(&mut core, Input::Purged(purge.up_to));
-        }
-        self.finish(core);
-        may
     }
 
     fn sync(&self) {
@@ -222,7 +223,7 @@ impl Events for Outbound {
             })?;
         }
         if self.member.forwarding.upstream_id() == Some(link.id) {
-            let metrics = &self.member.pipeline.stats.metrics;
+            let metrics = &self.member.context.stats.metrics;
             let skew = self.heard.lock().packets(packets, WallTime::now(), metrics);
             if let Some(ms) = skew {
                 self.warn_of_clock_skew(ms);
@@ -238,7 +239,7 @@ impl Events for Outbound {
         self.member.sync.read_announcement(packets);
         self.member.packets(link, packets);
         if is_enabled(InjectedBug::LinkWaitsForDisk) {
-            self.member.pipeline.sync.schedule_flush(Wake::WriteHere);
+            self.member.replica.schedule_flush(Wake::WriteHere);
         }
         Ok(())
     }
@@ -252,11 +253,11 @@ impl Events for Outbound {
     }
 
     fn has_space(&self) -> bool {
-        let pipeline = &self.member.pipeline;
+        let backlog = self.member.replica.backlog();
         // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
-        let serves = pipeline.role() == pipeline::Role::Learner;
-        (serves || pipeline.sync.backlog_bytes() <= JOINING_BYTES_MAX)
-            && !pipeline.sync.is_backlog_full()
+        let serves = self.member.context.role() == context::Role::Learner;
+        (serves || backlog.bytes <= JOINING_BYTES_MAX)
+            && !backlog.is_full
             && !self.member.sync.awaits_release()
     }
 

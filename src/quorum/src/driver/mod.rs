@@ -68,19 +68,20 @@ impl Core {
     pub(crate) fn new(
         peer: Peer,
         settings: &Arc<Settings>,
-        pipeline: &Arc<Pipeline>,
+        pipeline: &Pipeline,
         links: &Arc<Links>,
         clock: Clock<time::Peer>,
     ) -> Core {
+        let context = pipeline.context();
         Core {
-            role: Role::new(Status::Looking, settings, pipeline),
+            role: Role::new(Status::Looking, settings, context),
             outbox: Outbox::new(pipeline, links),
             sessions: Sessions::new(settings, pipeline, &peer),
             extensions: Extensions::new(settings, pipeline),
-            monitor: Monitor::new(pipeline, &peer),
+            monitor: Monitor::new(context, &peer),
             order: ZxidOrder::new(peer.delivered(), peer.log().last()),
             outputs: Vec::new(),
-            proposals_charge: pipeline.settings().memory.links.reserve(0),
+            proposals_charge: context.settings.memory.links.reserve(0),
             left_at: None,
             now: clock.now(),
             wake_at: None,
@@ -203,7 +204,7 @@ impl QuorumPeer {
     /// time.
     fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
         self.settings.observer_master_port?;
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         let metric = match input {
             Input::Packet(_, packet) => match packet.kind {
                 PacketKind::PROPOSAL => &metrics.om_proposal_process_time_ms,
@@ -220,7 +221,7 @@ impl QuorumPeer {
     pub(crate) fn execute(&self, core: &mut Core, output: Output) {
         let peer = &core.peer;
         let outbox = &mut core.outbox;
-        let prep = &self.pipeline.prep;
+
         match output {
             // Broadcast.
             Output::Send(link, packet) if is_broadcast(packet.kind) => outbox.send(link, &packet),
@@ -253,7 +254,9 @@ impl QuorumPeer {
                 committed,
                 last_seen,
             } => self.configure(core, &committed, last_seen.as_ref()),
-            Output::Synced(servers) => prep.change_members(|members| members.set_synced(servers)),
+            Output::Synced(servers) => self
+                .replica
+                .change_members(&|members| members.set_synced(servers.clone())),
             Output::PausePrep => outbox.defer(Deferred::PausePrep),
             Output::ResumePrep => outbox.defer(Deferred::ResumePrep),
             Output::HandOverRefused { why, ticket } => self.hand_overs.refused(ticket, why),
@@ -273,7 +276,7 @@ impl QuorumPeer {
             }
             Output::SendSnapshot(link) => {
                 core.monitor.sends_snapshot(peer);
-                let snapshot = Snapshot::new(self.pipeline.clone(), peer.log());
+                let snapshot = Snapshot::new(self.context.clone(), peer.log());
                 let sent = move |snapshot: &Snapshot| Input::SentSnapshot(link, snapshot.zxid());
                 outbox.send_stream(link, streams::reporting(snapshot, &self.feed, sent));
             }
@@ -313,8 +316,8 @@ impl QuorumPeer {
     fn persist(&self, core: &mut Core, write: Write) {
         match write {
             Write::Record(_) => self.records.report_lost_data(&core.peer),
-            Write::Truncate(zxid) => self.pipeline.commit.truncate_after(zxid),
-            Write::Snapshot { zxid, .. } => self.pipeline.commit.reset_to(zxid),
+            Write::Truncate(zxid) => self.replica.truncate_after(zxid),
+            Write::Snapshot { zxid, .. } => self.replica.reset_to(zxid),
             _ => {}
         }
         let member = self.feed.member();
@@ -378,28 +381,30 @@ impl QuorumPeer {
     fn do_one(&self, action: Deferred) {
         match action {
             Deferred::Deliver(zxid) => {
-                if let Err(e) = self.pipeline.commit.deliver(zxid) {
+                if let Err(e) = self.replica.deliver(zxid) {
                     storage::fatal(&e);
                 }
-                self.pipeline.sync.propose_if_due();
             }
             Deferred::Forwarded(link, packets) => self.forwarding.receive(link, packets),
             Deferred::DropBacklog(link) => self.forwarding.drop_backlog(link),
-            Deferred::ContinueTimeouts => self.pipeline.session_tracker().continue_timeouts(),
-            Deferred::SyncedHere => self.pipeline.synced_here(),
-            Deferred::ServingPeriod(period) => self.pipeline.forwarder.set_period(period),
+            Deferred::ContinueTimeouts => self.replica.session_tracker().continue_timeouts(),
+            Deferred::SyncedHere => {
+                if self.replica.sync_answered().is_none() {
+                    self.replica.synced();
+                }
+            }
+            Deferred::ServingPeriod(period) => self.replica.set_period(period),
             Deferred::MeasureTree(zxid) => self.measure_tree(zxid),
-            Deferred::ProposeEmpty => self.pipeline.submit_empty(),
+            Deferred::ProposeEmpty => self.replica.prepare_empty(),
             // Learners' requests are deferred work too, so none of those is being prepared.
             Deferred::PausePrep => {
-                if let Some(last) = self.pipeline.pause_prep() {
-                    self.pipeline.sync.propose_if_due();
+                if let Some(last) = self.replica.pause_prep() {
                     self.input(Input::PrepPaused(last));
                 }
             }
-            Deferred::ResumePrep => self.pipeline.resume_prep(),
+            Deferred::ResumePrep => self.replica.resume_prep(),
             Deferred::Became(status) => self.stop_serving(status),
-            Deferred::Extensions(served) => served.publish(&self.pipeline),
+            Deferred::Extensions(served) => served.publish(&self.context),
             Deferred::Lead(epoch) => self.lead(epoch),
             Deferred::Learn(epoch, status, upstream) => self.learn(epoch, status, upstream),
             Deferred::ServeReadOnly => self.serve_read_only(),

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, LinkId, Zxid};
 use net::quorum::{Chunks, Link};
-use pipeline::Pipeline;
-use pipeline::forward::ServingPeriod;
+use pipeline::{Pipeline, Replica, ServingPeriod};
 use proto::quorum::QuorumPacket;
 use storage::{Log, StorageError};
 use tokio::sync::oneshot;
@@ -17,7 +16,7 @@ use crate::links::Links;
 use crate::role::Served;
 
 pub(crate) struct Outbox {
-    pipeline: Arc<Pipeline>,
+    replica: Arc<dyn Replica>,
     links: Arc<Links>,
     /// The links with buffered packets.
     pub(super) unflushed: Vec<Arc<Link>>,
@@ -50,9 +49,9 @@ pub(crate) enum Deferred {
 }
 
 impl Outbox {
-    pub(crate) fn new(pipeline: &Arc<Pipeline>, links: &Arc<Links>) -> Outbox {
+    pub(crate) fn new(pipeline: &Pipeline, links: &Arc<Links>) -> Outbox {
         Outbox {
-            pipeline: pipeline.clone(),
+            replica: pipeline.replica(),
             links: links.clone(),
             unflushed: Vec::new(),
             appends: Vec::new(),
@@ -88,7 +87,7 @@ impl Outbox {
     /// Submits the appends as one batch, so that the log writer is woken only once.
     pub(crate) fn submit_appends(&mut self) {
         if !self.appends.is_empty() {
-            self.pipeline.sync.append(&self.appends);
+            self.replica.append(&self.appends);
             self.appends.clear();
         }
     }
@@ -99,7 +98,7 @@ impl Outbox {
         job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
     ) {
         self.submit_appends();
-        self.pipeline.sync.log_job(Box::new(job));
+        self.replica.log_job(Box::new(job));
     }
 
     pub(crate) fn defer(&mut self, action: Deferred) {

@@ -11,7 +11,7 @@ use base::ids::{Epoch, LinkId, ServerId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
 use net::election::ElectionInbox;
-use pipeline::forward::ServingPeriod;
+use pipeline::{Clients, NewRole, ServingPeriod};
 use proto::membership::Membership;
 use storage::Epochs;
 use tokio::sync::oneshot;
@@ -63,7 +63,7 @@ impl QuorumPeer {
             self.election.net.drop_stale_messages();
         }
         // This ends the tasks of the previous role, and so closes its port.
-        core.role = Role::new(status, &self.settings, &self.pipeline);
+        core.role = Role::new(status, &self.settings, &self.context);
         self.listen(core);
         self.restart_read_only_timer(core);
         core.outbox.defer(Deferred::Became(status));
@@ -78,7 +78,7 @@ impl QuorumPeer {
         }
         self.forwarding.stop();
         self.hold_clients();
-        self.pipeline.rules().tree_limit.set_lowest_of_voters(None);
+        self.context.rules.tree_limit.set_lowest_of_voters(None);
     }
 
     /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve them from its current tree.
@@ -87,22 +87,16 @@ impl QuorumPeer {
         let peer = &core.peer;
         let is_listed = peer.own_line().is_some();
         let holds = is_listed
-            && !self.pipeline.context.leases.lock().is_mixed()
+            && !self.context.leases.lock().is_mixed()
             && peer.exclusion().is_none()
             && !peer.withholds_tree()
             && !peer.is_disk_stalled();
         if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
-            self.pipeline
-                .context
-                .gate
-                .extend_hold(self.settings.sync_limit);
+            self.connections.gate.extend_hold(self.settings.sync_limit);
         }
         drop(core);
-        if holds {
-            self.pipeline.hold_clients();
-        } else {
-            self.pipeline.stop_serving();
-        }
+        let clients = if holds { Clients::Hold } else { Clients::Close };
+        self.replica.set_role(NewRole::Looking(clients));
     }
 
     /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
@@ -119,7 +113,7 @@ impl QuorumPeer {
     pub(crate) async fn disk_is_ready(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = oneshot::channel();
-            self.pipeline.sync.log_job(Box::new(move |_| {
+            self.replica.log_job(Box::new(move |_| {
                 let _ = done.send(());
                 Ok(())
             }));
@@ -174,7 +168,7 @@ impl QuorumPeer {
         let Some((server, learner)) = learner_on(&core.peer, link) else {
             return;
         };
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         if let Role::Leading { acks, .. } = &mut core.role
             && !learner.is_observer
         {
@@ -237,7 +231,7 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.show_configuration();
         self.publish_members();
-        self.pipeline.lead(epoch);
+        self.replica.set_role(NewRole::Leading(epoch));
         if let Some(ending) = self.records.end_restored_sessions()
             && let Role::Leading { restored, .. } = &mut self.core.lock().role
         {
@@ -250,7 +244,7 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.forwarding.start(status, upstream);
         self.show_configuration();
-        self.pipeline.learn(epoch);
+        self.replica.set_role(NewRole::Learner(epoch));
         // The leader's sessions now apply, not those from the backup.
         self.records.forget_restore();
         let role = match self.core.lock().peer.status() {
@@ -266,7 +260,7 @@ impl QuorumPeer {
     /// snapshot may come from a server with different formatting.
     fn show_configuration(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
-        self.pipeline.set_configuration(&committed);
+        self.replica.set_configuration(&committed);
     }
 
     /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
@@ -276,7 +270,7 @@ impl QuorumPeer {
         let limits = self.settings.change_limits;
         let mut members = Members::new(id, limits, is_quorum, core.peer.committed_config());
         members.set_synced(core.peer.synced_followers());
-        self.pipeline.prep.set_members(members);
+        self.replica.set_members(members);
     }
 
     /// Logs one line with the new role and the addresses.
@@ -289,9 +283,7 @@ impl QuorumPeer {
     pub(super) fn configure(&self, core: &mut Core, new: &Membership, seen: Option<&Membership>) {
         self.election.net.reconfigure(new, seen);
         core.monitor.recorder.configured(new);
-        self.pipeline
-            .prep
-            .change_members(|members| members.commit(new));
+        self.replica.change_members(&|members| members.commit(new));
         if !is_enabled(InjectedBug::LeaderKeepsOldPort) {
             self.listen(core);
         }
@@ -358,8 +350,8 @@ impl QuorumPeer {
             );
             return;
         }
-        self.pipeline.serve_read_only();
-        if self.pipeline.role() != pipeline::Role::ReadOnly {
+        self.replica.set_role(NewRole::ReadOnly);
+        if self.context.role() != context::Role::ReadOnly {
             return;
         }
         tracing::info!("Read-only server started");
@@ -369,7 +361,7 @@ impl QuorumPeer {
     /// Updates the alarm about this server's own data, and ends read-only mode if that data is foreign.
     pub(super) fn check_exclusion(&self, core: &mut Core) {
         if core.monitor.report_exclusion(&core.peer)
-            && self.pipeline.role() == pipeline::Role::ReadOnly
+            && self.context.role() == context::Role::ReadOnly
             && core.peer.status() == Status::Looking
         {
             core.outbox.defer(Deferred::Became(Status::Looking));

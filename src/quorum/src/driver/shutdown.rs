@@ -35,7 +35,7 @@ impl QuorumPeer {
     /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
     /// that follower lacks those writes after the next restart.
     pub fn leave(&self) {
-        self.pipeline.session_tracker().suspend_expiry();
+        self.connections.liveness.suspend_expiry();
         self.leaving.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let mut core = self.core.lock();
@@ -83,8 +83,7 @@ impl QuorumPeer {
         {
             tracing::info!("{link} is stopping, as planned");
             let peer = Text::new(&link.to_string());
-            self.pipeline
-                .context
+            self.context
                 .events
                 .record(ServerEvent::PlannedStop { peer });
         }
@@ -92,7 +91,7 @@ impl QuorumPeer {
 
     /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over has ended.
     pub fn hand_over_before_stop(&self) {
-        if !self.pipeline.settings().seamless_elections {
+        if !self.context.settings.seamless_elections {
             return;
         }
         self.input(Input::Stopping);

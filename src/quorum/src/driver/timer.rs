@@ -37,7 +37,7 @@ impl QuorumPeer {
             match core.wake_at.map(|at| (at, at - self.clock.now())) {
                 Some((_, Duration::ZERO)) => return true,
                 Some((at, left)) => {
-                    let events = &self.pipeline.context.events;
+                    let events = &self.context.events;
                     events.sleep(self.clock.instant(at), || {
                         self.timer.wait_for(&mut core, left);
                     });
@@ -78,7 +78,7 @@ impl QuorumPeer {
     pub fn report_disks(&self, data_dir: DataDirHealth) {
         let mut core = self.core.lock();
         self.step(&mut core, Input::DataDir(data_dir));
-        if self.pipeline.sync.is_backlog_full() {
+        if self.replica.backlog().is_full {
             self.step(&mut core, Input::BacklogFull);
         }
         self.finish_with(core, QuorumPeer::run_deferred_later);
@@ -89,7 +89,7 @@ impl QuorumPeer {
     /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
     /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
     pub fn send_heartbeat_if_due(&self) {
-        let tick = self.pipeline.settings().tick;
+        let tick = self.context.settings.tick;
         let upstream = self.forwarding.upstream_id();
         let mut guard = self.core.lock();
         let core = &mut *guard;
@@ -111,7 +111,7 @@ impl QuorumPeer {
         let may_repair = self.sync.may_repair();
         self.input(Input::CompareTrees { may_repair });
         let (count, applied) = {
-            let tree = self.pipeline.tree();
+            let tree = self.context.tree.read();
             let count = tree.digest().map_or(0, |digest| digest.mismatches());
             (count, tree.applied_zxid())
         };
@@ -122,12 +122,12 @@ impl QuorumPeer {
         let status = core.peer.status();
         drop(core);
         let text = alarm_text(verdict, status, may_repair, has_mismatches);
-        self.pipeline.alarms.set(AlarmKind::TreesDiffer, text);
+        self.context.alarms.set(AlarmKind::TreesDiffer, text);
     }
 
     pub(crate) fn measure_tree(&self, zxid: Zxid) {
         let digest = {
-            let tree = self.pipeline.tree();
+            let tree = self.context.tree.read();
             // The role may have ended since, and a snapshot may be arriving.
             tree.digest_sum().filter(|_| !tree.is_placeholder())
         };
@@ -140,7 +140,7 @@ impl QuorumPeer {
     pub fn store_progress(&self) {
         self.records.note_committed();
         let is_restored = self.records.epochs.read(Epochs::is_restored);
-        if is_restored && self.pipeline.role() == pipeline::Role::Leading {
+        if is_restored && self.context.role() == context::Role::Leading {
             let sessions = match &self.core.lock().role {
                 Role::Leading { restored, .. } => restored.clone(),
                 _ => None,

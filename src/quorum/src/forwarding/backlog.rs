@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
 use base::memory::Reservation;
+use connection::Connections;
+use context::Context;
 use net::quorum::Link;
-use pipeline::Pipeline;
 use proto::client::DeleteRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use proto::{OpCode, Text};
@@ -130,9 +131,13 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
 
 /// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
 /// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
-pub(crate) fn learner_window(pipeline: &Pipeline, learners: usize) -> usize {
-    let share = pipeline.settings().memory.backlogs.limit() / 2 / learners;
-    share.min(pipeline.outstanding_bytes_max())
+pub(crate) fn learner_window(
+    context: &Context,
+    connections: &Connections,
+    learners: usize,
+) -> usize {
+    let share = context.settings.memory.backlogs.limit() / 2 / learners;
+    share.min(connections.limits.admission.bytes_max())
 }
 
 impl Forwarding {
@@ -147,7 +152,7 @@ impl Forwarding {
         Backlog {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
-            charge: self.pipeline.settings().memory.backlogs.reserve(0),
+            charge: self.context.settings.memory.backlogs.reserve(0),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             stopped_at: None,
@@ -185,8 +190,8 @@ impl Forwarding {
         if let Some(leader) = upstream {
             return leader.request_positions();
         }
-        let applied = self.pipeline.tree().last_zxid();
-        let prepared = self.pipeline.prep.prepared().unwrap_or(applied);
+        let applied = self.context.tree.read().last_zxid();
+        let prepared = self.replica.prepared().unwrap_or(applied);
         (applied.0, prepared.0)
     }
 
@@ -207,7 +212,7 @@ impl Forwarding {
     /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is
     /// gone, so that no later request overtakes the queued ones.
     pub(super) fn limit_backlogs(&self) {
-        let account = &self.pipeline.settings().memory.backlogs;
+        let account = &self.context.settings.memory.backlogs;
         if !account.is_exceeded() {
             return;
         }

@@ -10,17 +10,18 @@ use std::time::Duration;
 use backlog::Backlog;
 pub(crate) use backlog::learner_window;
 use base::hooks;
-use base::ids::{LinkId, SessionId};
+use base::ids::{LinkId, SessionId, Zxid};
 use base::locks::{Mutex, Rank, RwLock};
-use base::time::millis;
 use base::time_slice::TimeSlice;
+use connection::Connections;
+use context::Context;
 use datatree::auth::Id;
 use net::quorum::Link;
-use pipeline::Pipeline;
-use pipeline::forward::Forward;
+use pipeline::ensemble::Forward;
+use pipeline::{Pipeline, Replica, Validity};
 use proto::OpCode;
 use proto::additions::piggyback::{Contested, Revalidate};
-use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Revalidated, Touch};
+use proto::quorum::{ForwardedRequest, PacketError, PacketKind, QuorumPacket, Revalidated};
 use smallvec::SmallVec;
 use zab::{Input, Status};
 
@@ -35,7 +36,9 @@ const TIME_SLICE: Duration = TimeSlice::LONG;
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct Forwarding {
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    connections: Arc<Connections>,
+    replica: Arc<dyn Replica>,
     links: Arc<Links>,
     feed: DriverHandle,
     route: RwLock<Route>,
@@ -62,9 +65,17 @@ impl Route {
 /// Forwards the requests of a learner's clients to the leader. Without a leader the packet is dropped: the request is
 /// resent in the next role, or its client is disconnected.
 impl Forward for Forwarding {
-    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
+    fn request(
+        &self,
+        session: SessionId,
+        cxid: i32,
+        op: OpCode,
+        body: &[u8],
+        ids: &[Id],
+        joined_at: Zxid,
+    ) {
         let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
-        let joined_at = self.pipeline.forwarder.joined_at();
+
         if let Some(link) = self.route.read().link() {
             link.ask(|out| ForwardedRequest::put(out, joined_at, session, cxid, op, body, &ids));
         }
@@ -82,7 +93,7 @@ impl Forward for Forwarding {
         if let Some(link) = self.upstream()
             && let Some(waiting) = link.flush().checked_sub(1)
         {
-            let metrics = &self.pipeline.stats.metrics;
+            let metrics = &self.context.stats.metrics;
             metrics
                 .learner_request_processor_queue_size
                 .record(waiting as i64);
@@ -92,12 +103,14 @@ impl Forward for Forwarding {
 
 impl Forwarding {
     pub(crate) fn new(
-        pipeline: &Arc<Pipeline>,
+        pipeline: &Pipeline,
         links: &Arc<Links>,
         feed: &DriverHandle,
     ) -> Arc<Forwarding> {
         Arc::new(Forwarding {
-            pipeline: pipeline.clone(),
+            context: pipeline.context().clone(),
+            connections: pipeline.connections().clone(),
+            replica: pipeline.replica(),
             links: links.clone(),
             feed: feed.clone(),
             route: Rank::Links.rw_lock(Route::Local),
@@ -142,9 +155,12 @@ impl Forwarding {
         let upstream = upstream.as_deref();
         // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
         // this load, requests bypass the backlog.
-        let window = self.pipeline.outstanding_bytes_max();
+        let window = self.connections.limits.admission.bytes_max();
         let (load, share) = match upstream {
-            None => (self.pipeline.outstanding_bytes(), window + window / 2),
+            None => (
+                self.connections.limits.admission.bytes(),
+                window + window / 2,
+            ),
             Some(leader) if leader.id == id => {
                 self.handle(&link, &packets, upstream);
                 return;
@@ -152,7 +168,7 @@ impl Forwarding {
             Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
         };
         let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
-        let is_prep_paused = self.pipeline.prep.is_paused();
+        let is_prep_paused = self.replica.is_prep_paused();
         let share = if is_prep_paused { 0 } else { share };
         let is_loaded = is_prep_paused || load + new > window;
         let mut backlog = match backlog {
@@ -186,7 +202,10 @@ impl Forwarding {
     ) -> Option<usize> {
         let taken = match upstream {
             Some(upstream) if upstream.id != link.id => {
-                let pass_on = |packet| self.pass_on(link, packet, upstream);
+                let pass_on = |packet: &QuorumPacket| {
+                    let send = || upstream.ask(|out| packet.encode(out));
+                    self.replica.relay(link.id, packet, &send)
+                };
                 let passed = packets.iter().try_for_each(pass_on);
                 upstream.flush();
                 passed.map(|()| None)
@@ -217,8 +236,8 @@ impl Forwarding {
                 continue;
             }
             taken += self
-                .pipeline
-                .remote_requests(link.id, writes, &mut time_left)?;
+                .replica
+                .prepare_forwarded(link.id, writes, &mut time_left)?;
             if time_left.is_zero() {
                 return Ok(Some(taken));
             }
@@ -234,17 +253,19 @@ impl Forwarding {
     ) -> Result<(), PacketError> {
         match packet.kind {
             PacketKind::REVALIDATE if !is_learning => {
-                self.pipeline.stats.metrics.revalidate_count.increment();
+                self.context.stats.metrics.revalidate_count.increment();
                 link.send(&self.revalidation_response(link.id, packet)?);
                 link.flush();
             }
             PacketKind::REVALIDATE => {
                 let response = Revalidated::decode(packet)?;
                 let session = response.session_id;
-                let observer = match Contested::from_packet(packet) {
-                    Some(_) => self.pipeline.contested(session),
-                    None => self.pipeline.revalidated(session, response.is_valid),
+                let validity = match Contested::from_packet(packet) {
+                    Some(_) => Validity::Contested,
+                    None if response.is_valid => Validity::Valid,
+                    None => Validity::Ended,
                 };
+                let observer = self.replica.revalidated(session, validity);
                 if response.is_valid {
                     self.cancel_writes_left_behind(session, observer);
                 }
@@ -258,12 +279,12 @@ impl Forwarding {
                 // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
                 // log.
                 if request.op == OpCode::SYNC
-                    && let Some(last) = self.pipeline.prep.prepared()
+                    && let Some(last) = self.replica.prepared()
                 {
                     self.feed.input(Input::Sync(link.id, last));
                 }
             }
-            PacketKind::SYNC => self.pipeline.synced(),
+            PacketKind::SYNC => self.replica.synced(),
             _ => {}
         }
         Ok(())
@@ -275,17 +296,12 @@ impl Forwarding {
         packet: &QuorumPacket,
     ) -> Result<QuorumPacket, PacketError> {
         let request = Revalidate::from_packet(packet)?;
-        let Touch {
-            session_id,
-            timeout_ms,
-        } = request.touch;
-        let pipeline = &self.pipeline;
-        if pipeline.is_contested(link, request) {
-            return Ok(Contested { session_id }.to_packet());
-        }
-        let session = session_id;
-        let is_valid =
-            pipeline.revalidate_remote(link, session, millis(timeout_ms), request.server_byte);
+        let session_id = request.touch.session_id;
+        let is_valid = match self.replica.revalidate(link, request) {
+            Validity::Valid => true,
+            Validity::Ended => false,
+            Validity::Contested => return Ok(Contested { session_id }.to_packet()),
+        };
         let response = Revalidated {
             session_id,
             is_valid,
@@ -297,49 +313,13 @@ impl Forwarding {
         ))
     }
 
-    /// Relays an observer's packet to the leader.
-    fn pass_on(
-        &self,
-        observer: &Link,
-        packet: &QuorumPacket,
-        upstream: &Link,
-    ) -> Result<(), PacketError> {
-        let forwarder = &self.pipeline.forwarder;
-        let up = || upstream.ask(|out| packet.encode(out));
-        match packet.kind {
-            PacketKind::REVALIDATE => {
-                self.pipeline.stats.metrics.revalidate_count.increment();
-                let touch = Touch::decode_one(packet)?;
-                let session = touch.session_id;
-                forwarder.revalidate_for_observer(
-                    observer.id,
-                    session,
-                    millis(touch.timeout_ms),
-                    up,
-                );
-            }
-            PacketKind::REQUEST => {
-                let request = ForwardedRequest::decode(packet)?;
-                if request.op == OpCode::CREATE_SESSION {
-                    self.pipeline.track_requested(&request);
-                }
-                match request.op {
-                    OpCode::SYNC => forwarder.sync_for_observer(observer.id, up),
-                    _ => up(),
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
     /// the input with one for that observer.
     pub(crate) fn addressed(&self, input: Input) -> Input {
         if let Input::Packet(link, packet) = &input
             && packet.kind == PacketKind::SYNC
             && self.upstream_id() == Some(*link)
-            && let Some(observer) = self.pipeline.forwarder.sync_answered()
+            && let Some(observer) = self.replica.sync_answered()
         {
             return Input::Synced(observer);
         }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 pub(crate) use accept::LearnerPort;
 use base::ids::{LinkId, Zxid};
 use base::locks::{Mutex, Rank};
+use context::Context;
 pub(crate) use dial::Destination;
 use net::quorum::{self, InboundSlots, Link};
-use pipeline::Pipeline;
 use proto::membership::{PeerAddress, ServerLine};
 use storage::LogHandle;
 
@@ -30,8 +30,8 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(settings: &Arc<Settings>, pipeline: &Pipeline, log: LogHandle) -> Arc<Links> {
-        let account = pipeline.settings().memory.links.clone();
+    pub(crate) fn new(settings: &Arc<Settings>, context: &Context, log: LogHandle) -> Arc<Links> {
+        let account = context.settings.memory.links.clone();
         Arc::new(Links {
             settings: settings.clone(),
             open: Rank::Links.mutex(BTreeMap::new()),

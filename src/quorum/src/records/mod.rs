@@ -11,8 +11,9 @@ use base::hooks::reached;
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use config_files::ConfigFiles;
+use context::Context;
 use epochs::SharedEpochs;
-use pipeline::Pipeline;
+use pipeline::Replica;
 use proto::additions::identity::MemberRecord;
 pub use start::{forget_initialize, start_standalone};
 use storage::{Epochs, Files, Log, LogHandle, StateStore, StorageError};
@@ -37,7 +38,8 @@ pub struct Stores {
 pub(crate) struct Records {
     /// The end of the log at startup, if the files had no commit mark, as after Java has run or after a restore.
     pub unmarked_log_end: Option<Zxid>,
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    replica: Arc<dyn Replica>,
     pub log: LogHandle,
     pub state: Arc<StateStore>,
     pub files: Files,
@@ -68,8 +70,9 @@ impl Records {
     }
 
     fn applied_and_durable(&self) -> Zxid {
-        self.pipeline
-            .tree()
+        self.context
+            .tree
+            .read()
             .applied_zxid()
             .min(self.log.last_zxid())
     }
@@ -114,7 +117,7 @@ impl Records {
     pub(crate) fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
         let is_restored = self.epochs.read(Epochs::is_restored);
         let is_over = |timeout| is_restored || timeout == datatree::session::RESTORED_TIMEOUT;
-        let ending = self.pipeline.session_tracker().end_sessions(is_over);
+        let ending = self.replica.session_tracker().end_sessions(is_over);
         is_restored.then_some(ending)
     }
 
@@ -127,7 +130,7 @@ impl Records {
     }
 
     pub(crate) fn forget_restore_once_closed(&self, sessions: &[SessionId]) {
-        let tree = self.pipeline.tree();
+        let tree = self.context.tree.read();
         let is_closed = |id: &SessionId| tree.session_timeout(*id).is_none();
         if sessions.iter().all(is_closed) {
             drop(tree);
@@ -143,7 +146,7 @@ impl Records {
             reached("lost data");
         }
         let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
-        self.pipeline.alarms.set(AlarmKind::LostData, text);
+        self.context.alarms.set(AlarmKind::LostData, text);
     }
 
     /// The text of the alarm `lost_data`, if the cause is damage.

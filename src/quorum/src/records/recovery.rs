@@ -84,7 +84,7 @@ impl Records {
     }
 
     fn tree_unused_at(&self) -> Option<Zxid> {
-        let tree = self.pipeline.tree();
+        let tree = self.context.tree.read();
         // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
         let is_unchanged = |path| {
             let stat = tree.get(path).map(|node| tree.stat(node));

@@ -21,15 +21,16 @@ impl Records {
     pub(crate) fn open(
         config: &Config,
         id: ServerId,
-        pipeline: &Arc<Pipeline>,
+        pipeline: &Pipeline,
         mut stores: Stores,
     ) -> Result<(Arc<Records>, Durable), JoinError> {
         let config_files = ConfigFiles::of(config, id)?;
-        let delivered = pipeline.tree().applied_zxid();
+        let delivered = pipeline.context().tree.read().applied_zxid();
         start_as_member(&mut stores)?;
         let durable = durable(config, &mut stores, delivered)?;
         let records = Records {
-            pipeline: pipeline.clone(),
+            context: pipeline.context().clone(),
+            replica: pipeline.replica(),
             unmarked_log_end: (!stores.epochs.has_commit_mark()).then(|| stores.log.last_zxid()),
             log: stores.log,
             state: stores.state,

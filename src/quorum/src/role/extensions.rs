@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId};
+use connection::Connections;
+use context::Context;
 use datatree::ops::keeper::Reach;
 use pipeline::Pipeline;
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Support};
@@ -33,13 +35,13 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// Copies these values to the pipeline's rules, where they take effect for clients.
-    pub(crate) fn publish(self, pipeline: &Pipeline) {
-        let extensions = &pipeline.rules().extensions;
+    /// Copies these values to the rules, where they take effect for clients.
+    pub(crate) fn publish(self, context: &Context) {
+        let extensions = &context.rules.extensions;
         extensions.set_others_have_ttl(self.others_have_ttl);
         extensions.set_has_unknown_members(self.has_unknown_members);
         extensions.set_reach(self.reach);
-        let tree_limit = &pipeline.rules().tree_limit;
+        let tree_limit = &context.rules.tree_limit;
         tree_limit.set_lowest_of_voters(self.tree_bytes_max);
     }
 }
@@ -47,7 +49,8 @@ impl Served {
 /// What this server knows about the members' support.
 pub(crate) struct Extensions {
     settings: Arc<Settings>,
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    connections: Arc<Connections>,
     /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
     /// What the Ferrokeeper learners of the current role have announced.
@@ -61,10 +64,11 @@ pub(crate) struct Extensions {
 }
 
 impl Extensions {
-    pub(crate) fn new(settings: &Arc<Settings>, pipeline: &Arc<Pipeline>) -> Extensions {
+    pub(crate) fn new(settings: &Arc<Settings>, pipeline: &Pipeline) -> Extensions {
         Extensions {
             settings: settings.clone(),
-            pipeline: pipeline.clone(),
+            context: pipeline.context().clone(),
+            connections: pipeline.connections().clone(),
             served: Served::default(),
             links: BTreeMap::new(),
             observers: BTreeMap::new(),
@@ -80,7 +84,7 @@ impl Extensions {
         self.observers.clear();
         self.known.clear();
         self.served = Served::default();
-        self.pipeline.set_forwarding_window(None);
+        self.connections.limits.admission.set_window(None);
     }
 
     /// Recomputes the ensemble's support, and has it published to clients. Call when this member starts to serve.
@@ -165,10 +169,10 @@ impl Extensions {
 
     /// Appends the extension bytes to a packet for another member.
     pub(crate) fn announce(&self, link: LinkId, packet: &mut QuorumPacket) {
-        let rules = self.pipeline.rules();
+        let rules = &self.context.rules;
         match packet.kind {
             PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
-                let limit = self.pipeline.settings().memory.tree.limit();
+                let limit = self.context.settings.memory.tree.limit();
                 packet.append(&LearnerFeatures {
                     has_extensions: self.has_extensions(),
                     has_ttl: rules.extended_types,
@@ -186,7 +190,8 @@ impl Extensions {
                 packet.append(&EnsembleFeatures {
                     reach: reach as u8,
                     all_have_ttl: is_extended && all_have_ttl,
-                    window_bytes: learner_window(&self.pipeline, self.links.len()) as i64,
+                    window_bytes: learner_window(&self.context, &self.connections, self.links.len())
+                        as i64,
                 });
             }
             _ => {}
@@ -214,11 +219,11 @@ impl Extensions {
         // The requests of this follower's observers reach the leader on the same link.
         let sharers = 1 + self.links.len();
         let window = features.map(|features| features.window_bytes as usize / sharers);
-        self.pipeline.set_forwarding_window(window);
+        self.connections.limits.admission.set_window(window);
     }
 
     fn has_extensions(&self) -> bool {
-        self.pipeline.rules().extensions.is_enabled()
+        self.context.rules.extensions.is_enabled()
     }
 
     fn support(&self, link: LinkId) -> Support {

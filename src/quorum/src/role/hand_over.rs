@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId};
 use base::locks::Mutex;
-use pipeline::hand_over::Leadership;
+use pipeline::ensemble::Leadership;
 use proto::additions::hand_over::{HandOverResponse, Refusal};
 use zab::Input;
 

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use base::ids::{LinkId, ServerId, SessionId};
+use context::Context;
 pub(crate) use extensions::{Extensions, Served};
 pub(crate) use hand_over::HandOvers;
-use pipeline::Pipeline;
 pub(crate) use sessions::Sessions;
 use zab::Status;
 
@@ -53,8 +53,8 @@ pub(crate) struct Learners {
 }
 
 impl Role {
-    pub(crate) fn new(status: Status, settings: &Settings, pipeline: &Pipeline) -> Role {
-        let metrics = &pipeline.stats.metrics;
+    pub(crate) fn new(status: Status, settings: &Settings, context: &Context) -> Role {
+        let metrics = &context.stats.metrics;
         match status {
             Status::Looking => Role::Looking {
                 read_only_timer: None,

@@ -10,8 +10,10 @@ use base::ids::{LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use base::time::{PeerTime, SessionTime};
+use connection::Connections;
+use context::Context;
 use leases::{Input, Output};
-use pipeline::Pipeline;
+use pipeline::{Pipeline, Replica};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use zab::Peer;
 
@@ -28,7 +30,9 @@ const ENTRY_BYTES_MAX: usize = 16;
 
 pub(crate) struct Sessions {
     settings: leases::Settings,
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    connections: Arc<Connections>,
+    replica: Arc<dyn Replica>,
     /// When this server last responded to a ping from a leader.
     pub pinged_at: Option<Instant>,
     /// The machine's contact after the last step.
@@ -39,16 +43,19 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(settings: &Settings, pipeline: &Arc<Pipeline>, peer: &Peer) -> Sessions {
+    pub(crate) fn new(settings: &Settings, pipeline: &Pipeline, peer: &Peer) -> Sessions {
+        let context = pipeline.context();
         let packet_bytes = PACKET_BYTES_MAX.min(settings.link_limits.packet_bytes_max);
         let entries_max = (packet_bytes - HEADER_BYTES) / ENTRY_BYTES_MAX;
         Sessions {
-            settings: peer.lease_settings(pipeline.settings().session_timeout_max, entries_max),
-            pipeline: pipeline.clone(),
+            settings: peer.lease_settings(context.settings.session_timeout_max, entries_max),
+            context: pipeline.context().clone(),
+            connections: pipeline.connections().clone(),
+            replica: pipeline.replica(),
             pinged_at: None,
             contact: None,
             is_gate_outdated: false,
-            relayed_charge: pipeline.settings().memory.links.reserve(0),
+            relayed_charge: context.settings.memory.links.reserve(0),
         }
     }
 
@@ -66,19 +73,18 @@ impl Sessions {
         peer: &Peer,
         outbox: &mut Outbox,
     ) -> Vec<Touch> {
-        let context = &self.pipeline.context;
         // Read-only mode takes the lease off the gate.
         self.is_gate_outdated |=
-            matches!(input, Input::Lead | Input::Learn(..)) && !context.gate.is_leased();
+            matches!(input, Input::Lead | Input::Learn(..)) && !self.connections.gate.is_leased();
         let mut outputs = Vec::new();
         let mut ctx = leases::Context {
             now: SessionTime::from_millis(now.as_millis()),
             settings: &self.settings,
             voters: peer,
-            sessions: &mut self.pipeline.session_tracker(),
+            sessions: &mut self.replica.session_tracker(),
             out: &mut outputs,
         };
-        let mut leases = context.leases.lock();
+        let mut leases = self.context.leases.lock();
         leases.step(input, &mut ctx);
         let contact = leases.contact();
         self.relayed_charge.resize_in_steps(leases.relayed_bytes());
@@ -109,7 +115,7 @@ impl Sessions {
     /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is released.
     pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
-            self.pipeline.context.gate.set_quorum_contact(self.contact);
+            self.connections.gate.set_quorum_contact(self.contact);
         }
     }
 
@@ -117,7 +123,7 @@ impl Sessions {
     pub(crate) fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
         let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
         let is_urgent = heartbeats.contains(&packet.kind)
-            && self.pipeline.context.leases.lock().grants(link)
+            && self.context.leases.lock().grants(link)
             && !is_enabled(InjectedBug::PingsBehindProposals);
         match outbox.link(link) {
             Some(link) if is_urgent => link.send_urgent(packet),

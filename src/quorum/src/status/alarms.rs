@@ -26,7 +26,7 @@ impl Monitor {
     /// Clears the alarm about the sender of a notification, unless the sender is still foreign.
     pub(crate) fn notified(&self, peer: &Peer, from: ServerId, trailer: Option<&Trailer>) {
         if identity::foreign(peer.record(), trailer).is_none() {
-            let alarms = &self.pipeline.alarms;
+            let alarms = &self.context.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);
         }
     }
@@ -43,13 +43,13 @@ impl Monitor {
             other.id, own.id
         );
         let alarm = Alarm::new(AlarmKind::ForeignMember, text).about(server);
-        let alarms = &self.pipeline.alarms;
+        let alarms = &self.context.alarms;
         alarms.raise(alarm.lasting(FOREIGN_MEMBER_LIFETIME));
     }
 
     /// Raises or clears the alarm about this server's own data. Returns whether that data is foreign.
     pub(crate) fn report_exclusion(&self, peer: &Peer) -> bool {
-        let alarms = &self.pipeline.alarms;
+        let alarms = &self.context.alarms;
         let (Some(own), Some(exclusion)) = (peer.record().identity, peer.exclusion()) else {
             alarms.clear(AlarmKind::ForeignData);
             return false;
@@ -65,7 +65,7 @@ impl Monitor {
         if peer.may_have_lost_writes() {
             reached("all voters present");
             let alarm = Alarm::new(AlarmKind::DataMayBeLost, DATA_MAY_BE_LOST);
-            self.pipeline
+            self.context
                 .alarms
                 .raise(alarm.lasting(DATA_MAY_BE_LOST_SHOWN));
         }

@@ -40,7 +40,7 @@ impl QuorumPeer {
         if self.core.lock().peer.serving().is_some() {
             return None;
         }
-        let is_raised = |kind| self.pipeline.alarms.is_raised(kind);
+        let is_raised = |kind| self.context.alarms.is_raised(kind);
         let (alarm, text) = if is_raised(AlarmKind::ForeignData) {
             (None, FOREIGN.to_owned())
         } else if self.core.lock().peer.is_disk_stalled() {

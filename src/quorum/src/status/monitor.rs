@@ -6,14 +6,14 @@ use std::time::Instant;
 
 use base::ids::{Epoch, ServerId};
 use base::time::AsMillis;
-use pipeline::Pipeline;
+use context::Context;
 use zab::{Peer, Status};
 
 use super::events::Recorder;
 use super::tree_check::Mismatches;
 
 pub(crate) struct Monitor {
-    pub(super) pipeline: Arc<Pipeline>,
+    pub(super) context: Arc<Context>,
     pub recorder: Recorder,
     pub mismatches: Mismatches,
     /// The last value of [`Peer::deserted`].
@@ -28,15 +28,12 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// A member starts out looking for a leader.
-    pub(crate) fn new(pipeline: &Arc<Pipeline>, peer: &Peer) -> Monitor {
-        pipeline.stats.metrics.looking_count.increment();
+    pub(crate) fn new(context: &Arc<Context>, peer: &Peer) -> Monitor {
+        context.stats.metrics.looking_count.increment();
         let now = Some(Instant::now());
         Monitor {
-            pipeline: pipeline.clone(),
-            recorder: Recorder::new(
-                peer.committed_config().clone(),
-                pipeline.context.events.clone(),
-            ),
+            context: context.clone(),
+            recorder: Recorder::new(peer.committed_config().clone(), context.events.clone()),
             mismatches: Mismatches::default(),
             deserted: 0,
             looking: now,
@@ -46,7 +43,7 @@ impl Monitor {
     }
 
     pub(crate) fn became(&mut self, peer: &Peer, status: Status) {
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         self.syncing = None;
         if status == Status::Looking {
             metrics.looking_count.increment();
@@ -66,7 +63,7 @@ impl Monitor {
 
     pub(crate) fn serves(&mut self, peer: &Peer, epoch: Epoch) {
         let status = peer.status();
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         self.recorder.serves(status, epoch);
         self.report_lost_writes(peer);
         if let Some(since) = self.unavailable.take() {
@@ -87,14 +84,14 @@ impl Monitor {
     }
 
     pub(crate) fn sends_diff(&self, peer: &Peer) {
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         metrics.diff_count.increment();
         let under_way = peer.syncs_under_way(false);
         metrics.inflight_diff_count.record(under_way as i64);
     }
 
     pub(crate) fn sends_snapshot(&self, peer: &Peer) {
-        let metrics = &self.pipeline.stats.metrics;
+        let metrics = &self.context.stats.metrics;
         metrics.snap_count.increment();
         let under_way = peer.syncs_under_way(true);
         metrics.inflight_snap_count.record(under_way as i64);

@@ -47,8 +47,7 @@ pub(crate) fn alarm_text(
         ),
         TreeVerdict::Unknown if has_mismatches => "the digests in recent transactions differ from this member's \
             tree. No quorum of Ferrokeeper members can tell whether the tree is wrong, so this member goes on \
-            serving. Compare the members' trees"
-            .to_owned(),
+            serving. Compare the members' trees".to_owned(),
         TreeVerdict::Unknown | TreeVerdict::Confirmed => return None,
     };
     Some(format!("{what}. {HELP}."))

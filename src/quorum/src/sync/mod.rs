@@ -18,10 +18,11 @@ use base::hooks;
 use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
+use checkpoint::replace;
 use config::Config;
+use context::Context;
 use datatree::tree::Tree;
-use pipeline::Pipeline;
-use pipeline::checkpoint::Checkpointer;
+use pipeline::{Clients, NewRole, Pipeline, Replica};
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
@@ -36,7 +37,8 @@ pub(crate) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct Synchroniser {
     id: ServerId,
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
+    replica: Arc<dyn Replica>,
     records: Arc<Records>,
     limits: Limits,
     extended_types: bool,
@@ -53,13 +55,14 @@ impl Synchroniser {
     pub(crate) fn new(
         config: &Config,
         id: ServerId,
-        pipeline: &Arc<Pipeline>,
+        pipeline: &Pipeline,
         records: &Arc<Records>,
     ) -> Arc<Self> {
         let field_bytes_max = config.field_bytes_max();
         Arc::new(Synchroniser {
             id,
-            pipeline: pipeline.clone(),
+            context: pipeline.context().clone(),
+            replica: pipeline.replica(),
             records: records.clone(),
             limits: Limits { field_bytes_max },
             extended_types: config.extended_types_enabled,
@@ -94,9 +97,9 @@ impl Synchroniser {
         self.received_nodes.store(0, Ordering::Relaxed);
         let sync = self.clone();
         outbox.log_job(move |_| {
-            sync.checkpointer().release_tree(delivered);
+            replace::release_tree(&sync.context, &sync.records.state, delivered);
             // A connection attempt of an earlier role may have brought this link up before that role's last action.
-            sync.pipeline.stop_serving();
+            sync.replica.set_role(NewRole::Looking(Clients::Close));
             sync.awaits_release.store(false, Ordering::Relaxed);
             Ok(())
         });
@@ -156,7 +159,13 @@ impl Synchroniser {
         self.keep_replaced_data(&install, diverged)?;
         let damage = files.damage();
         let is_newer = zxid > log.last_zxid();
-        self.checkpointer().install(snapshot.tree, install, log)?;
+        replace::install(
+            &self.context,
+            &self.records.state,
+            snapshot.tree,
+            install,
+            log,
+        )?;
         if let Some(damage) = damage {
             self.record_repair(&damage)?;
         }
@@ -176,11 +185,6 @@ impl Synchroniser {
         let Records { epochs, state, .. } = &*self.records;
         let marker = state.durable_zxid();
         let is_fuzzy = epochs.read(|epochs| epochs.is_fuzzy_at(marker));
-        self.checkpointer().reload_tree(is_fuzzy)
-    }
-
-    fn checkpointer(&self) -> Checkpointer<'_> {
-        let Records { state, log, .. } = &*self.records;
-        self.pipeline.checkpointer(state, log)
+        replace::reload_tree(&self.context, &self.records.state, is_fuzzy)
     }
 }

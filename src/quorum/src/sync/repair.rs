@@ -49,7 +49,7 @@ impl Synchroniser {
         let Some(last) = self.records.files.repairs().last() else {
             return;
         };
-        let repairs = &self.pipeline.stats.repairs;
+        let repairs = &self.context.stats.repairs;
         repairs.store(last.count, Ordering::Relaxed);
         if let Some(rest) = ALARM_DURATION.checked_sub(last.age()) {
             let LastRepair { why, time, .. } = last;
@@ -58,7 +58,7 @@ impl Synchroniser {
                  report a bug. The old data stays in ferrokeeper/quarantine until you delete it."
             );
             let alarm = Alarm::new(AlarmKind::Repaired, text).since(time);
-            self.pipeline.alarms.raise(alarm.lasting(rest));
+            self.context.alarms.raise(alarm.lasting(rest));
         }
     }
 
@@ -72,7 +72,7 @@ impl Synchroniser {
         if files.damage().is_some() {
             return epochs.write(|epochs| install.replace_damaged(epochs));
         }
-        let committed = self.pipeline.tree().applied_zxid();
+        let committed = self.context.tree.read().applied_zxid();
         let has = self.leader_history.lock().has(committed);
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
@@ -97,7 +97,7 @@ impl Synchroniser {
             );
             // The election may raise an alarm of this kind too, which must not replace this text.
             let alarm = Alarm::new(AlarmKind::DataMayBeLost, text).about(self.id);
-            self.pipeline.alarms.raise(alarm.lasting(ALARM_DURATION));
+            self.context.alarms.raise(alarm.lasting(ALARM_DURATION));
         }
         Ok(())
     }

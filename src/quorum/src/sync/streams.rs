@@ -10,8 +10,8 @@ use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use bytes::BytesMut;
+use context::Context;
 use net::quorum::{Chunks, is_stub};
-use pipeline::Pipeline;
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::SnapshotWriter;
@@ -179,7 +179,7 @@ impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
 
 /// A snapshot of the tree, which starts when the first chunk is requested.
 pub(crate) struct Snapshot {
-    pipeline: Arc<Pipeline>,
+    context: Arc<Context>,
     /// How often the tree had been replaced when the snapshot was requested.
     installs: u64,
     history: EpochEnds,
@@ -188,10 +188,10 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) fn new(pipeline: Arc<Pipeline>, log: &LogShape) -> Snapshot {
+    pub(crate) fn new(context: Arc<Context>, log: &LogShape) -> Snapshot {
         Snapshot {
-            installs: pipeline.checkpoints.installs(),
-            pipeline,
+            installs: context.installs(),
+            context,
             history: epoch_ends(log),
             writer: None,
             piece: Vec::new(),
@@ -206,9 +206,9 @@ impl Snapshot {
 
     /// Replaces `piece` with the next one. Before the first piece, appends the SNAP packet to `out`.
     fn fill_piece(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        let tree = self.pipeline.tree();
+        let tree = self.context.tree.read();
         // A chunk may run long after its link has closed, when this server already learns from another.
-        if self.pipeline.checkpoints.installs() != self.installs {
+        if self.context.installs() != self.installs {
             return Err(io::Error::other("the tree was replaced"));
         }
         let writer = self.writer.get_or_insert_with(|| {

@@ -6,7 +6,7 @@ use base::ids::LinkId;
 use base::time::{SessionTime, millis};
 use datatree::auth::perm;
 use datatree::ops;
-use pipeline::commit::Quorum;
+use pipeline::testing::Shorthand;
 use proto::client::{CreateRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest};
 use proto::quorum::{ForwardedRequest, Revalidated};
 use proto::{Acl, Id};
@@ -65,7 +65,7 @@ impl Learner {
         let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
         learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
         learner.hears(PacketKind::UPTODATE).await;
-        until(|| member.pipeline.role() != Role::Looking).await;
+        until(|| member.context.role() != Role::Looking).await;
         learner
     }
 
@@ -113,8 +113,8 @@ impl Learner {
     /// Sends large writes and a ping, and waits until the member has handled the ping.
     async fn flood(&mut self, member: &QuorumPeer, writes: i32, is_heard: impl Fn() -> bool) {
         member
-            .pipeline
-            .sessions()
+            .context
+            .sessions
             .track(SESSION, millis(4000), SessionTime::ZERO);
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
@@ -149,7 +149,8 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
-    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
+    let pipeline = follower.disk.pipeline.clone();
+    let is_heard = || !pipeline.take_touched_timeouts().is_empty();
     observer.flood(&member, 60, is_heard).await;
     let leader = member.forwarding.upstream().unwrap();
     assert!(leader.unsent_bytes() < 40 << 20);
@@ -158,13 +159,12 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
         assert_eq!(request.unwrap().cxid, cxid);
     }
     while observer.say(long_write(0)).await {}
-    let account = &member.pipeline.settings().memory.backlogs;
+    let account = &member.context.settings.memory.backlogs;
     until(|| account.used() == 0).await;
     assert_eq!(account.refusals(), 1);
-    assert_eq!(member.pipeline.role(), Role::Learner);
+    assert_eq!(member.context.role(), Role::Learner);
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 #[tokio::test]
@@ -181,7 +181,8 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     };
     new.say(revalidate(Touch::encode_all(&[question]))).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
-    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
+    let pipeline = follower.disk.pipeline.clone();
+    let is_heard = || !pipeline.take_touched_timeouts().is_empty();
     old.flood(&member, 80, is_heard).await;
     let answer = Revalidated {
         session_id,
@@ -198,8 +199,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     ops.dedup();
     assert_eq!(ops, [OpCode::SET_DATA, OpCode::DELETE]);
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 #[tokio::test]
@@ -208,8 +208,8 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     member
-        .pipeline
-        .sessions()
+        .context
+        .sessions
         .track(SESSION, millis(4000), SessionTime::ZERO);
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data);
     let not_applied_yet = SessionId(8);
@@ -230,14 +230,13 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         follower.say(&[revalidate(answer.encode())]).await;
         observer.hears(PacketKind::REVALIDATE).await;
         member
-            .pipeline
+            .replica
             .session_tracker()
             .queue(session, SessionTime::ZERO);
     }
-    let reported = member.pipeline.forwarder.take_touched_timeouts();
+    let reported = follower.disk.pipeline.take_touched_timeouts();
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
     assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
 
@@ -257,25 +256,17 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
     member
-        .pipeline
+        .replica
         .session_tracker()
         .queue(SESSION, SessionTime::ZERO);
-    let reported = member.pipeline.forwarder.take_touched_timeouts();
+    let reported = follower.disk.pipeline.take_touched_timeouts();
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
     assert_eq!(reported, [(SESSION, 30_000)]);
 }
 
 /// Server 1 leads, and the test plays its only follower.
-async fn leader(
-    dir: &std::path::Path,
-    lines: &str,
-) -> (
-    Arc<QuorumPeer>,
-    Learner,
-    JoinHandle<Result<Log, StorageError>>,
-) {
+async fn leader(dir: &std::path::Path, lines: &str) -> (Arc<QuorumPeer>, Learner, SyncThread) {
     let zoo_cfg = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
          server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n{lines}",
@@ -297,9 +288,9 @@ async fn leader(
 async fn leader_handles_pings_while_requests_are_backlogged() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "").await;
-    let is_heard = || member.pipeline.sessions().get(SESSION).unwrap().timeout() == millis(5000);
+    let is_heard = || member.context.sessions.get(SESSION).unwrap().timeout() == millis(5000);
     follower.flood(&member, 100, is_heard).await;
-    assert!(member.pipeline.outstanding() < 90);
+    assert!(member.connections.limits.admission.requests() < 90);
     for cxid in 0..100 {
         let proposal = follower.hears(PacketKind::PROPOSAL).await;
         let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
@@ -310,8 +301,7 @@ async fn leader_handles_pings_while_requests_are_backlogged() {
     }
     until(|| member.forwarding.has_no_backlog()).await;
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// Deliveries wait in the same queue as the ping.
@@ -321,8 +311,8 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path(), "").await;
     let session = member
-        .pipeline
-        .sessions()
+        .context
+        .sessions
         .track(SESSION, millis(4000), SessionTime::ZERO);
     let anyone = Acl {
         perms: perm::ALL,
@@ -365,7 +355,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     ping_response(Zxid::NONE, &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
     until(|| session.timeout() == millis(5000)).await;
-    let prepared = member.pipeline.prep.prepared().unwrap();
+    let prepared = member.replica.prepared().unwrap();
     assert!(prepared.counter() < REMOVALS as u32);
     for cxid in 1..=REMOVALS {
         let proposal = follower.hears(PacketKind::PROPOSAL).await;
@@ -374,8 +364,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     }
     until(|| member.forwarding.has_no_backlog()).await;
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// Each transaction is larger than the account, and the observer falls behind by far more than its socket holds.
@@ -385,10 +374,10 @@ async fn lagging_learner_gets_everything_from_the_log() {
     let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
     let mut observer = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
     member
-        .pipeline
-        .sessions()
+        .context
+        .sessions
         .track(SESSION, millis(4000), SessionTime::ZERO);
-    let account = &member.pipeline.settings().memory.links;
+    let account = &member.context.settings.memory.links;
     let proposals = follower.commit((0..60).map(long_write).collect()).await;
     until(|| account.used() < 8 << 20).await;
     let purge = Purge {
@@ -413,10 +402,10 @@ async fn frozen_learner_is_closed_when_its_stubs_exhaust_the_account() {
     let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
     let _frozen = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
     member
-        .pipeline
-        .sessions()
+        .context
+        .sessions
         .track(SESSION, millis(4000), SessionTime::ZERO);
-    let account = &member.pipeline.settings().memory.links;
+    let account = &member.context.settings.memory.links;
     // Fill the observer's socket.
     follower.commit((0..20).map(long_write).collect()).await;
     let short_write = |cxid| write(cxid, OpCode::SET_DATA, Vec::new());
@@ -439,20 +428,20 @@ async fn announce(follower: &mut Follower, window: Option<u64>) -> usize {
     let ping = QuorumPacket::with_data(PacketKind::PING, Zxid::ZERO, trailer.unwrap_or_default());
     follower.say(&[ping]).await;
     while follower.hears().await.kind != PacketKind::PING {}
-    follower.member.pipeline.outstanding_bytes_max()
+    follower.member.connections.limits.admission.bytes_max()
 }
 
 #[tokio::test]
 async fn follower_admits_no_more_than_the_window_of_its_current_leader() {
     let mut follower = Follower::serving().await;
     let member = follower.member.clone();
-    let own = member.pipeline.outstanding_bytes_max();
+    let own = member.connections.limits.admission.bytes_max();
     assert_eq!(announce(&mut follower, Some(5000)).await, 5000);
     assert_eq!(announce(&mut follower, Some(u64::MAX)).await, own);
     assert_eq!(announce(&mut follower, Some(6000)).await, 6000);
     let link = member.links.all()[0].id;
     member.input(Input::Down(link));
-    assert_eq!(member.pipeline.outstanding_bytes_max(), own);
+    assert_eq!(member.connections.limits.admission.bytes_max(), own);
     stop(&member, follower.disk);
 }
 
@@ -481,15 +470,15 @@ async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     member.begin(inbox, NoListeners);
-    until(|| member.pipeline.role() == Role::Leading).await;
+    until(|| member.context.role() == Role::Leading).await;
     let kind = PacketKind::OBSERVERINFO;
-    let account = &member.pipeline.settings().memory.backlogs;
+    let account = &member.context.settings.memory.backlogs;
     let mut learners = Vec::new();
     for id in 10..16 {
         let mut learner = Learner::join_with(&member, 9888, kind, id, &LARGE_LEARNER).await;
         let window = learner.window().await.expect("a window is announced");
         learners.push(learner);
-        assert!((1..=member.pipeline.outstanding_bytes_max()).contains(&window));
+        assert!((1..=member.connections.limits.admission.bytes_max()).contains(&window));
         assert!(window * learners.len() <= account.limit());
     }
     let mut java = Learner::join(&member, 9888, kind, 20).await;
@@ -502,7 +491,7 @@ async fn reported_touches_are_charged_until_they_are_passed_on() {
     const TOUCHES: usize = 65_000;
     let dir = tempfile::tempdir().unwrap();
     let (member, _follower, disk) = leader(dir.path(), "").await;
-    let account = &member.pipeline.settings().memory.links;
+    let account = &member.context.settings.memory.links;
     let of_unknown_session = Touch {
         session_id: SESSION,
         timeout_ms: 4000,

@@ -13,7 +13,7 @@ fn features(extensions: u8) -> Vec<u8> {
 #[tokio::test]
 async fn a_follower_has_the_extensions_that_its_leader_has() {
     let mut follower = Follower::serving().await;
-    let reach = |follower: &Follower| follower.member.pipeline.rules().extensions.reach();
+    let reach = |follower: &Follower| follower.member.context.rules.extensions.reach();
     assert_eq!(reach(&follower), Reach::Nowhere);
     for (said, expected) in [
         (features(2), Reach::Everywhere),
@@ -26,8 +26,7 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
         assert_eq!(reach(&follower), expected);
     }
     follower.member.leave();
-    follower.member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// A held client goes on reading, and does not retry after UNIMPLEMENTED.
@@ -42,8 +41,12 @@ async fn the_extensions_outlast_a_role() {
     follower.say(&[ping]).await;
     assert_eq!(follower.hears().await.kind, PacketKind::PING);
     let member = follower.member;
-    let pipeline = &member.pipeline;
-    let serves = || (pipeline.role(), pipeline.rules().extensions.reach());
+    let serves = || {
+        (
+            member.context.role(),
+            member.context.rules.extensions.reach(),
+        )
+    };
     let link = member.links.all()[0].id;
     let mut core = member.core.lock();
     member.step(&mut core, Input::Down(link));
@@ -51,8 +54,7 @@ async fn the_extensions_outlast_a_role() {
     member.finish(core);
     assert_eq!(serves(), (Role::Looking, Reach::Everywhere));
     member.leave();
-    pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 #[tokio::test]
@@ -67,16 +69,16 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     member.begin(inbox, NoListeners);
     let reaches = async |reach| {
-        while member.pipeline.rules().extensions.reach() != reach {
+        while member.context.rules.extensions.reach() != reach {
             tokio::task::yield_now().await;
         }
     };
     let come_and_go = async {
-        while member.pipeline.role() != Role::Leading {
+        while member.context.role() != Role::Leading {
             tokio::task::yield_now().await;
         }
         reaches(Reach::Everywhere).await;
-        let extensions = &member.pipeline.rules().extensions;
+        let extensions = &member.context.rules.extensions;
         assert!(extensions.may_have_java_members(), "server 5 is unknown");
         let join = async |serverid, has_them: &[u8]| {
             let info = LearnerInfo {
@@ -122,6 +124,5 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
     let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
     heard.expect("it goes by what each learner says");
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }

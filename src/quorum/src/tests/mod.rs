@@ -16,11 +16,11 @@ use base::memory::{Account, MemoryBudget};
 use base::time::{SessionTime, millis};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
+use context::Role;
+use context::settings::{rules, settings};
 use leases::SessionTable;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks};
-use pipeline::role::Role;
-use pipeline::settings::{rules, settings};
 use proto::election::{Notification, PeerState};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket, Touch};
 use proto::txn::{ErrorTxn, SetDataTxn, TxnHeader};
@@ -61,7 +61,7 @@ const SMALL_LINKS_BYTES: usize = 256 << 10;
 struct Follower {
     member: Arc<QuorumPeer>,
     log: LogHandle,
-    disk: JoinHandle<Result<Log, StorageError>>,
+    disk: SyncThread,
     listener: TcpListener,
     leader: TcpStream,
     received: BytesMut,
@@ -82,11 +82,7 @@ async fn member(
     dir: &std::path::Path,
     quorum_port: u16,
     (role, lines): (&str, &str),
-) -> (
-    Arc<QuorumPeer>,
-    net::election::ElectionInbox,
-    JoinHandle<Result<Log, StorageError>>,
-) {
+) -> (Arc<QuorumPeer>, net::election::ElectionInbox, SyncThread) {
     let text = format!(
         "dataDir={}\nclientPort=2181\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\n\
          server.1={}:9888:9889:{role}\nserver.2=127.0.0.1:{quorum_port}:9\nserver.3=127.0.0.1:10:11\n\
@@ -101,11 +97,7 @@ async fn member(
 async fn member_of(
     dir: &std::path::Path,
     zoo_cfg: &str,
-) -> (
-    Arc<QuorumPeer>,
-    net::election::ElectionInbox,
-    JoinHandle<Result<Log, StorageError>>,
-) {
+) -> (Arc<QuorumPeer>, net::election::ElectionInbox, SyncThread) {
     // A starved test must not look like a failed member.
     let zoo_cfg = format!("election.failureTimeoutMs=1000000\n{zoo_cfg}");
     std::fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
@@ -125,10 +117,10 @@ async fn member_of(
         files,
         opened,
     } = store;
-    let (pipeline, _) = Pipeline::new(
+    let pipeline = Pipeline::new(
         tree,
         rules(&config).unwrap(),
-        pipeline::Settings {
+        context::Settings {
             memory: MemoryBudget {
                 backlogs: Account::with_limit(128 << 20),
                 links: Account::with_limit(
@@ -150,11 +142,27 @@ async fn member_of(
     };
     let security = PeerSecurity::default();
     let id = ServerId(1);
-    let (member, inbox) = QuorumPeer::new(&config, id, pipeline.clone(), stores, security, None)
+    let (member, inbox) = QuorumPeer::new(&config, id, &pipeline, stores, security, None)
         .await
         .unwrap();
-    let disk = std::thread::spawn(move || pipeline.sync.run(log));
-    (member, inbox, disk)
+    let thread = std::thread::spawn({
+        let pipeline = pipeline.clone();
+        move || pipeline.run_sync(log)
+    });
+    (member, inbox, SyncThread { pipeline, thread })
+}
+
+/// The thread that writes a member's log.
+struct SyncThread {
+    pipeline: Arc<Pipeline>,
+    thread: JoinHandle<Result<Log, StorageError>>,
+}
+
+impl SyncThread {
+    fn stop(self) {
+        self.pipeline.stop_sync();
+        self.thread.join().unwrap().unwrap();
+    }
 }
 
 fn said(state: PeerState) -> Notification {
@@ -288,10 +296,9 @@ async fn until(done: impl Fn() -> bool) {
     }
 }
 
-fn stop(member: &QuorumPeer, disk: JoinHandle<Result<Log, StorageError>>) {
+fn stop(member: &QuorumPeer, disk: SyncThread) {
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// The last zxid on disk. Must not race with a write.
@@ -320,18 +327,17 @@ async fn stopping_member_accepts_no_new_proposals() {
     ended.await.expect("the leader is left").unwrap();
     assert!(rest.is_empty(), "an answer to what came too late");
 
-    follower.member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
 }
 
 #[tokio::test]
 async fn follower_records_metrics_for_leader_packets() {
     let mut follower = Follower::serving().await;
-    while follower.member.pipeline.role() != Role::Learner {
+    while follower.member.context.role() != Role::Learner {
         tokio::task::yield_now().await;
     }
-    let metrics = follower.member.pipeline.stats.metrics.clone();
+    let metrics = follower.member.context.stats.metrics.clone();
     follower.say(&[proposal(1), proposal(2)]).await;
     let mut acked = Zxid::ZERO;
     while acked < Zxid::new(EPOCH, 2) {
@@ -355,24 +361,27 @@ async fn follower_records_metrics_for_leader_packets() {
         assert_eq!(measured.totals().count, 2);
     }
     follower.member.leave();
-    follower.member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// A Java leader's pings can be late, because they queue behind its proposals.
 #[tokio::test]
 async fn follower_sends_touches_when_pings_are_late() {
     let mut follower = Follower::serving().await;
-    let pipeline = follower.member.pipeline.clone();
-    while pipeline.role() != Role::Learner {
+    let member = follower.member.clone();
+    while member.context.role() != Role::Learner {
         tokio::task::yield_now().await;
     }
     let session = SessionId(7);
-    pipeline
-        .sessions()
+    member
+        .context
+        .sessions
         .track(session, millis(4000), SessionTime::ZERO);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().queue(session, SessionTime::ZERO);
+        member
+            .replica
+            .session_tracker()
+            .queue(session, SessionTime::ZERO);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
@@ -389,8 +398,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     assert_eq!(told.zxid, Zxid::ZERO, "it asks in time");
     assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
     follower.member.leave();
-    pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// Every proposal that the member accepted is on disk at exit.
@@ -401,8 +409,7 @@ async fn stopping_member_logs_accepted_proposals() {
     let taken = links.iter().map(|link| Input::Packet(link.id, proposal(1)));
     follower.member.inputs(taken);
     follower.member.leave();
-    follower.member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
 }
 
@@ -426,7 +433,7 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
         }
     };
     let moved = async {
-        while member.pipeline.role() != Role::Leading {
+        while member.context.role() != Role::Leading {
             tokio::task::yield_now().await;
         }
         listens(9888, true).await;
@@ -440,14 +447,11 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
     let moved = tokio::time::timeout(PATIENCE, moved).await;
     moved.expect("it listens on its new port and not on the old one");
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// Server 1, leading a single-member ensemble.
-async fn only_voter(
-    dir: &std::path::Path,
-) -> (Arc<QuorumPeer>, JoinHandle<Result<Log, StorageError>>) {
+async fn only_voter(dir: &std::path::Path) -> (Arc<QuorumPeer>, SyncThread) {
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
          server.1={}:9888:9889:participant;2181\n",
@@ -457,7 +461,7 @@ async fn only_voter(
     let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
     member.begin(inbox, NoListeners);
     let leads = async {
-        while member.pipeline.role() != Role::Leading {
+        while member.context.role() != Role::Leading {
             tokio::task::yield_now().await;
         }
     };
@@ -476,15 +480,14 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
             member.execute(&mut core, Output::ProposeEmpty);
             member.finish(core);
         }
-        while member.pipeline.tree().last_zxid().counter() == 0 {
+        while member.context.tree.read().last_zxid().counter() == 0 {
             tokio::task::yield_now().await;
         }
     };
     let applied = tokio::time::timeout(PATIENCE, applied).await;
     applied.expect("a transaction is applied");
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// A stopping leader no longer receives session touches, but the followers would still commit the expirations.
@@ -492,24 +495,23 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
 async fn stopping_leader_expires_no_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (member, disk) = only_voter(dir.path()).await;
-    let pipeline = &member.pipeline;
     let long_ago = SessionTime::from_millis(-3_600_000);
     let overdue = |id| {
-        pipeline
-            .sessions()
+        member
+            .context
+            .sessions
             .track(SessionId(id), millis(4000), long_ago)
     };
     // Otherwise every session has a timeout from the election on.
-    *pipeline.context.leases.lock() = leases::Leases::default();
+    *member.context.leases.lock() = leases::Leases::default();
     let before = overdue(7);
-    pipeline.session_tracker().expire_sessions();
+    member.replica.session_tracker().expire_sessions();
     assert!(before.is_closing());
     member.leave();
     let after = overdue(8);
-    pipeline.session_tracker().expire_sessions();
+    member.replica.session_tracker().expire_sessions();
     assert!(!after.is_closing());
-    pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 #[tokio::test]
@@ -534,8 +536,7 @@ async fn stopping_leader_closes_new_links() {
     };
     let read = tokio::time::timeout(PATIENCE, ended).await;
     assert_eq!(read.expect("the link ends"), 0);
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// Writes a log of `txns` no-op transactions of 1 MiB each.
@@ -587,7 +588,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
     member.begin(inbox, NoListeners);
     for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
         let leader = loop {
-            if member.pipeline.role() == Role::Leading
+            if member.context.role() == Role::Leading
                 && let Ok(leader) = TcpStream::connect((host.as_str(), 9888)).await
             {
                 break leader;
@@ -597,8 +598,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
         assert_eq!(way_to_join(leader, last).await, expected);
     }
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
@@ -643,8 +643,7 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
         assert_eq!(member.core.lock().peer.delivered(), delivered);
     }
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// Otherwise the member's snapshot would be as old as the last checkpoint, and a follower with a full disk would have
@@ -669,11 +668,10 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
         }
         let (member, inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
         member.begin(inbox, NoListeners);
-        assert_eq!(member.pipeline.tree().applied_zxid(), applied);
+        assert_eq!(member.context.tree.read().applied_zxid(), applied);
         assert_eq!(member.core.lock().peer.delivered(), applied);
         member.leave();
-        member.pipeline.sync.stop();
-        disk.join().unwrap().unwrap();
+        disk.stop();
     }
 }
 
@@ -696,15 +694,14 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
     let sessions = [restored, live].map(|id| {
         member
-            .pipeline
-            .sessions()
+            .context
+            .sessions
             .track(id, millis(4000), SessionTime::ZERO)
     });
     member.records.end_restored_sessions();
     assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
     member.leave();
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// A role ends only after all transactions are applied, and a snapshot could overtake that. A client that read from the
@@ -755,11 +752,10 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     assert_eq!(&said, b"test", "it joins while it has its old clients");
     drop(end);
     accept(&follower.listener, &member).await;
-    assert_eq!(member.pipeline.role(), Role::Looking);
+    assert_eq!(member.context.role(), Role::Looking);
     applying.join().unwrap();
     member.leave();
-    member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
@@ -773,7 +769,7 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
         follower.say(&[info]).await;
         follower.hears().await;
-        let mut snapshot = Snapshot::new(member.pipeline.clone(), &zab::LogShape::default());
+        let mut snapshot = Snapshot::new(member.context.clone(), &zab::LogShape::default());
         let mut bytes = BytesMut::new();
         while snapshot.next(&mut bytes).unwrap() {}
         QuorumPacket::new(PacketKind::NEWLEADER, Zxid(begin)).encode(&mut bytes);
@@ -783,20 +779,19 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
             follower
                 .say(&[QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1))])
                 .await;
-            while member.pipeline.role() != Role::Learner {
+            while member.context.role() != Role::Learner {
                 tokio::task::yield_now().await;
             }
         }
         let link = member.links.all()[0].id;
         member.input(Input::Down(link));
-        while member.pipeline.role() != Role::Looking {
+        while member.context.role() != Role::Looking {
             tokio::task::yield_now().await;
         }
         member.serve_read_only();
-        assert_eq!(member.pipeline.role(), role);
+        assert_eq!(member.context.role(), role);
         member.leave();
-        member.pipeline.sync.stop();
-        follower.disk.join().unwrap().unwrap();
+        follower.disk.stop();
     }
 }
 
@@ -816,8 +811,7 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
     assert_eq!(member.records.epochs.read(Epochs::accepted), Some(Epoch(2)));
-    member.pipeline.sync.stop();
-    disk.join().unwrap().unwrap();
+    disk.stop();
 }
 
 /// The leader may be lost before UPTODATE. As the next leader, this member would then close live sessions.
@@ -847,22 +841,21 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     follower.acknowledges(0).await;
     assert!(!follower.member.records.epochs.read(Epochs::is_restored));
     follower.member.leave();
-    follower.member.pipeline.sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 #[tokio::test]
 async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     let mut follower = Follower::connected("participant", "").await;
     let member = follower.member.clone();
-    let sync = &member.pipeline.sync;
+    let replica = &member.replica;
     let begin = Zxid::new(EPOCH, 0).0;
     follower.hears().await;
     let info = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid(begin), PROTOCOL_VERSION);
     follower.say(&[info]).await;
     follower.hears().await;
     let (release, hang) = std::sync::mpsc::channel::<()>();
-    sync.log_job(Box::new(move |_| {
+    replica.log_job(Box::new(move |_| {
         let _ = hang.recv();
         Ok(())
     }));
@@ -879,22 +872,21 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     }
     packets.push(QuorumPacket::new(PacketKind::NEWLEADER, Zxid(begin)));
     let watch = async {
-        while sync.backlog_bytes() <= bytes_max {
+        while replica.backlog().bytes <= bytes_max {
             tokio::task::yield_now().await;
         }
         // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
         for _ in 0..2000 {
             tokio::task::yield_now().await;
         }
-        assert!(sync.backlog_bytes() < bytes_max + bytes_max / 2);
+        assert!(replica.backlog().bytes < bytes_max + bytes_max / 2);
         drop(release);
     };
     tokio::join!(follower.say(&packets), watch);
     follower.acknowledges(0).await;
     assert_eq!(follower.log.last_zxid(), Zxid(begin + txns));
     member.leave();
-    sync.stop();
-    follower.disk.join().unwrap().unwrap();
+    follower.disk.stop();
 }
 
 /// A transaction that changes nothing.

@@ -21,7 +21,7 @@ async fn sync_enabled_false_applies_only_to_observers() {
         let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
         learner.say(&[up_to_date]).await;
         let member = learner.member.clone();
-        while member.pipeline.role() != Role::Learner {
+        while member.context.role() != Role::Learner {
             tokio::task::yield_now().await;
         }
         member.disk_is_ready().await;
@@ -30,8 +30,7 @@ async fn sync_enabled_false_applies_only_to_observers() {
         member.disk_is_ready().await;
         assert!(learner.log.sync_on_append(), "as a voter");
         member.leave();
-        member.pipeline.sync.stop();
-        learner.disk.join().unwrap().unwrap();
+        learner.disk.stop();
     }
 }
 
@@ -46,10 +45,9 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     let mut rest = Vec::new();
     let leaves = observer.leader.read_to_end(&mut rest);
     tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
-    assert_eq!(observer.member.pipeline.role(), Role::Looking);
+    assert_eq!(observer.member.context.role(), Role::Looking);
     observer.member.leave();
-    observer.member.pipeline.sync.stop();
-    observer.disk.join().unwrap().unwrap();
+    observer.disk.stop();
 }
 
 /// The leader may need two observers at once. If each tried the followers in between, they could miss each other
@@ -71,6 +69,5 @@ async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
     observer.synchronise().await;
     accept(&follower, &observer.member).await;
     observer.member.leave();
-    observer.member.pipeline.sync.stop();
-    observer.disk.join().unwrap().unwrap();
+    observer.disk.stop();
 }

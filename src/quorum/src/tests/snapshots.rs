@@ -26,7 +26,7 @@ fn set_root(counter: u32, data: &[u8]) -> QuorumPacket {
 }
 
 fn root_data(member: &QuorumPeer) -> Vec<u8> {
-    let tree = member.pipeline.tree();
+    let tree = member.context.tree.read();
     tree.get("/").unwrap().data().unwrap().to_vec()
 }
 
@@ -60,7 +60,7 @@ async fn receiving(zxid: Zxid) -> Follower {
     assert_eq!(follower.hears().await.kind, PacketKind::ACKEPOCH);
     let snap = QuorumPacket::new(PacketKind::SNAP, zxid);
     follower.say(&[snap]).await;
-    until(|| member.pipeline.tree().is_placeholder()).await;
+    until(|| member.context.tree.read().is_placeholder()).await;
     assert_eq!(root_data(&member), b"");
     follower
 }
@@ -77,7 +77,10 @@ async fn interrupted_or_damaged_snapshot_brings_the_old_tree_back() {
         // The member looks for a leader only once the tree is loaded.
         accept(&follower.listener, &member).await;
         assert_eq!(root_data(&member), b"committed");
-        assert_eq!(member.pipeline.tree().applied_zxid(), Zxid::new(EPOCH, 1));
+        assert_eq!(
+            member.context.tree.read().applied_zxid(),
+            Zxid::new(EPOCH, 1)
+        );
         assert_eq!(last(&follower.log), Zxid::new(EPOCH, 2));
         stop(&member, follower.disk);
     }
@@ -88,7 +91,7 @@ async fn read_only_mode_waits_for_the_old_tree() {
     let mut follower = receiving(Zxid::new(NEXT_EPOCH, 7)).await;
     let member = follower.member.clone();
     let (release, hang) = std::sync::mpsc::channel::<()>();
-    member.pipeline.sync.log_job(Box::new(move |_| {
+    member.replica.log_job(Box::new(move |_| {
         let _ = hang.recv();
         Ok(())
     }));
@@ -101,12 +104,12 @@ async fn read_only_mode_waits_for_the_old_tree() {
         .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2)));
     member.begin_read_only();
     member.serve_read_only();
-    assert_eq!(member.pipeline.role(), Role::Looking);
+    assert_eq!(member.context.role(), Role::Looking);
 
     drop(release);
     until(|| member.core.lock().peer.has_tree()).await;
     member.begin_read_only();
-    until(|| member.pipeline.role() == Role::ReadOnly).await;
+    until(|| member.context.role() == Role::ReadOnly).await;
     assert_eq!(root_data(&member), b"proposed");
     stop(&member, follower.disk);
 }
@@ -124,7 +127,7 @@ async fn follower_continues_its_own_tree_if_the_snapshot_is_older_than_its_log()
     assert_eq!(root_data(&member), b"committed");
     let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
     follower.say(&[up_to_date]).await;
-    until(|| member.pipeline.role() == Role::Learner).await;
+    until(|| member.context.role() == Role::Learner).await;
     assert_eq!(root_data(&member), b"proposed");
     stop(&member, follower.disk);
 }
@@ -136,6 +139,6 @@ async fn unrequested_snapshot_closes_the_link_and_leaves_the_tree() {
     let snap = QuorumPacket::new(PacketKind::SNAP, Zxid::new(EPOCH, 9));
     follower.say(&[snap]).await;
     accept(&follower.listener, &member).await;
-    assert_eq!(member.pipeline.checkpoints.installs(), 0);
+    assert_eq!(member.context.installs(), 0);
     stop(&member, follower.disk);
 }

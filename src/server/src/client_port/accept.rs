@@ -77,7 +77,12 @@ impl ClientPort {
         let guard = match self.admit(&socket, remote) {
             Ok(guard) => guard,
             Err(why) => {
-                self.pipeline.stats.metrics.connection_rejected.add(1);
+                self.pipeline
+                    .context()
+                    .stats
+                    .metrics
+                    .connection_rejected
+                    .add(1);
                 // Closes with a reset, as Java does, so that the client notices at once.
                 let _ = socket.set_linger(Some(Duration::ZERO));
                 return tracing::warn!("{why}");
@@ -86,7 +91,11 @@ impl ClientPort {
         self.loops.serve(|outbox| async move {
             let port = &guard.port;
             let begun = match Socket::new(socket) {
-                Ok(socket) => port.security.begin(socket, remote, &port.pipeline).await,
+                Ok(socket) => {
+                    port.security
+                        .begin(socket, remote, port.pipeline.context())
+                        .await
+                }
                 Err(e) => return tracing::warn!(%remote, "cannot wait for a connection: {e}"),
             };
             if let Some((socket, tls_ids)) = begun {

@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use base::time_slice::TimeSlice;
+use connection::outbox::Outbox;
 use net::io_thread;
-use pipeline::connection::outbox::Outbox;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

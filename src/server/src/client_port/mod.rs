@@ -166,7 +166,7 @@ impl ClientPort {
         let Some(address) = address.cloned() else {
             drop(state);
             let is_secure = matches!(self.security, Security::Tls(_));
-            let mut clients = self.pipeline.connections.all();
+            let mut clients = self.pipeline.connections().all();
             clients.retain(|client| client.is_secure() == is_secure);
             return clients.iter().for_each(|client| client.shed());
         };

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use connection::client::Sink;
 use net::{descriptors, handshakes};
-use pipeline::connection::client::Sink;
 use rustls::ServerConfig;
 use security::tls::session::{Handshake, Session};
 use socket2::Socket as Raw;

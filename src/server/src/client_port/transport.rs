@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use context::Context;
 use datatree::auth::Id;
 use net::fair_semaphore::FairSemaphore;
 use net::handshakes::check_peer;
 use net::slots::ConnectionSlots;
-use pipeline::Pipeline;
-use security::tls::context::Context;
+use security::tls::context::Context as TlsContext;
 use security::tls::names;
 
 use super::socket::Socket;
@@ -34,7 +34,7 @@ pub(crate) enum Security {
 }
 
 pub(crate) struct ClientSecurity {
-    pub context: Arc<Context>,
+    pub context: Arc<TlsContext>,
     /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
     /// few that never finish lock out all other clients.
     pub handshakes: Option<Arc<ConnectionSlots>>,
@@ -66,7 +66,7 @@ impl Security {
         &self,
         socket: Socket,
         remote: SocketAddr,
-        pipeline: &Pipeline,
+        context: &Context,
     ) -> Option<(Socket, Vec<Id>)> {
         let (security, is_either) = match self {
             Security::Plain => return Some((socket, Vec::new())),
@@ -74,22 +74,22 @@ impl Security {
             Security::Tls(security) => (security, false),
         };
         // Boxed, so that the connection's task does not retain the handshake's memory.
-        let began = Box::pin(security.begin(socket, remote, is_either, pipeline));
+        let began = Box::pin(security.begin(socket, remote, is_either, context));
         let refused = match tokio::time::timeout(HANDSHAKE_LIMIT, began).await {
             Ok(Ok(begun)) => return Some(begun),
             Ok(Err(refused)) => refused,
             Err(_) => Refused::Io(io::ErrorKind::TimedOut.into()),
         };
-        let metrics = &pipeline.stats.metrics;
+        let metrics = &context.stats.metrics;
         match refused {
             Refused::Quietly => {}
             Refused::Io(e) => {
                 metrics.unsuccessful_handshake.add(1);
-                pipeline.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
+                context.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
                 tracing::error!(%remote, "Unsuccessful handshake with session 0x0: {e}");
             }
             Refused::Untrusted(why) => {
-                pipeline.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
+                context.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
                 tracing::error!(%remote, "Authentication failed for session 0x0: {why}");
             }
         }
@@ -103,7 +103,7 @@ impl ClientSecurity {
         socket: Socket,
         remote: SocketAddr,
         is_either: bool,
-        pipeline: &Pipeline,
+        context: &Context,
     ) -> Result<(Socket, Vec<Id>), Refused> {
         let speaks_tls = !is_either || {
             let found = tokio::time::timeout(HANDSHAKE_LIMIT, socket.begins_with_tls()).await;
@@ -112,19 +112,19 @@ impl ClientSecurity {
         };
         if !speaks_tls {
             let counter = if remote.ip().is_loopback() {
-                &pipeline.stats.non_mtls_local
+                &context.stats.non_mtls_local
             } else {
-                &pipeline.stats.non_mtls_remote
+                &context.stats.non_mtls_remote
             };
             counter.fetch_add(1, Ordering::Relaxed);
             return Ok((socket, Vec::new()));
         }
-        let metrics = &pipeline.stats.metrics;
-        if self.early_drop && !pipeline.context.serves_clients() {
+        let metrics = &context.stats.metrics;
+        if self.early_drop && !context.serves_clients() {
             metrics.cnxn_closed_without_zk_server_running.add(1);
             return Err(Refused::Quietly);
         }
-        let handshakes = &pipeline.stats.handshakes;
+        let handshakes = &context.stats.handshakes;
         handshakes.fetch_add(1, Ordering::Relaxed);
         let under_way = UnderWay(handshakes);
         let current = self.context.current();
@@ -156,6 +156,6 @@ impl ClientSecurity {
         };
         let subject =
             names::subject_of(&chain[0]).map_err(|e| Refused::Untrusted(io::Error::other(e)))?;
-        Ok((socket, pipeline.rules().providers.x509_ids(&subject)))
+        Ok((socket, context.rules.providers.x509_ids(&subject)))
     }
 }

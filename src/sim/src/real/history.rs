@@ -51,7 +51,10 @@ impl World {
         let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
         let mut committed = None;
         for (at, node) in self.nodes.iter_mut().enumerate() {
-            let Some(tree) = node.pipeline.and_then(|pipeline| pipeline.try_tree()) else {
+            let Some(tree) = node
+                .pipeline
+                .and_then(|pipeline| pipeline.context().tree.try_read())
+            else {
                 continue;
             };
             if tree.is_placeholder() || node.data.is_foreign() {

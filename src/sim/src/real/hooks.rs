@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base::ids::Zxid;
 use bytes::Bytes;
+use checkpoint::Checkpoints;
 use parking_lot::Mutex;
 use pipeline::Pipeline;
 
@@ -16,7 +17,7 @@ use super::system::threads;
 
 /// An event on a server's thread.
 pub(super) enum Event {
-    Started(Arc<Pipeline>),
+    Started(Handles),
     Applies {
         after: Zxid,
         txn: Bytes,
@@ -91,9 +92,9 @@ pub(super) fn reached() -> BTreeSet<&'static str> {
 pub(super) struct Hooks;
 
 impl base::hooks::Simulator for Hooks {
-    fn started(&self, pipeline: &dyn Any) {
-        let pipeline = pipeline.downcast_ref::<Arc<Pipeline>>();
-        report(|| Event::Started(pipeline.expect("the server passes its pipeline").clone()));
+    fn started(&self, handles: &dyn Any) {
+        let handles = handles.downcast_ref::<Handles>();
+        report(|| Event::Started(handles.expect("the server passes its handles").clone()));
     }
 
     fn applies(&self, after: Zxid, txn: &[u8]) {
@@ -146,3 +147,6 @@ impl base::hooks::Simulator for Hooks {
         }
     }
 }
+
+/// What a server passes to the hook `started`.
+type Handles = (Arc<Pipeline>, Arc<Checkpoints>);

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
+use checkpoint::Checkpoints;
 use config::{Config, SystemProperties};
+use context::Role;
 use datatree::auth::digest::{self, Algorithm};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
-use pipeline::role::Role;
 use tokio::sync::oneshot;
 
 use super::accidents::Data;
@@ -28,6 +29,7 @@ pub(crate) struct Node {
     pub starts_at: Option<Time>,
     /// Never dropped, because the destructors could wait for killed threads.
     pub pipeline: Option<&'static Pipeline>,
+    pub checkpoints: Option<&'static Checkpoints>,
     /// Dropping this sender stops the server, like SIGTERM.
     pub stop: Option<oneshot::Sender<()>>,
     /// How often the server was started.
@@ -49,7 +51,7 @@ pub(crate) struct Node {
 impl Node {
     fn role(&self) -> Role {
         self.pipeline
-            .map_or(Role::Looking, |pipeline| pipeline.role())
+            .map_or(Role::Looking, |pipeline| pipeline.context().role())
     }
 
     pub(crate) fn serves(&self) -> bool {
@@ -121,7 +123,9 @@ impl World {
             match event {
                 Event::Started(own) => {
                     self.nodes[at].lacks_mark = false;
-                    self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own)));
+                    let (pipeline, checkpoints) = &*Box::leak(Box::new(own));
+                    self.nodes[at].pipeline = Some(pipeline);
+                    self.nodes[at].checkpoints = Some(checkpoints);
                     if directories::was_repaired(&self.nodes[at].dir) {
                         self.check_is_harmed(at, "repairs itself")?;
                     }
@@ -154,15 +158,15 @@ impl World {
             if self.must_serve && !node.serves() {
                 return violated("calm", format!("server {} has stopped serving", at + 1));
             }
-            let snapshots = node.pipeline.map_or(0, |own| own.checkpoints.installs());
+            let snapshots = node.pipeline.map_or(0, |own| own.context().installs());
             self.snapshots += snapshots.saturating_sub(node.snapshots);
             node.snapshots = snapshots;
-            if let Some(pipeline) = node.pipeline {
+            if let Some(checkpoints) = node.checkpoints {
                 if self.rng.chance(self.scenario.checkpoints) {
-                    pipeline.checkpoints.request_checkpoint();
+                    checkpoints.request_checkpoint();
                 }
                 if self.rng.chance(self.scenario.checkpoints) {
-                    pipeline.checkpoints.request_snapshot();
+                    checkpoints.request_snapshot();
                 }
             }
             if node.starts_at.take_if(|due| *due <= self.now).is_some() {
@@ -237,6 +241,7 @@ impl World {
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
         node.pipeline = None;
+        node.checkpoints = None;
         node.compared = Zxid::ZERO;
         node.snapshots = 0;
         let mut rng = Rng::new(self.now + at as u64);

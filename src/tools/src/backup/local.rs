@@ -9,7 +9,6 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use client::four_letter;
 use config::Config;
-use pipeline::checkpoint::stored_bytes;
 use proto::four_letter::Command;
 use server::storage_config;
 use storage::view::View;
@@ -166,7 +165,7 @@ impl Source for LocalServer<'_> {
         if !has(zxid) {
             let _progress = Progress::new("writing the snapshot", 0);
             let dir = java::version_dir(to)?;
-            self.check_space(&dir, stored_bytes(&tree), "another tree")?;
+            self.check_space(&dir, tree.stored_bytes(), "another tree")?;
             java::write_snapshot(to, &tree)?;
         }
         Ok(Snapshot {

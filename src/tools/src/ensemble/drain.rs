@@ -1,4 +1,4 @@
-//! `ferrokeeper ensemble drain`: moves leadership and clients away from a member. `pipeline::drain` is the server's
+//! `ferrokeeper ensemble drain`: moves leadership and clients away from a member. `admin::requests::drain` is the server's
 //! part.
 
 use std::thread;

@@ -1,4 +1,4 @@
-//! `ferrokeeper ensemble rebalance`: spreads the clients evenly. `pipeline::drain` is the server's part.
+//! `ferrokeeper ensemble rebalance`: spreads the clients evenly. `admin::requests::drain` is the server's part.
 //!
 //! A client chooses its next server itself. If that member is full too, the next round moves the client on. Refusing the
 //! client there would save a resumption, but Java's client sleeps for up to a second before each attempt, and a series

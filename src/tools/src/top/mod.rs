@@ -54,7 +54,7 @@ pub struct TopArgs {
 /// The server samples paths by the second, and remembers a minute.
 fn interval(text: &str) -> Result<Duration, String> {
     let interval = time::duration(text)?;
-    if !(Duration::from_secs(1)..=pipeline::hot_paths::WINDOW_MAX).contains(&interval) {
+    if !(Duration::from_secs(1)..=telemetry::hot_paths::WINDOW_MAX).contains(&interval) {
         return Err("the interval is between 1s and 1m".to_owned());
     }
     Ok(interval)

@@ -7,8 +7,8 @@ use admin::clients::top::TopPage;
 use admin::query::Query;
 use base::ids::ServerId;
 use client::Client;
-use pipeline::hot_paths::HotPath;
 use proto::four_letter::{Command, NOT_SERVING};
+use telemetry::hot_paths::HotPath;
 
 use crate::error::{Error, Result, bail};
 use crate::remote::{Address, Remote, query};

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use admin::clients::ClientRow;
 use base::ids::ServerId;
 use clap::ValueEnum;
-use pipeline::hot_paths::HotPath;
 use serde_json::{Value, json};
+use telemetry::hot_paths::HotPath;
 
 use super::sample::Sample;
 use crate::text::{Table, cell, escaped};

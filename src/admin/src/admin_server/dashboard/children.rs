@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::time_slice::TimeSlice;
+use context::Context;
 use datatree::tree::first_names::FirstNames;
 use datatree::tree::{Node, NodeId, Tree, path};
 use net::fair_semaphore::FairSemaphore;
-use pipeline::Pipeline;
 use serde_json::{Value, json};
 
 use super::view_request::ViewRequest;
@@ -63,7 +63,7 @@ pub(super) async fn children(
                 let arguments = ["path", "after", "find"].map(|name| asked.argument(name));
                 let may_read = |tree: &Tree, node: &Node| asked.may_read(tree, node);
                 look(
-                    &asked.status.pipeline,
+                    &asked.status.context,
                     arguments,
                     may_read,
                     search,
@@ -84,7 +84,7 @@ pub(super) async fn children(
 
 /// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must restart.
 fn look(
-    pipeline: &Pipeline,
+    context: &Context,
     [wanted, after, find]: [&str; 3],
     may_read: impl Fn(&Tree, &Node) -> bool,
     mut search: Search,
@@ -93,7 +93,7 @@ fn look(
     let slice = TimeSlice::new(Instant::now(), time);
     let find = find.to_lowercase();
     loop {
-        let tree = pipeline.tree();
+        let tree = context.tree.read();
         let Some(parent) = self::find(&tree, wanted) else {
             return Some(Break(error("no such node")));
         };
@@ -137,7 +137,7 @@ fn look(
         } = &search.first;
         let next = names.last().filter(|_| *has_more).cloned();
         let shown = names.iter().filter_map(|name| {
-            let tree = pipeline.tree();
+            let tree = context.tree.read();
             let id = child_of(&tree, wanted, name)?;
             let child = tree.node(id);
             // Only users who may read a child see more than its name.
@@ -206,7 +206,7 @@ mod tests {
     fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Value, Search>> {
         let arguments = ["/", "", find];
         look(
-            &rig.pipeline,
+            rig.pipeline.context(),
             arguments,
             |_, _| true,
             search,

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use base::time::WallTime;
-use pipeline::Pipeline;
+use connection::Connections;
+use context::Context;
 use serde_json::{Value, json};
 use telemetry::metrics::Recent;
 
@@ -46,8 +47,13 @@ struct Ring {
 
 impl History {
     /// Takes samples until the server stops.
-    pub(crate) async fn record(&self, pipeline: &Pipeline, lately: &RecentRequests) {
-        let stats = &pipeline.stats;
+    pub(crate) async fn record(
+        &self,
+        context: &Context,
+        connections: &Connections,
+        lately: &RecentRequests,
+    ) {
+        let stats = &context.stats;
         let stages = [&stats.stages.read, &stats.stages.write, &stats.stages.sync];
         let mut stages = stages.map(|stage| (stage, Recent::default()));
         let counters = || {
@@ -62,10 +68,10 @@ impl History {
             // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
-            lately.beat(pipeline);
+            lately.beat(connections);
             before = now;
-            let outstanding = pipeline.outstanding() as i64;
-            let connections = pipeline.connections.count() as i64;
+            let outstanding = connections.limits.admission.requests() as i64;
+            let connections = connections.count() as i64;
             let mut sample = vec![
                 WallTime::now().as_millis(),
                 requests,

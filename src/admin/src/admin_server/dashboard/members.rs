@@ -110,7 +110,7 @@ impl Poller {
             };
             let result = match result {
                 Ok((method, report)) => {
-                    let own = status.pipeline.tree().last_zxid();
+                    let own = status.context.tree.read().last_zxid();
                     let zxid = report.zxid.filter(|zxid| zxid.epoch() == own.epoch());
                     let ahead = zxid.map(|zxid| zxid.0 - own.0);
                     Ok(PolledMember {

@@ -101,7 +101,11 @@ impl Dashboard {
         let own = dashboard.clone();
         tokio::spawn(async move {
             own.history
-                .record(&own.status.pipeline, &own.status.recent_requests)
+                .record(
+                    &own.status.context,
+                    &own.status.connections,
+                    &own.status.recent_requests,
+                )
                 .await
         });
         dashboard
@@ -209,12 +213,11 @@ impl Dashboard {
 
 fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
     let status = &asked.status;
-    let pipeline = &status.pipeline;
     let role = status.role();
     let summary = status.summary(role);
     let report = status.report();
     let (data_bytes, ephemerals, global_sessions) = {
-        let tree = pipeline.tree();
+        let tree = status.context.tree.read();
         (
             tree.data_bytes(),
             tree.ephemeral_count(),
@@ -228,23 +231,23 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         "serving": role.is_some(),
         "zxid": summary.zxid.to_string(),
         "unix_ms": WallTime::now(),
-        "uptime_ms": pipeline.now().as_millis(),
+        "uptime_ms": status.context.now().as_millis(),
         "connections": summary.connections,
         "nodes": summary.nodes,
         "data_bytes": data_bytes,
         "ephemerals": ephemerals,
-        "sessions": global_sessions + pipeline.local_session_count(),
-        "watches": pipeline.connections.watch_count(),
-        "watched_paths": pipeline.connections.watched_path_count(),
+        "sessions": global_sessions + status.context.local_session_count(),
+        "watches": status.connections.watch_count(),
+        "watched_paths": status.connections.watched_path_count(),
         "long_nodes": summary.long_nodes,
         "slow_syncs": status.log.slow_syncs(),
         "digest_mismatches": status.metrics().digest_mismatches_count.get(),
-        "auth_failed": pipeline.stats.auth_failed.load(Ordering::Relaxed),
+        "auth_failed": status.context.stats.auth_failed.load(Ordering::Relaxed),
     });
     if let Some(peer) = status.peer() {
         out["peer_state"] = json!(peer.peer_state());
     }
-    if let Some(checkpoint) = pipeline.checkpoints.last() {
+    if let Some(checkpoint) = status.backup.checkpoints.last() {
         out["checkpoint_zxid"] = json!(checkpoint.zxid.to_string());
         out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
     }
@@ -267,21 +270,24 @@ fn alarms(asked: &ViewRequest) -> Vec<Value> {
             "text": alarm.describe(may_see),
         })
     };
-    let alarms = asked.status.pipeline.alarms.list();
+    let alarms = asked.status.context.alarms.list();
     alarms.iter().map(shown).collect()
 }
 
 /// The recently busiest paths. Requires all permissions on the root, and shows only paths that the user could discover
 /// by listing children.
 fn hot(asked: &ViewRequest) -> Value {
-    let pipeline = &asked.status.pipeline;
     if !asked.may_operate() {
         return json!({ "shows_paths": false });
     }
-    let paths = pipeline.hot_paths.top(pipeline::hot_paths::WINDOW_MAX);
+    let paths = asked
+        .status
+        .context
+        .hot_paths
+        .top(telemetry::hot_paths::WINDOW_MAX);
     let found = paths.iter().filter(|hot| asked.may_find(&hot.path));
     let shown = found.take(HOT_PATHS_MAX);
-    let long = pipeline.large_nodes.found();
+    let long = asked.status.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));
     let long = long.map(|one| {
         json!({
@@ -301,14 +307,14 @@ fn hot(asked: &ViewRequest) -> Value {
 fn own_events(status: &Status) -> Value {
     let server = status.member_id();
     json!({
-        "events": events::merge(sourced(server, status.pipeline.context.events.list())),
+        "events": events::merge(sourced(server, status.context.events.list())),
         "warnings": Vec::from_iter(server.map(|_| format!("other members: {NOT_AN_OPERATOR}"))),
     })
 }
 
 fn node(asked: &ViewRequest) -> Value {
     let wanted = asked.argument("path");
-    let tree = asked.status.pipeline.tree();
+    let tree = asked.status.context.tree.read();
     let Some(id) = children::find(&tree, wanted) else {
         return error("no such node");
     };
@@ -376,7 +382,7 @@ fn beginning(data: &[u8]) -> Result<&str, &[u8]> {
 fn transactions(asked: &ViewRequest) -> Value {
     let status = &asked.status;
     let shows_paths = asked.may_operate();
-    let applied = status.pipeline.tree().applied_zxid();
+    let applied = status.context.tree.read().applied_zxid();
     let epoch_begin = Zxid::new(applied.epoch(), 1);
     let from = Zxid(applied.0 - TXNS_MAX + 1).max(epoch_begin);
     let mut all = Vec::new();

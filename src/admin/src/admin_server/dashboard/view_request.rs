@@ -39,7 +39,7 @@ impl ViewRequest {
     }
 
     pub(crate) fn may_read(&self, tree: &Tree, node: &Node) -> bool {
-        let providers = &self.status.pipeline.rules().providers;
+        let providers = &self.status.context.rules.providers;
         self.is_served && providers.check(tree.acl(node), perm::READ, &self.viewer.ids)
     }
 
@@ -48,9 +48,9 @@ impl ViewRequest {
     }
 
     pub(crate) fn may_find(&self, path: &str) -> bool {
-        let providers = &self.status.pipeline.rules().providers;
+        let providers = &self.status.context.rules.providers;
         may_find(
-            &self.status.pipeline.tree(),
+            &self.status.context.tree.read(),
             providers,
             path,
             &self.viewer.ids,

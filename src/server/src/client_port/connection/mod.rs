@@ -9,17 +9,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
+use connection::client::{Client, Next, Phase};
+use connection::flow::Blocked;
+use connection::flow::input_budget::READ_AHEAD_BYTES;
+use connection::flow::pacer::Pacer;
+use connection::outbox::Outbox;
+use connection::waits::WaitRecorder;
 use datatree::auth::Id;
 use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
-use pipeline::connection::client::{Client, Next, Phase};
-use pipeline::connection::outbox::Outbox;
-use pipeline::flow::Blocked;
-use pipeline::flow::input_budget::READ_AHEAD_BYTES;
-use pipeline::flow::pacer::Pacer;
 use proto::four_letter::Command;
 use telemetry::client_log::ConnectionState;
 use tokio::task::JoinHandle;
@@ -66,7 +68,7 @@ pub(crate) fn serve(
     commands: Arc<dyn FourLetterHandler>,
 ) -> impl Future<Output = ()> + Send {
     let client = pipeline
-        .connections
+        .connections()
         .add(remote, tls_ids, socket.output(), outbox);
     let mut connection = Connection::new(socket, client, pipeline, commands);
     async move {
@@ -79,7 +81,7 @@ pub(crate) fn serve(
 
 /// Removes the watches of a closed connection. Thousands may close at once, so many watches count as slow work.
 async fn remove_watches(pipeline: &Pipeline, client: &Client) {
-    let connections = &pipeline.connections;
+    let connections = pipeline.connections();
     let scheduler = &client.outbox().scheduler;
     while scheduler.run(|| connections.forget_some(client)).await {}
 }
@@ -94,7 +96,7 @@ impl Connection {
         Connection {
             socket,
             pacer: Pacer::new(client.outbox().scheduler.clone()),
-            charge: pipeline.context.limits.input.account().reserve(0),
+            charge: pipeline.connections().limits.input.account().reserve(0),
             client,
             pipeline,
             commands,
@@ -110,10 +112,21 @@ impl Connection {
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let pipeline = self.pipeline;
         let client = self.client;
-        pipeline.observe_close(&client, &self.receive_buffer);
-        pipeline.leave(&client);
-        if !pipeline.connections.has_many_watches(&client) {
-            while pipeline.connections.forget_some(&client) {}
+        let connections = pipeline.connections();
+        WaitRecorder::new(
+            pipeline.context(),
+            &client,
+            &mut client.state(),
+            Instant::now(),
+        )
+        .close(
+            &self.receive_buffer,
+            &connections.limits,
+            pipeline.log_busy_for(),
+        );
+        connections.leave(&client);
+        if !connections.has_many_watches(&client) {
+            while connections.forget_some(&client) {}
             return None;
         }
         self.socket.end();
@@ -224,7 +237,9 @@ impl Connection {
 
     #[cold]
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(deadline) = self.pipeline.handshake_deadline(&self.client) {
+        let pending = self.client.state().waiting_handshake();
+        if let Some(pending) = pending {
+            let deadline = pending.deadline(self.pipeline.context().settings.handshake_wait);
             let start = || Box::pin(sleep_until(deadline.into()));
             let timer = self.handshake_timer.get_or_insert_with(start);
             let is_overdue = timer.as_mut().poll(cx).is_ready();
@@ -249,20 +264,30 @@ impl Connection {
     fn wait_for_memory(&mut self) {
         let blocked = Blocked::InputMemory { bytes: self.wanted };
         self.client.set_blocked(blocked);
-        self.pipeline
-            .observe_wait(&self.client, Some(blocked), &self.receive_buffer);
-        let limits = &self.pipeline.context.limits;
+        self.record_wait(Some(blocked));
+        let limits = &self.pipeline.connections().limits;
         self.pacer
             .wait_for(Some(blocked), limits, self.receive_buffer.len());
     }
 
     fn begin_transfer(&mut self) {
         self.client.begin_transfer();
-        self.pipeline
-            .observe_wait(&self.client, None, &self.receive_buffer);
+        self.record_wait(None);
         self.receive_buffer
             .reserve_exact(self.wanted - self.receive_buffer.len());
         self.charge_unread();
+    }
+
+    /// Begins or ends a wait that no batch runs into, for the slow log.
+    fn record_wait(&self, blocked: Option<Blocked>) {
+        let limits = &self.pipeline.connections().limits;
+        let state = &mut self.client.state();
+        WaitRecorder::new(self.pipeline.context(), &self.client, state, Instant::now()).input(
+            &self.receive_buffer,
+            0,
+            blocked,
+            limits,
+        );
     }
 
     fn handle_unread(&mut self) {
@@ -275,7 +300,7 @@ impl Connection {
         SCRATCH.with_borrow_mut(|scratch| {
             let bytes_max = self
                 .wanted
-                .max(self.pipeline.context.limits.input.read_ahead_bytes());
+                .max(self.pipeline.connections().limits.input.read_ahead_bytes());
             let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
             let read = ready!(self.socket.poll_read(cx, scratch));
             let Ok(n @ 1..) = read else {
@@ -313,7 +338,7 @@ impl Connection {
     /// time count from its arrival, not from the end of the previous request.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.receive_buffer.len();
-        let bytes_max = self.pipeline.context.limits.input.read_ahead_bytes();
+        let bytes_max = self.pipeline.connections().limits.input.read_ahead_bytes();
         SCRATCH.with_borrow_mut(|scratch| {
             while self.receive_buffer.len() < bytes_max
                 && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
@@ -354,7 +379,7 @@ impl Connection {
                     return;
                 }
                 Detection::Command(command) => {
-                    self.pipeline.stats.received.increment();
+                    self.pipeline.context().stats.received.increment();
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let commands = self.commands.clone();
                     let remote = self.client.remote;
@@ -371,7 +396,7 @@ impl Connection {
             }
         }
         let grants = self.pacer.begin_batch();
-        let received = self.pipeline.receive(&self.client, input, Some(grants));
+        let received = self.pipeline.receive(&self.client, input, grants);
         self.receive_buffer
             .extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
@@ -379,15 +404,15 @@ impl Connection {
             self.client.end_transfer();
         }
         self.pacer.end_batch(received.took, received.consumed);
-        let limits = &self.pipeline.context.limits;
+        let limits = &self.pipeline.connections().limits;
         self.pacer
             .wait_for(received.blocked, limits, self.receive_buffer.len());
         self.charge_unread();
     }
 
     fn respond_to_command(&mut self, text: String) {
-        self.pipeline.stats.sent.increment();
-        self.pipeline.connections.enforce_response_budget();
+        self.pipeline.context().stats.sent.increment();
+        self.pipeline.connections().enforce_response_budget();
         self.client.finish_with(text.into_bytes());
     }
 

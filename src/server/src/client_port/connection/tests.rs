@@ -8,9 +8,9 @@ use std::os::unix::net::UnixStream;
 
 use base::memory::{Account, MemoryBudget};
 use base::time::millis;
+use connection::flow::Blocked;
+use context::Settings;
 use net::fair_semaphore::FairSemaphore;
-use pipeline::Settings;
-use pipeline::flow::Blocked;
 use pipeline::testing::{Rig, connect, create, get, ping, request, settings};
 use proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
 use proto::{Buffer, OpCode, Text};
@@ -105,7 +105,7 @@ async fn established_at(
     let serving = tokio::spawn(serve);
     other.write_all(&connect()).unwrap();
     until(|| rig.disk() > 0).await;
-    let mut clients = rig.pipeline.connections.all().into_iter();
+    let mut clients = rig.pipeline.connections().all().into_iter();
     let client = clients.find(|client| client.remote == own).unwrap();
     until(|| client.phase() == Phase::Established).await;
     (other, client, serving)
@@ -114,8 +114,8 @@ async fn established_at(
 /// Sends two pieces of input, and after each waits until the session is touched.
 async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
     let session = client.session().unwrap();
-    let sessions = rig.pipeline.sessions();
-    let now = rig.pipeline.now();
+    let sessions = &rig.pipeline.context().sessions;
+    let now = rig.pipeline.context().now();
     for some in says {
         sessions.touch_with(&session, millis(4000), now - millis(100_000));
         let before = session.expires_at();
@@ -228,8 +228,9 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
-    rig.pipeline.receive(&client, &watch, None);
-    let admission = &rig.pipeline.context.limits.admission;
+    rig.pipeline
+        .receive(&client, &watch, &mut Default::default());
+    let admission = &rig.pipeline.connections().limits.admission;
     let large_write = admission.join(0);
     let slow_work = client.outbox().scheduler.join();
     let long = ("/", Buffer::from(vec![7; 17_000]), -1);
@@ -242,10 +243,10 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
     drop(large_write);
     assert!(!admission.is_contended());
     other.read_to_end(&mut Vec::new()).unwrap();
-    assert_eq!(rig.pipeline.connections.watch_count(), 1);
+    assert_eq!(rig.pipeline.connections().watch_count(), 1);
     drop(slow_work);
-    until(|| rig.pipeline.connections.count() == 0).await;
-    assert_eq!(rig.pipeline.connections.watch_count(), 0);
+    until(|| rig.pipeline.connections().count() == 0).await;
+    assert_eq!(rig.pipeline.connections().watch_count(), 0);
 }
 
 /// Runs all tasks until they block on a socket or a timer.
@@ -259,7 +260,7 @@ async fn settle() {
 async fn request_passes_admission_then_scheduler_then_throttle_and_blocks_no_earlier_queue() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let limits = &rig.pipeline.context.limits;
+    let limits = &rig.pipeline.connections().limits;
     let scheduler = &client.outbox().scheduler;
     let large_write = limits.admission.join(0);
     let slow_work = scheduler.join();
@@ -312,10 +313,15 @@ async fn cheap_requests_overtake_the_scheduler_queue() {
 async fn closing_connection_releases_throttle_permit() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let throttle = rig.pipeline.context.limits.throttle.as_ref().unwrap();
+    let throttle = rig.pipeline.connections().limits.throttle.as_ref().unwrap();
     let permit = throttle.try_enter().unwrap();
     other.write_all(&get(1, "/")).unwrap();
-    let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
+    let waits = &rig
+        .pipeline
+        .context()
+        .stats
+        .metrics
+        .request_throttle_wait_count;
     until(|| waits.get() > 0).await;
     client.finish_with(Vec::new());
     client.wake();
@@ -331,8 +337,11 @@ async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
     let (mut other, client, _) = established(&rig).await;
     let scheduler = &client.outbox().scheduler;
     let path = &*format!("/{}", "x".repeat(900_000)).leak();
-    rig.pipeline
-        .receive(&client, &request(1, OpCode::ADD_WATCH, &(path, 0)), None);
+    rig.pipeline.receive(
+        &client,
+        &request(1, OpCode::ADD_WATCH, &(path, 0)),
+        &mut Default::default(),
+    );
     let slow_work = scheduler.join();
     let before = received(&client);
     other.write_all(&slow_request(2)).unwrap();
@@ -398,11 +407,11 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
     for pending_command in 1..=10 {
         let remote = SocketAddr::from(([10, 0, 0, 1], pending_command));
         others.push(says(&rig, remote, b"dump", Arc::new(LongWords)));
-        let sent = || rig.pipeline.stats.sent.get();
+        let sent = || rig.pipeline.context().stats.sent.get();
         until(|| sent() == u64::from(pending_command)).await;
         settle().await;
     }
-    assert_eq!(rig.pipeline.connections.count(), 3);
+    assert_eq!(rig.pipeline.connections().count(), 3);
 }
 
 /// Four-letter commands that record each requester's address.
@@ -493,23 +502,28 @@ async fn small_writes_bypass_queued_large_writes() {
         writers.push(established(&rig).await);
     }
     let (mut short, ..) = established(&rig).await;
-    while !rig.pipeline.context.limits.admission.is_full() {
+    while !rig.pipeline.connections().limits.admission.is_full() {
         rig.send(&flooding, &write(1_000_000));
     }
-    let before = rig.pipeline.outstanding();
+    let before = rig.pipeline.connections().limits.admission.requests();
     for (other, client, _) in &mut writers {
         other.write_all(&write(17_000)).unwrap();
         // Being queued keeps the session alive.
         until(|| client.is_kept_waiting()).await;
-        assert_eq!(rig.pipeline.outstanding(), before);
+        assert_eq!(
+            rig.pipeline.connections().limits.admission.requests(),
+            before
+        );
     }
     short.write_all(&write(100)).unwrap();
-    until(|| rig.pipeline.outstanding() > before).await;
+    until(|| rig.pipeline.connections().limits.admission.requests() > before).await;
     // The head of the queue disconnects.
     writers[0].1.kill();
     assert_eq!(rig.disk(), before + 1);
-    let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);
+    let late = rig
+        .pipeline
+        .receive(&flooding.client, &write(17_000), &mut Default::default());
     assert!(matches!(late.blocked, Some(Blocked::Admission { .. })));
-    until(|| rig.pipeline.outstanding() == 2).await;
+    until(|| rig.pipeline.connections().limits.admission.requests() == 2).await;
     assert!(!writers[2].1.is_kept_waiting());
 }

@@ -1,0 +1,571 @@
+//! Writes the live tree to disk, on a background thread and while requests continue. This crate knows no connection and
+//! no stage. Request threads do none of its work, and never wait longer than it takes to copy a few znodes.
+//!
+//! A **checkpoint** brings the state in RocksDB up to date with the changes as of one zxid. The frequency depends on how
+//! much a restart would have to replay: a checkpoint is due when the log has grown enough since the last one, so that
+//! frequently changed znodes are written only once.
+//!
+//! A **snapshot** is the whole tree in Java's format. One follows each start, and later ones are rare. Snapshots come from
+//! the live tree, so they are fuzzy like Java's and do not depend on the state. Only a snapshot lets the log be purged, so
+//! the disk budget reserves space for the next one. On a tight disk, old history and the state are deleted.
+//!
+//! A member's tree can be ahead of its log, so both wait until the log has caught up.
+
+#![forbid(unsafe_code)]
+
+mod log_age;
+pub mod recovery;
+pub mod replace;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use base::ids::Zxid;
+use base::locks::Mutex;
+use base::time::{AsMillis, WallTime};
+use context::Context;
+use datatree::ops::encoded;
+use datatree::tree::acl::{self, AclList};
+use datatree::tree::changes::Image;
+pub use snapshots::Policy;
+use snapshots::Snapshots;
+use storage::{
+    Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError,
+    lower_background_priority, release_memory,
+};
+use telemetry::alarms::{Alarm, AlarmKind, Alarms};
+
+/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
+/// large tree is slow to load anyway.
+const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
+/// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the tree, up to
+/// `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values. Large multis then replay longer.
+const FEW_TXNS: i64 = 10_000;
+const FEW_TXNS_FACTOR: u64 = 32;
+const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
+/// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
+const AGE_AT_REST: Duration = Duration::from_secs(10);
+const AGE_MAX: Duration = Duration::from_secs(60);
+/// How often the thread checks whether a checkpoint is due.
+const LOOK: Duration = Duration::from_millis(250);
+/// How often the thread looks for files that have vanished.
+const CHECK_FILES: Duration = Duration::from_secs(2);
+const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
+/// Znodes marked per acquisition of the tree's lock, before a checkpoint of the whole tree.
+const MARKED_AT_ONCE: u32 = 4096;
+const LOG_POLL: Duration = Duration::from_millis(5);
+/// Znodes copied per acquisition of the tree's lock.
+const NODES_AT_ONCE: usize = 64;
+/// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept until the server is
+/// idle. Every table is compacted with the others later, so larger checkpoints use larger tables.
+const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
+/// Within those bounds, a table is 1/`TABLE_PART` of the tree's size.
+const TABLE_PART: u64 = 16;
+/// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account.
+const TABLE_MEMORY_PART: usize = 4;
+/// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory account.
+const CHANGES_PART: usize = 32;
+
+/// A checkpoint alternates between working and sleeping for this long, until it has run for `RESTING_MAX`.
+const WORK_AT_ONCE: Duration = Duration::from_millis(1);
+const RESTING_MAX: Duration = Duration::from_secs(20);
+
+const NO_SPACE_FOR_STATE: &str = "giving up the state in RocksDB, for lack of disk space. A \
+    start takes longer until dataDir has space again";
+
+/// The handle by which other threads ask the checkpoint thread for work, and stop it.
+pub struct Checkpoints {
+    /// Tells the background thread that the last transaction is applied.
+    stop: SyncSender<()>,
+
+    wants_checkpoint: AtomicBool,
+    wants_snapshot: AtomicBool,
+    last: Mutex<Option<LastCheckpoint>>,
+}
+
+/// Writes checkpoints and snapshots of a server's tree.
+pub struct Checkpointer<'a> {
+    pub context: &'a Context,
+    pub checkpoints: &'a Checkpoints,
+    pub state: &'a StateStore,
+    pub log: &'a LogHandle,
+    /// Asked before the log is purged. Returns false if another member still needs that part.
+    pub may_purge: &'a dyn Fn(Purge) -> bool,
+}
+
+/// The last complete checkpoint.
+#[derive(Debug, Clone, Copy)]
+pub struct LastCheckpoint {
+    pub zxid: Zxid,
+    pub time: WallTime,
+}
+
+/// The background thread's end of the stop channel.
+pub struct StopReceiver {
+    receiver: Receiver<()>,
+    is_stopping: Cell<bool>,
+}
+
+impl StopReceiver {
+    fn stops_within(&self, time: Duration) -> bool {
+        let stops = self.is_stopping.get()
+            || self.receiver.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
+        self.is_stopping.set(stops);
+        stops
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.is_stopping
+            .update(|was| was || self.receiver.try_recv().is_ok());
+        self.is_stopping.get()
+    }
+}
+
+/// Raises the alarm `files_lost`.
+pub fn raise_files_lost(alarms: &Alarms, text: String) {
+    alarms.raise(Alarm::new(AlarmKind::FilesLost, text).lasting(ALARM_DURATION));
+    hooks::reached("files lost");
+}
+
+/// Creates the handle on the checkpoint thread, and that thread's end of the stop channel.
+pub fn channel() -> (Arc<Checkpoints>, StopReceiver) {
+    let (stop, receiver) = sync_channel(1);
+    let checkpoints = Checkpoints {
+        stop,
+
+        wants_checkpoint: AtomicBool::new(false),
+        wants_snapshot: AtomicBool::new(false),
+        last: Mutex::default(),
+    };
+    let stop_receiver = StopReceiver {
+        receiver,
+        is_stopping: Cell::new(false),
+    };
+    (Arc::new(checkpoints), stop_receiver)
+}
+
+impl Checkpoints {
+    /// Requests a final checkpoint. Call after the last transaction of a clean shutdown, so that the next start has
+    /// nothing to replay.
+    pub fn make_last(&self) {
+        // The background thread may have exited after an error, which it has already reported.
+        let _ = self.stop.send(());
+    }
+
+    pub fn last(&self) -> Option<LastCheckpoint> {
+        *self.last.lock()
+    }
+
+    /// Requests a snapshot soon that covers at least the current tree.
+    pub fn request_snapshot(&self) {
+        self.wants_snapshot.store(true, Ordering::Release);
+    }
+
+    /// Requests a checkpoint soon that covers at least the current tree.
+    pub fn request_checkpoint(&self) {
+        self.wants_checkpoint.store(true, Ordering::Release);
+    }
+}
+
+impl Checkpointer<'_> {
+    /// The background thread: writes checkpoints and snapshots, and removes the files that are no longer needed.
+    pub fn run(&self, stop: &StopReceiver, policy: Policy) -> Result<(), StorageError> {
+        lower_background_priority();
+        let files = self.state.files();
+        let mut charge = self.context.settings.memory.rocksdb.reserve(0);
+        let mut is_last = false;
+        self.reserve_snapshot();
+        if files.damage().is_none() {
+            files.verify(self.state.durable_zxid(), || !stop.is_stopping())?;
+        }
+        let mut worker = Worker::new(self, stop, policy);
+        while !is_last {
+            charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
+            is_last = stop.stops_within(LOOK);
+            worker.round(is_last)?;
+        }
+        // The last checkpoint may have found damage.
+        if !files.is_complete() {
+            worker.round(true)?;
+        }
+        Ok(())
+    }
+
+    /// Reserves disk space for a snapshot of the current tree.
+    fn reserve_snapshot(&self) {
+        let tree_bytes = self.context.tree.read().stored_bytes();
+        self.context.disk_space.set_reserved_tree(tree_bytes);
+        self.state.files().set_tree_bytes(tree_bytes);
+    }
+
+    fn is_due(&self, due: &Due) -> bool {
+        let requested = &self.checkpoints.wants_checkpoint;
+        if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
+            return true;
+        }
+        let behind = self.state.log_bytes_behind();
+        let tree = self.context.tree.read();
+        // A new epoch counts as many transactions.
+        let txns = tree.applied_zxid().0 - self.state.durable_zxid().0;
+        let is_new = txns > 0 || tree.change_count() > 0;
+        let log_bytes = log_bytes_max(tree.data_bytes(), txns);
+        let holds_much =
+            tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART;
+        drop(tree);
+        is_new && (behind >= log_bytes || due.by_age || holds_much) && !self.state.is_behind()
+    }
+
+    /// Gives up the state, on a disk that only has space for `version-2`.
+    fn run_without_state(&self) -> Result<(), StorageError> {
+        if !self.state.is_empty() {
+            tracing::warn!("{NO_SPACE_FOR_STATE}");
+            self.state.close();
+        }
+        if self.state.is_worth_deleting() {
+            self.delete_spare_state()?;
+        }
+        let mut tree = self.context.tree.write();
+        if !tree.is_placeholder() {
+            let installs = self.context.installs();
+            let mut image = tree.begin_image();
+            drop(tree);
+            self.skip(&mut image, installs);
+        }
+        Ok(())
+    }
+
+    /// Handles an error of the state. A later checkpoint writes the whole tree.
+    fn give_up_state(&self, error: StorageError) -> Result<(), StorageError> {
+        self.state.close();
+        match (error.damage(), error) {
+            (Some(damage), _) => self.report_lost(&damage),
+            (None, StorageError::NoSpace { .. }) => tracing::warn!("{NO_SPACE_FOR_STATE}"),
+            // Memory may have the only complete copy.
+            (None, error) if !self.state.files().is_complete() => {
+                self.report_lost(&error.to_string())
+            }
+            // The process stops, and the next one must not meet the same files.
+            (None, error) => return self.delete_spare_state().and(Err(error)),
+        }
+        Ok(())
+    }
+
+    /// Deletes the files of a closed state, unless they may be the only complete copy.
+    fn delete_spare_state(&self) -> Result<(), StorageError> {
+        let applied = self.context.tree.read().applied_zxid();
+        let logged = applied.min(self.log.last_zxid());
+        if self.state.files().verify(logged, || true)? {
+            self.state.discard()?;
+        }
+        Ok(())
+    }
+
+    fn report_lost(&self, what: &str) {
+        let text = format!(
+            "{what}. The server writes the data again from memory. Check the disk, and any job that deletes old files"
+        );
+        raise_files_lost(&self.context.alarms, text);
+    }
+
+    fn checkpoint(
+        &self,
+        batch: &mut CheckpointBatch,
+        mut pace: Pace<'_>,
+    ) -> Result<(), StorageError> {
+        let began = Instant::now();
+        let Some((mut image, installs)) = self.begin_image(&mut pace) else {
+            return Ok(());
+        };
+        match self.write(&mut image, installs, batch, &mut pace) {
+            Ok(true) => {
+                let took = began.elapsed().millis_i64();
+                self.context.stats.metrics.snapshottime.record(took);
+                *self.checkpoints.last.lock() = Some(LastCheckpoint {
+                    zxid: image.zxid,
+                    time: WallTime::now(),
+                });
+            }
+            Ok(false) => {}
+            Err(error) => {
+                self.give_up_state(error)?;
+                self.skip(&mut image, installs);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins an image of all that the state lacks, and returns the number of installs too. `None` if the tree is being
+    /// replaced.
+    fn begin_image(&self, pace: &mut Pace<'_>) -> Option<(Image, u64)> {
+        let installs = self.context.installs();
+        let mut unmarked = Some(0);
+        loop {
+            let began = Instant::now();
+            let mut tree = self.context.tree.write();
+            if tree.is_placeholder() || self.context.installs() != installs {
+                return None;
+            }
+            match unmarked.filter(|_| self.state.is_empty()) {
+                Some(from) => unmarked = tree.mark_all(from, MARKED_AT_ONCE),
+                None => return Some((tree.begin_image(), installs)),
+            }
+            drop(tree);
+            pace.rest(began.elapsed());
+        }
+    }
+
+    /// Returns `false` if the tree was replaced in the meantime.
+    fn write(
+        &self,
+        image: &mut Image,
+        installs: u64,
+        batch: &mut CheckpointBatch,
+        pace: &mut Pace<'_>,
+    ) -> Result<bool, StorageError> {
+        let zxid = image.zxid;
+        if !self.await_log(image.zxid, installs) {
+            return Ok(false);
+        }
+        batch.renew(zxid);
+        let table_bytes = table_bytes(self.context.tree.read().data_bytes())
+            .min(self.context.settings.memory.rocksdb.limit() / TABLE_MEMORY_PART);
+        let mut writer = Writer {
+            checkpoint: self.state.begin(zxid, installs)?,
+            batch,
+            table_bytes,
+        };
+        for path in &image.removed {
+            writer.batch.delete_node(path);
+            writer.write_if_full()?;
+        }
+        for (id, list) in &image.acls {
+            match list {
+                Some(list) => writer.batch.put_acl(*id, &acl_bytes(list)),
+                None => writer.batch.delete_acl(*id),
+            }
+        }
+        for &(id, timeout_ms) in &image.sessions {
+            match timeout_ms {
+                Some(timeout_ms) => writer.batch.put_session(id, timeout_ms),
+                None => writer.batch.delete_session(id),
+            }
+        }
+        loop {
+            let began = Instant::now();
+            writer.preallocate();
+            let (more, is_behind) = {
+                let tree = self.context.tree.read();
+                if self.context.installs() != installs {
+                    return Ok(false);
+                }
+                let more = tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
+                    writer.batch.put_node(path, node);
+                });
+                (more, tree.has_saved_nodes())
+            };
+            writer.write_if_full()?;
+            if !more {
+                return writer.finish();
+            }
+            // Copies of changed znodes pile up in memory while the checkpoint sleeps.
+            if !is_behind {
+                pace.rest(began.elapsed());
+            }
+        }
+    }
+
+    /// Waits until `zxid` is durable, because a member's tree may be ahead of its log. Returns `false` if the tree was
+    /// replaced in the meantime.
+    fn await_log(&self, zxid: Zxid, installs: u64) -> bool {
+        while self.log.last_zxid() < zxid && self.context.installs() == installs {
+            std::thread::sleep(LOG_POLL);
+        }
+        self.context.installs() == installs
+    }
+
+    /// Drops the rest of an image, which an empty state does not need.
+    fn skip(&self, image: &mut Image, installs: u64) {
+        loop {
+            let tree = self.context.tree.read();
+            if self.context.installs() != installs
+                || !tree.take_nodes(image, NODES_AT_ONCE, |_, _| {})
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// What the background thread keeps between its rounds.
+pub(crate) struct Worker<'a> {
+    checkpointer: &'a Checkpointer<'a>,
+    stop: &'a StopReceiver,
+    snapshots: Snapshots<'a>,
+    due: Due,
+    check_at: Instant,
+    batch: CheckpointBatch,
+}
+
+impl<'a> Worker<'a> {
+    pub(crate) fn new(
+        checkpointer: &'a Checkpointer<'a>,
+        stop: &'a StopReceiver,
+        policy: Policy,
+    ) -> Self {
+        Worker {
+            checkpointer,
+            stop,
+            snapshots: Snapshots::new(checkpointer, stop, policy),
+            due: Due::new(checkpointer.log),
+            check_at: Instant::now(),
+            batch: CheckpointBatch::new(Zxid::ZERO),
+        }
+    }
+
+    /// Does all that is due.
+    pub(crate) fn round(&mut self, is_last: bool) -> Result<(), StorageError> {
+        let checkpointer = self.checkpointer;
+        let Checkpointer { state, log, .. } = checkpointer;
+        if state.files().damage().is_some() || checkpointer.context.tree.read().is_placeholder() {
+            return Ok(());
+        }
+        checkpointer.reserve_snapshot();
+        if is_last || self.check_at <= Instant::now() {
+            self.check_at = Instant::now() + CHECK_FILES;
+            self.snapshots.check_files()?;
+            state
+                .check()
+                .or_else(|error| checkpointer.give_up_state(error))?;
+            state.files().ensure_ballast();
+        } else if checkpointer.context.disk_space.warning().is_some() {
+            self.snapshots.free_space()?;
+        }
+        self.snapshots.advance(&mut self.batch)?;
+        self.due.look(log);
+        // A new state would replace the files of a closed one, which may be the only complete copy.
+        if !state.fits() || (state.is_empty() && !state.files().is_complete()) {
+            checkpointer.run_without_state()?;
+        } else if is_last || checkpointer.is_due(&self.due) {
+            let was_empty = state.is_empty();
+            checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop))?;
+            if was_empty || self.due.is_at_rest() {
+                self.batch = CheckpointBatch::new(Zxid::ZERO);
+                release_memory();
+            }
+            self.due = Due::new(log);
+        }
+        Ok(())
+    }
+}
+
+/// The growth of the log at which a checkpoint is due, if that growth consists of `txns` transactions.
+fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
+    let bytes = tree_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1);
+    if txns < FEW_TXNS {
+        bytes.max(FEW_TXNS_LOG_BYTES.min(FEW_TXNS_FACTOR * tree_bytes))
+    } else {
+        bytes
+    }
+}
+
+/// Tracks whether a checkpoint is due.
+struct Due {
+    since: Instant,
+    /// When the log was last seen to grow.
+    grew: Instant,
+    log_bytes: u64,
+    by_age: bool,
+}
+
+impl Due {
+    fn new(log: &LogHandle) -> Due {
+        let now = Instant::now();
+        Due {
+            since: now,
+            grew: now,
+            log_bytes: log.appended_bytes(),
+            by_age: false,
+        }
+    }
+
+    fn look(&mut self, log: &LogHandle) {
+        let now = Instant::now();
+        let log_bytes = log.appended_bytes();
+        if log_bytes != self.log_bytes {
+            self.log_bytes = log_bytes;
+            self.grew = now;
+        }
+        self.by_age = self.is_at_rest() || now - self.since >= AGE_MAX;
+    }
+
+    fn is_at_rest(&self) -> bool {
+        self.grew.elapsed() >= AGE_AT_REST
+    }
+}
+
+/// Slows background work down, because requests have priority. Sleeps as long as the work took, until
+/// `RESTING_MAX` has passed or the server stops.
+struct Pace<'a> {
+    worked: Duration,
+    began: Instant,
+    stop: &'a StopReceiver,
+}
+
+impl Pace<'_> {
+    fn new(stop: &StopReceiver) -> Pace<'_> {
+        Pace {
+            worked: Duration::ZERO,
+            began: Instant::now(),
+            stop,
+        }
+    }
+
+    fn rest(&mut self, took: Duration) {
+        self.worked += took;
+        if self.worked >= WORK_AT_ONCE && self.began.elapsed() < RESTING_MAX {
+            self.stop.stops_within(std::mem::take(&mut self.worked));
+        }
+    }
+}
+
+/// Writes one checkpoint into the state, a table at a time.
+struct Writer<'a> {
+    checkpoint: Checkpoint<'a>,
+    batch: &'a mut CheckpointBatch,
+    table_bytes: usize,
+}
+
+fn table_bytes(tree_bytes: u64) -> usize {
+    hooks::scaled((tree_bytes / TABLE_PART).clamp(TABLE_BYTES.0, TABLE_BYTES.1) as usize)
+}
+
+impl Writer<'_> {
+    fn preallocate(&mut self) {
+        self.batch.preallocate(NODES_AT_ONCE, self.table_bytes);
+    }
+
+    fn write_if_full(&mut self) -> Result<(), StorageError> {
+        if self.batch.size_bytes() >= self.table_bytes {
+            self.checkpoint.put(self.batch)?;
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<bool, StorageError> {
+        if !self.batch.is_empty() {
+            self.checkpoint.put(self.batch)?;
+        }
+        self.checkpoint.finish()
+    }
+}
+
+fn acl_bytes(list: &AclList) -> Vec<u8> {
+    encoded(&Vec::from_iter(list.iter().map(acl::to_wire)))
+}

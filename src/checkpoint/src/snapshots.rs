@@ -1,0 +1,331 @@
+//! Keeps `version-2` complete and bounded: writes snapshots, purges old files, and writes again what has vanished.
+//! Corresponds to the snapshot thread of Java's `SyncRequestProcessor`, and to `DatadirCleanupManager`.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::time::WallTime;
+use storage::snapshot::SnapshotWriter;
+use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
+use telemetry::logging::RepeatFilter;
+
+use super::log_age::Ages;
+use super::{Checkpointer, LOOK, Pace, StopReceiver};
+
+/// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
+const LOG_BYTES: u64 = 256 << 20;
+const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Between the snapshots that settings ask for, the disk rests this many times as long as the last one took.
+const REST_FACTOR: u32 = 9;
+/// Bytes per acquisition of the tree's lock, and per write.
+const PIECE_BYTES: usize = 8 << 10;
+const WRITE_BYTES: usize = 256 << 10;
+/// In a simulation, writes go on for this long after each piece.
+const PIECE_TIME: Duration = Duration::from_micros(5);
+/// How long transactions that were lost from the log may take to reach the tree.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// When snapshots are written, and how much history is retained while there is disk space.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// The end of the log when the server started. A snapshot is written unless one covers this.
+    pub log_end_at_start: Zxid,
+    /// `snapCount`.
+    pub snapshot_txns: Option<u64>,
+    /// `snapSizeLimitInKb`.
+    pub snapshot_log_bytes: Option<u64>,
+    pub retained_snapshots: usize,
+    /// The log keeps this many transactions, for members that lag.
+    pub retained_txns: u64,
+    /// The log keeps transactions of up to this age, for backups. `None`: forever.
+    pub retained_age: Option<Duration>,
+}
+
+/// The checkpoint thread's work on `version-2`.
+pub(super) struct Snapshots<'a> {
+    checkpointer: &'a Checkpointer<'a>,
+    files: &'a Files,
+    stop: &'a StopReceiver,
+    policy: Policy,
+    ages: Ages,
+    rests_until: Instant,
+    failures: RepeatFilter,
+}
+
+impl<'a> Snapshots<'a> {
+    pub(super) fn new(
+        checkpointer: &'a Checkpointer<'a>,
+        stop: &'a StopReceiver,
+        policy: Policy,
+    ) -> Self {
+        let files = checkpointer.state.files();
+        if files.newest_snapshot().is_none() && files.damage().is_none() {
+            checkpointer.report_lost("version-2 had no intact snapshot");
+        }
+        Snapshots {
+            checkpointer,
+            files,
+            stop,
+            policy,
+            ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
+            rests_until: Instant::now(),
+            failures: RepeatFilter::default(),
+        }
+    }
+
+    /// Writes vanished files again, or leaves them to the next snapshot.
+    pub(super) fn check_files(&mut self) -> Result<(), StorageError> {
+        let vanished = self.unless_postponed(self.files.restore())?;
+        if !vanished.is_empty() {
+            self.checkpointer
+                .report_lost(&format!("{} vanished from version-2", vanished.join(", ")));
+        }
+        self.free_space()
+    }
+
+    /// Writes a snapshot if one is due, and purges what that has made obsolete.
+    pub(super) fn advance(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
+        let log_generation = self.checkpointer.log.generation();
+        let lost = self.lost_file()?;
+        let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
+        let is_urgent = self.files.newest_snapshot() < needed;
+        let is_due = is_urgent || self.is_due();
+        if is_due || self.is_first_due() {
+            let written = self.write(batch, is_urgent, log_generation);
+            // A few restarts must not purge the history from which an operator would undo a mistake.
+            if self.unless_postponed(written)? && is_due {
+                self.apply_retention(log_generation)?;
+                self.free_space()?;
+            }
+            // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
+            self.checkpointer.reserve_snapshot();
+            self.free_space()?;
+        }
+        match lost.filter(|_| self.files.newest_snapshot() >= needed) {
+            Some(lost) => self.unless_postponed(self.files.give_up(&lost, log_generation)),
+            None => Ok(()),
+        }
+    }
+
+    /// Purges the oldest snapshots with their logs, while they take more space than is spare.
+    pub(super) fn free_space(&self) -> Result<(), StorageError> {
+        let log_generation = self.checkpointer.log.generation();
+        // A stop may have interrupted the check of that snapshot.
+        let Some(newest) = self
+            .files
+            .newest_snapshot()
+            .filter(|_| !self.stop.is_stopping())
+        else {
+            return Ok(());
+        };
+        for oldest_kept in self.files.snapshots()? {
+            if !self.files.is_history_too_large(newest)? {
+                break;
+            }
+            self.purge(oldest_kept, log_generation);
+        }
+        Ok(())
+    }
+
+    /// A file of the log that cannot be read, once the tree has all its transactions. Fails if the tree needs the file.
+    fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
+        let Checkpointer { log, may_purge, .. } = self.checkpointer;
+        let Some(lost) = log.lost_file()? else {
+            return Ok(None);
+        };
+        let began = Instant::now();
+        while self.applied() < lost.zxid {
+            if began.elapsed() > APPLY_WAIT_MAX {
+                return Err(StorageError::Damaged {
+                    what: "the log",
+                    place: lost.path,
+                    why: format!("transaction {} cannot be read", lost.zxid),
+                });
+            }
+            std::thread::sleep(LOOK);
+        }
+        if self.files.newest_snapshot() < Some(lost.last) {
+            let why = format!(
+                "transaction {} in {} was damaged or deleted",
+                lost.zxid,
+                lost.path.display()
+            );
+            self.checkpointer.report_lost(&why);
+        }
+        let up_to = lost.last.min(self.applied());
+        may_purge(Purge {
+            up_to,
+            is_pressing: true,
+        });
+        Ok((up_to == lost.last).then_some(lost))
+    }
+
+    /// Whether the snapshot after a start is due. Java writes one too, so operators delete the logs after a restart.
+    fn is_first_due(&self) -> bool {
+        self.files.newest_snapshot() < Some(self.policy.log_end_at_start)
+            && self.applied() >= self.policy.log_end_at_start
+            && self.files.spare_bytes() > self.files.tree_bytes()
+            && !self.stop.is_stopping()
+    }
+
+    fn is_due(&self) -> bool {
+        let Checkpointer {
+            log, checkpoints, ..
+        } = self.checkpointer;
+        let is_requested = checkpoints.wants_snapshot.swap(false, Ordering::AcqRel);
+        let newest = self.files.newest_snapshot().unwrap_or_default();
+        if self.applied() <= newest || self.stop.is_stopping() {
+            return false;
+        }
+        // A snapshot does not cover what a learner has logged but not applied.
+        let unapplied = log.bytes_from(self.applied().next());
+        let bytes = log.bytes_from(newest.next()).saturating_sub(unapplied);
+        let is_old = |began_at: WallTime| WallTime::now() - began_at >= AGE_MAX;
+        let is_scheduled = log.began_after(newest).is_some_and(is_old)
+            || self
+                .policy
+                .snapshot_txns
+                .is_some_and(|txns| log.txns_after(newest) >= txns)
+            || self
+                .policy
+                .snapshot_log_bytes
+                .is_some_and(|limit| bytes >= limit);
+        is_requested
+            || bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
+            || self.files.needs_snapshot_for_space(newest, bytes)
+            || (is_scheduled && self.rests_until <= Instant::now())
+    }
+
+    /// Returns whether the snapshot was completed. A stop waits only for an urgent one.
+    fn write(
+        &mut self,
+        batch: &mut CheckpointBatch,
+        is_urgent: bool,
+        log_generation: u64,
+    ) -> Result<bool, StorageError> {
+        let began = Instant::now();
+        let installs = self.checkpointer.context.installs();
+        let mut staged = self.files.begin_snapshot()?;
+        let Some(zxid) = self.copy_tree(&mut staged, is_urgent)? else {
+            return Ok(false);
+        };
+        // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
+        if !self.checkpointer.state.is_empty() {
+            self.checkpointer.checkpoint(batch, Pace::new(self.stop))?;
+        }
+        // A released tree may be reloading, from the files that this snapshot would make obsolete.
+        if self.checkpointer.context.installs() != installs {
+            return Ok(false);
+        }
+        self.files.add_snapshot(staged, zxid, log_generation)?;
+        let took = began.elapsed();
+        self.rests_until = Instant::now() + took * REST_FACTOR;
+        tracing::info!("Snapshot taken in {} ms, at zxid {zxid}", took.as_millis());
+        Ok(true)
+    }
+
+    /// Returns the zxid at which the copy began, unless the tree was replaced meanwhile.
+    fn copy_tree(
+        &self,
+        staged: &mut StagedSnapshot,
+        is_urgent: bool,
+    ) -> Result<Option<Zxid>, StorageError> {
+        let context = self.checkpointer.context;
+        let first = context.tree.read();
+        let installs = context.installs();
+        let zxid = first.applied_zxid();
+        let mut writer = SnapshotWriter::file(&first);
+        drop(first);
+        let mut pace = Pace::new(self.stop);
+        let mut bytes = Vec::new();
+        loop {
+            let began = Instant::now();
+            let tree = context.tree.read();
+            if context.installs() != installs || tree.is_placeholder() {
+                return Ok(None);
+            }
+            let more = writer.fill(&tree, hooks::scaled(PIECE_BYTES), &mut bytes);
+            let end = tree.applied_zxid();
+            drop(tree);
+            hooks::charge(PIECE_TIME);
+            if !more || bytes.len() >= WRITE_BYTES {
+                staged.write(&bytes)?;
+                bytes.clear();
+            }
+            if !more {
+                return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
+            }
+            if !is_urgent {
+                if self.stop.is_stopping() {
+                    return Ok(None);
+                }
+                pace.rest(began.elapsed());
+            }
+        }
+    }
+
+    /// Purges the snapshots and logs that the policy no longer needs, unless the log was truncated or replaced after
+    /// `log_generation` was read.
+    fn apply_retention(&mut self, log_generation: u64) -> Result<(), StorageError> {
+        let log = self.checkpointer.log;
+        let outdated = match self.policy.retained_age {
+            None => return Ok(()),
+            Some(age) if age.is_zero() || is_enabled(InjectedBug::PurgedTooYoung) => Zxid::MAX,
+            Some(age) => {
+                let by_time = || log.last_before(WallTime::now() - age);
+                self.ages
+                    .outdated(age, log.last_zxid(), Instant::now(), by_time)
+            }
+        };
+        let snapshots = self.files.snapshots()?.into_iter().rev();
+        let mut candidates = snapshots.skip(self.policy.retained_snapshots - 1);
+        let suffices =
+            |zxid: &Zxid| *zxid <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
+        if let Some(oldest_kept) = candidates.find(suffices) {
+            hooks::reached("purge");
+            self.purge(oldest_kept, log_generation);
+        }
+        Ok(())
+    }
+
+    /// Does nothing while a learner needs that part of the log, unless the alternative is to reject writes.
+    fn purge(&self, oldest_kept: Zxid, log_generation: u64) {
+        let purge = Purge {
+            up_to: oldest_kept,
+            is_pressing: self.checkpointer.context.disk_space.is_low(),
+        };
+        // A later snapshot is not ours, and replaces nothing.
+        if Some(oldest_kept) <= self.files.newest_snapshot()
+            && (self.checkpointer.may_purge)(purge)
+            && let Err(e) = self.files.purge(oldest_kept, log_generation)
+        {
+            tracing::warn!("cannot purge old files: {e}");
+        }
+    }
+
+    /// A full disk, or files that are just being deleted, must not end the process that has the data in memory.
+    fn unless_postponed<T: Default>(
+        &mut self,
+        result: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let Err(StorageError::NoSpace { place, why } | StorageError::Damaged { place, why, .. }) =
+            &result
+        else {
+            return result;
+        };
+        if self.failures.should_log("", Instant::now()) {
+            tracing::error!(
+                "cannot write to {}, and will try again: {why}",
+                place.display()
+            );
+        }
+        Ok(T::default())
+    }
+
+    fn applied(&self) -> Zxid {
+        self.checkpointer.context.tree.read().applied_zxid()
+    }
+}

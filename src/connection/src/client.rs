@@ -1,0 +1,656 @@
+//! One client connection, without its socket: what the connection's task and the applying thread share.
+//!
+//! ```text
+//! receive buffer ---> request queue ---> send buffer ---> socket
+//!  (the task's)   |   (behind a write)   ^
+//!                 +----------------------+  a read with nothing before it
+//! ```
+//!
+//! The tree's lock is taken before a connection's state. No thread holds the states of two connections at once.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use base::ids::{ConnId, SessionId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::{Mutex, MutexGuard, Rank};
+use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
+use datatree::auth::Id;
+use datatree::session::Session;
+use datatree::tree::Tree;
+use telemetry::client_log::ConnectionState;
+use telemetry::metrics::NamespaceCache;
+use telemetry::slow_log::Cause;
+
+use super::client_stats::ClientStats;
+use super::outbox::Outbox;
+use super::request_queue::{RequestQueue, Waiting};
+use super::send_buffer::{SendBuffer, SendStatus};
+pub use super::sink::Sink;
+use crate::drain::DrainClass;
+use crate::flow::Blocked;
+use crate::flow::buffer_budget::BufferCharge;
+use crate::flow::gate::Gate;
+use crate::flow::input_budget::Transfer;
+use crate::flow::liveness::{self, PollWatermark};
+use crate::handshake::PendingHandshake;
+use crate::sasl::Exchange;
+
+/// The connection's handshake phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The first frame has not arrived.
+    New,
+    /// Waiting for the session. No further requests are processed until then.
+    Connecting,
+    Established,
+}
+
+/// Whether the connection still takes requests and sends responses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifecycle {
+    Open,
+    /// The connection closes once the output is sent.
+    Finishing,
+    /// No more output and no more responses.
+    Closed,
+}
+
+/// A request longer than `jute.maxbuffer` that is being discarded.
+pub struct Oversized {
+    pub xid: i32,
+    pub left_bytes: usize,
+}
+
+/// A connection's waits that have not ended yet, for the slow log.
+#[derive(Default)]
+pub struct Waits {
+    /// Why the request at the front of the receive buffer waits, and since when.
+    pub input: Option<(Cause, Instant)>,
+    /// The bytes sent when the socket was last found full, and when that was. No time once the stall is recorded.
+    pub output: (u64, Option<Instant>),
+}
+
+/// The part of a connection that changes under the connection's lock.
+pub struct ClientState {
+    pub phase: Phase,
+    lifecycle: Lifecycle,
+    /// The first known reason for the connection's end.
+    end_reason: Option<ConnectionState>,
+    /// Set until the connect request has its response.
+    pub handshake: Option<Box<PendingHandshake>>,
+    pub session: Option<Arc<Session>>,
+    /// The session's previous connection, until this connection has closed it.
+    pub replaces: Option<ConnId>,
+    /// The last zxid that the client had seen when it connected.
+    pub zxid_seen: Zxid,
+    /// A response has carried this server's zxid. Until then, responses to setWatches repeat `zxid_seen`.
+    pub has_sent_zxid: bool,
+    /// Caches the last key of the metric `read_per_namespace`.
+    pub namespace: NamespaceCache,
+    pub drain_class: DrainClass,
+    pub ids: Arc<[Id]>,
+    /// The SASL exchange in progress, waiting for the next token.
+    pub sasl: Option<Exchange>,
+    pub oversized: Option<Oversized>,
+    pub queue: RequestQueue,
+    pub output: SendBuffer,
+    /// Set while the task is waiting for something other than its socket.
+    pub blocked: Option<Blocked>,
+    /// Since when the gate is known to have held the connection for lack of a lease.
+    pub lease_lapsed_at: Option<SessionTime>,
+    pub waits: Waits,
+    /// Set while memory is reserved for a large request.
+    transfer: Option<Transfer>,
+    waker: Option<Waker>,
+}
+
+/// How long to wait for the peer to close after the last response.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// A client connection.
+pub struct Client {
+    pub id: ConnId,
+    pub remote: SocketAddr,
+    /// When the client connected.
+    pub since: WallTime,
+    /// When the client last sent something.
+    heard_at: AtomicTime<Sessions>,
+    pub stats: ClientStats,
+    /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's format.
+    pub is_extended: AtomicBool,
+    pub sink: Box<dyn Sink>,
+    outbox: Arc<Outbox>,
+    pub(super) gate: Arc<Gate>,
+    state: Mutex<ClientState>,
+}
+
+/// What the connection's task must do next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Handle more input, after waiting in a queue if the last batch asked for that.
+    Read,
+    /// The socket is full and output remains.
+    AwaitWritable,
+    /// There is more to send, after yielding to other connections.
+    SendOn,
+    /// The connection is blocked by its own requests, or by unsent output. The task will be woken.
+    Pause,
+    /// The gate holds the connection. The task will be woken.
+    Hold,
+    /// The handshake waits: the task must have the pipeline poll it.
+    Handshake,
+    /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
+    /// could lose the last response.
+    AwaitEnd,
+    Close,
+}
+
+impl Client {
+    pub(crate) fn new(
+        id: ConnId,
+        remote: SocketAddr,
+        ids: Arc<[Id]>,
+        sink: Box<dyn Sink>,
+        outbox: Arc<Outbox>,
+        gate: Arc<Gate>,
+        output_charge: BufferCharge,
+    ) -> Client {
+        let stats = ClientStats::default();
+        stats.reset();
+        let state = ClientState {
+            phase: Phase::New,
+            handshake: None,
+            session: None,
+            ids,
+            zxid_seen: Zxid::ZERO,
+            has_sent_zxid: false,
+            namespace: NamespaceCache::default(),
+            drain_class: DrainClass::Movable,
+            sasl: None,
+            oversized: None,
+            queue: RequestQueue::default(),
+            replaces: None,
+            output: SendBuffer::new(output_charge),
+            lifecycle: Lifecycle::Open,
+            end_reason: None,
+            blocked: None,
+            lease_lapsed_at: None,
+            waits: Waits::default(),
+            transfer: None,
+            waker: None,
+        };
+        Client {
+            id,
+            remote,
+            since: WallTime::now(),
+            heard_at: AtomicTime::default(),
+            stats,
+            is_extended: AtomicBool::new(false),
+            sink,
+            outbox,
+            gate,
+            state: Rank::Connection.mutex(state),
+        }
+    }
+
+    #[inline]
+    pub fn state(&self) -> MutexGuard<'_, ClientState> {
+        self.state.lock()
+    }
+
+    pub fn session(&self) -> Option<Arc<Session>> {
+        self.state.lock().session.clone()
+    }
+
+    /// The session, unless the connection is closed.
+    pub fn open_session(&self) -> Option<Arc<Session>> {
+        let state = self.state.lock();
+        state.session.clone().filter(|_| !state.is_closed())
+    }
+
+    #[inline]
+    pub fn uses_extensions(&self) -> bool {
+        self.is_extended.load(Ordering::Relaxed)
+    }
+
+    /// The connection's authenticated identities.
+    pub fn ids(&self) -> Arc<[Id]> {
+        self.state.lock().ids.clone()
+    }
+
+    /// Records that input was read.
+    #[inline]
+    pub fn mark_heard(&self, now: SessionTime) {
+        self.heard_at.store(now, Ordering::Relaxed);
+    }
+
+    /// The outbox of the connection's I/O thread.
+    #[inline]
+    pub fn outbox(&self) -> &Arc<Outbox> {
+        &self.outbox
+    }
+
+    pub fn is_secure(&self) -> bool {
+        self.sink.is_secure()
+    }
+
+    pub fn queued(&self) -> usize {
+        self.state.lock().queue.len()
+    }
+
+    /// Records why the connection is about to end, for the client log.
+    pub fn set_end_reason(&self, reason: ConnectionState) {
+        self.state.lock().set_end_reason(reason);
+    }
+
+    /// Like [`Client::kill`], at an operator's request.
+    pub fn shed(&self) {
+        self.set_end_reason(ConnectionState::Shed);
+        self.kill();
+    }
+
+    /// Closes the connection without sending any more output.
+    pub fn kill(&self) {
+        let mut state = self.state.lock();
+        state.lifecycle = Lifecycle::Closed;
+        wake(state);
+    }
+
+    /// Like [`Client::kill`], and also frees the unsent output.
+    pub fn give_up(&self) {
+        let mut state = self.state.lock();
+        state.kill();
+        wake(state);
+    }
+
+    /// Closes the connection to free its memory, and tells the operator why.
+    pub fn evict(&self, why: &str) {
+        let session = self.session().map_or(SessionId::NONE, |session| session.id);
+        tracing::warn!(remote = %self.remote, %session, "closing a connection: {why}, memory budget exhausted");
+        self.set_end_reason(ConnectionState::Evicted);
+        self.give_up();
+    }
+
+    pub fn wake(&self) {
+        wake(self.state.lock());
+    }
+
+    /// Sends raw text and then closes, for four-letter commands.
+    pub fn finish_with(&self, text: Vec<u8>) {
+        let mut state = self.state.lock();
+        state.output.push_bytes(text);
+        state.close_after_output();
+    }
+
+    /// Tells the connection's task what to do next, and registers its waker. `has_unread`: the task holds unconsumed
+    /// input.
+    pub fn next(&self, waker: &Waker, has_unread: bool) -> Next {
+        let mut state = self.state.lock();
+        if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
+            state.waker = Some(waker.clone());
+        }
+        let pending = state.queue.len();
+        state.blocked = state.blocked.filter(|blocked| blocked.persists(pending));
+        if state.blocked == Some(Blocked::OutputMemory)
+            && state.output.poll_memory(waker).is_ready()
+        {
+            state.blocked = None;
+        }
+        let is_released = state.blocked == Some(Blocked::Quorum)
+            && state
+                .timeout()
+                .is_none_or(|ms| self.gate.poll_open(self.id, ms, waker).is_ready());
+        if is_released {
+            state.lease_lapsed_at = None;
+            state.blocked = None;
+        }
+        let (next, blocked) = match (state.lifecycle, state.output.status()) {
+            (Lifecycle::Closed, _) => (Next::Close, None),
+            (_, SendStatus::Full) => (Next::AwaitWritable, state.blocked.or(Some(Blocked::Output))),
+            (_, SendStatus::Yielded) => (Next::SendOn, state.blocked),
+            _ if state.blocked == Some(Blocked::Quorum) => (Next::Hold, state.blocked),
+            _ if is_released && state.output.is_sendable() => (Next::SendOn, None),
+            (Lifecycle::Finishing, _) => (Next::AwaitEnd, None),
+            (Lifecycle::Open, _) if state.waiting_handshake().is_some() => (Next::Handshake, None),
+            (Lifecycle::Open, _) => {
+                let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
+                match blocked {
+                    Some(Blocked::Output | Blocked::OutputMemory | Blocked::OwnRequests { .. }) => {
+                        (Next::Pause, blocked)
+                    }
+                    _ => (Next::Read, blocked),
+                }
+            }
+        };
+        state.blocked = blocked;
+        next
+    }
+
+    /// Sends on after a full socket has become writable. Returns false if the socket filled up again.
+    pub fn flush_rest(&self) -> bool {
+        self.state.lock().output.set_writable();
+        self.flush();
+        self.state.lock().output.status() != SendStatus::Full
+    }
+
+    /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
+    /// its session timeout instead. Others get `patience` to send their handshake or, when closing, to read more of the
+    /// remaining responses.
+    pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
+        let mut state = self.state.lock();
+        let is_finishing = state.lifecycle == Lifecycle::Finishing;
+        let patience = match state.output.status() {
+            _ if is_finishing && is_enabled(InjectedBug::ConnectionOutlivesSession) => {
+                return false;
+            }
+            SendStatus::Ended => LINGER,
+            _ if is_finishing || state.phase == Phase::New => patience,
+            _ => return false,
+        };
+        state.output.idle_for(now) >= patience
+    }
+
+    /// Records a wait that no batch has run into.
+    pub fn set_blocked(&self, blocked: Blocked) {
+        self.state.lock().blocked = Some(blocked);
+    }
+
+    /// Records that memory is reserved for a large request, and that the client must now send the body.
+    pub fn begin_transfer(&self) {
+        let mut state = self.state.lock();
+        state.blocked = None;
+        state.transfer = Some(Transfer::default());
+    }
+
+    /// Records that a part of the large request has arrived.
+    pub fn advance_transfer(&self, bytes: usize) {
+        if let Some(transfer) = &mut self.state.lock().transfer {
+            transfer.received_bytes += bytes as u64;
+        }
+    }
+
+    /// Records that the large request is consumed.
+    pub fn end_transfer(&self) {
+        self.state.lock().transfer = None;
+    }
+
+    /// Whether the client holds input memory and makes no progress, through its own fault. Called periodically.
+    pub fn is_transfer_stalled(&self, now: SessionTime) -> bool {
+        let state = &mut *self.state.lock();
+        let is_excused = state.is_closed()
+            || state.output.status() != SendStatus::Full
+                && (state.keeps_waiting() || state.blocked == Some(Blocked::Throttle));
+        let Some(transfer) = &mut state.transfer else {
+            return false;
+        };
+        if is_excused {
+            *transfer = Transfer::default();
+        }
+        let polled_until = self.outbox.watermark.polled_until().unwrap_or(now);
+        transfer.is_stalled(state.output.sent_bytes(), now, polled_until)
+    }
+
+    /// Why the connection's next request is waiting.
+    pub fn blocked(&self) -> Option<Blocked> {
+        self.state.lock().blocked
+    }
+
+    /// Whether the server is not reading this connection because its requests are waiting, through no fault of the
+    /// client.
+    pub fn is_kept_waiting(&self) -> bool {
+        self.state.lock().keeps_waiting()
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.state.lock().phase
+    }
+
+    /// Sends pending output, unless another thread is sending. Wakes the connection's task if output remains.
+    pub fn flush(&self) {
+        let mut state = self.state.lock();
+        if !state.output.begin_flush() && !state.is_closed() {
+            let unsent_bytes = state.output.len();
+            state.set_end_reason(ConnectionState::NotReading);
+            state.kill();
+            wake(state);
+            tracing::warn!(remote = %self.remote, unsent_bytes, "closing a connection: client is not reading its responses");
+            return;
+        }
+        let mut sends = 0;
+        while !state.is_closed() {
+            if state.output.is_sendable()
+                && state
+                    .timeout()
+                    .is_some_and(|timeout| !self.gate.has_lease(timeout))
+            {
+                return hold_output(state);
+            }
+            let last = state.lifecycle == Lifecycle::Finishing;
+            let Some(mut segments) = state.output.start_send() else {
+                if last && state.output.try_end() {
+                    drop(state);
+                    self.sink.end();
+                }
+                return;
+            };
+            drop(state);
+            let sent = segments.send(&*self.sink, last);
+            state = self.state.lock();
+            sends += 1;
+            match sent {
+                Ok(progress) if !state.is_closed() => {
+                    state.output.finish_send(segments, progress, sends)
+                }
+                _ => {
+                    state.set_end_reason(ConnectionState::Reset);
+                    state.kill();
+                }
+            }
+            let is_drained = state.output.is_empty() && state.lifecycle != Lifecycle::Finishing;
+            if state.output.status() != SendStatus::Idle || state.blocked.is_some() && is_drained {
+                return wake(state);
+            }
+        }
+    }
+}
+
+/// Leaves the output to the connection's task, which waits for the gate.
+#[cold]
+fn hold_output(mut state: MutexGuard<'_, ClientState>) {
+    state.output.update_charge();
+    if state.blocked.replace(Blocked::Quorum) != Some(Blocked::Quorum) {
+        wake(state);
+    }
+}
+
+/// Wakes the connection's task after releasing the lock.
+fn wake(mut state: MutexGuard<'_, ClientState>) {
+    let waker = state.waker.take();
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}
+
+impl liveness::Connection for Client {
+    fn watermark(&self) -> &PollWatermark {
+        &self.outbox.watermark
+    }
+
+    fn heard_at(&self) -> SessionTime {
+        self.heard_at.load(Ordering::Relaxed)
+    }
+
+    fn is_kept_waiting(&self) -> bool {
+        self.state.lock().keeps_waiting()
+    }
+
+    fn is_waiting_or_reading(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.output.status() != SendStatus::Full {
+            return state.keeps_waiting();
+        }
+        state.output.made_progress(&*self.sink)
+    }
+}
+
+impl ClientState {
+    /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
+    /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
+    /// Sets `has_sent_zxid`.
+    #[inline]
+    pub fn zxid_to_tell(&mut self, tree: &Tree) -> Zxid {
+        self.has_sent_zxid = true;
+        tree.applied_zxid().max(self.zxid_seen)
+    }
+
+    /// The session's timeout. `None` before the handshake is complete.
+    #[inline]
+    pub fn timeout(&self) -> Option<Duration> {
+        self.session.as_ref().map(|session| session.timeout())
+    }
+
+    /// The handshake, unless it has a response or is with the quorum.
+    #[inline]
+    pub fn waiting_handshake(&self) -> Option<PendingHandshake> {
+        let pending = self.handshake.as_deref()?;
+        (self.queue.is_empty() && self.is_open()).then_some(*pending)
+    }
+
+    /// Has the connection's task start the handshake again. No response from the leader may be outstanding.
+    pub fn repeat_handshake(&mut self) {
+        self.drop_queue();
+        self.wake();
+    }
+
+    fn keeps_waiting(&self) -> bool {
+        match self.blocked {
+            Some(
+                Blocked::Quorum
+                | Blocked::InputMemory { .. }
+                | Blocked::OutputMemory
+                | Blocked::Admission { .. }
+                | Blocked::Cpu,
+            ) => true,
+            Some(Blocked::OwnRequests { .. }) => !self.queue.is_empty(),
+            // As in Java, the throttle does not stop a session's clock.
+            Some(Blocked::Output | Blocked::Throttle) | None => false,
+        }
+    }
+
+    pub fn set_end_reason(&mut self, reason: ConnectionState) {
+        if self.is_open() {
+            self.end_reason.get_or_insert(reason);
+        }
+    }
+
+    /// Why the connection has ended. Call when its task ends.
+    pub(crate) fn end_reason(&self) -> ConnectionState {
+        match self.end_reason {
+            Some(reason) => reason,
+            None if self.is_open() => ConnectionState::Closed,
+            None => ConnectionState::Rejected,
+        }
+    }
+
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.lifecycle == Lifecycle::Open
+    }
+
+    /// False once a frame that closes the connection has been read: later input is ignored.
+    #[inline]
+    pub fn takes_requests(&self) -> bool {
+        self.is_open() && !self.queue.ends_with_close()
+    }
+
+    /// Whether the connection's own requests and output allow another request. `has_unread`: input is waiting.
+    #[inline]
+    pub(crate) fn check_backpressure(&self, has_unread: bool) -> Result<(), Blocked> {
+        // Clients almost never send while their session is being created, so usually the task need not be woken.
+        let is_connecting = self.phase == Phase::Connecting && has_unread;
+        let is_backpressured = self.output.is_backpressured(self.queue.read_bytes());
+        if is_backpressured && self.queue.is_empty() {
+            Err(Blocked::Output)
+        } else if is_backpressured
+            || is_connecting
+            || self.queue.is_full()
+            || self.queue.ends_with_close()
+        {
+            let pending = self.queue.len().max(1);
+            Err(Blocked::OwnRequests { pending })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The output buffer, for appending whole frames.
+    #[inline]
+    pub fn out(&mut self) -> &mut Vec<u8> {
+        self.output.tail()
+    }
+
+    /// Wakes the connection's task in cases where no flush would.
+    pub fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// Drops the queued requests. The writes among them still take effect, and the session's next connection waits for them.
+    fn drop_queue(&mut self) {
+        if let Some(session) = &self.session
+            && self.queue.has_writes()
+            && !is_enabled(InjectedBug::ForwardedByXid)
+        {
+            session.mark_orphaned_writes();
+        }
+        self.queue = RequestQueue::default();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.lifecycle == Lifecycle::Closed
+    }
+
+    fn close_after_output(&mut self) {
+        if self.is_open() {
+            self.lifecycle = Lifecycle::Finishing;
+        }
+    }
+
+    /// Drops the queued requests, and closes the connection once the output is sent.
+    pub fn finish(&mut self) {
+        self.close_after_output();
+        self.drop_queue();
+    }
+
+    /// Closes the connection at once, and drops its requests and its output.
+    pub fn kill(&mut self) {
+        self.lifecycle = Lifecycle::Closed;
+        self.drop_queue();
+        self.output.clear();
+    }
+
+    /// Sends `bytes` in request order: now, or after the queued requests.
+    #[inline]
+    pub fn respond_in_order(&mut self, bytes: &[u8]) {
+        if self.queue.is_empty() {
+            self.out().extend_from_slice(bytes);
+        } else {
+            self.queue.push_back(Waiting::Ready(bytes.into()));
+        }
+    }
+
+    /// Closes the connection after the responses to the queued requests.
+    pub fn close_in_order(&mut self) {
+        if self.queue.is_empty() {
+            self.finish();
+        } else {
+            self.queue.push_back(Waiting::Close);
+        }
+    }
+}

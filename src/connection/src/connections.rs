@@ -1,0 +1,324 @@
+//! The table of all client connections, with their watches and memory budgets.
+
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use base::hashing::RandomState;
+use base::ids::ConnId;
+use base::locks::{Mutex, MutexGuard, Rank};
+use base::memory::Account;
+use context::Context;
+use datatree::auth::{Id, Providers};
+use datatree::ops::WatchTable;
+use datatree::session::Session;
+use datatree::tree::watch::{Modes, Watches};
+use hashbrown::HashMap;
+use telemetry::client_log::ConnectionState;
+
+use super::client::{Client, Sink};
+use super::outbox::Outbox;
+use super::request_queue::Overrun;
+use crate::client_log::Disconnects;
+use crate::drain::Drain;
+use crate::flow::buffer_budget::BufferBudget;
+use crate::flow::gate::Gate;
+use crate::flow::liveness::Liveness;
+use crate::flow::pacer::Limits;
+
+/// All client connections of a server, and what they share.
+pub struct Connections {
+    pub limits: Limits,
+    pub gate: Arc<Gate>,
+    pub liveness: Liveness,
+    pub drain: Drain,
+    context: Arc<Context>,
+    disconnects: Disconnects,
+    watchers: Mutex<Watchers>,
+    watch_memory: Account,
+    /// Budget for unsent responses.
+    pub output: Arc<BufferBudget>,
+    /// The work charged against [`OVERRUNS_BYTES_MAX`].
+    overruns: Mutex<Overrun>,
+    /// The last charge exceeded that limit.
+    is_overrun: AtomicBool,
+}
+
+/// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
+/// transactions.
+const OVERRUNS_BYTES_MAX: usize = 128 << 20;
+/// Watches that use at most this much memory are removed immediately when their connection closes.
+const FEW_WATCHES_BYTES: usize = 16 << 10;
+
+impl Connections {
+    pub fn new(context: &Arc<Context>) -> Connections {
+        let memory = &context.settings.memory;
+        Connections {
+            limits: Limits::new(&context.settings),
+            gate: Arc::new(Gate::new(context.clock)),
+            liveness: Liveness::new(context.settings.tick),
+            drain: Drain::default(),
+            context: context.clone(),
+            disconnects: Disconnects::default(),
+            watchers: Rank::Watchers.mutex(Watchers::new(&memory.watches)),
+            watch_memory: memory.watches.clone(),
+            output: BufferBudget::new(memory.output.clone()),
+            overruns: Mutex::default(),
+            is_overrun: AtomicBool::new(false),
+        }
+    }
+
+    /// Adds a new connection. `proved` has the identities established before the first frame.
+    pub fn add(
+        &self,
+        remote: SocketAddr,
+        proved: Vec<Id>,
+        sink: Box<dyn Sink>,
+        outbox: Arc<Outbox>,
+    ) -> Arc<Client> {
+        let ids = std::iter::once(Providers::initial_id(remote.ip())).chain(proved);
+        let mut watchers = self.watchers.lock();
+        let id = watchers.new_id();
+        let client = Arc::new(Client::new(
+            id,
+            remote,
+            ids.collect(),
+            sink,
+            outbox,
+            self.gate.clone(),
+            self.output.charge_for(id),
+        ));
+        watchers.clients.insert(id, client.clone());
+        client
+    }
+
+    /// Closes the connection and detaches the session. `Connections::forget_some` does the remaining cleanup.
+    pub fn leave(&self, client: &Client) {
+        let shared = || self.get(client.id);
+        let log = &self.context.events.client_log;
+        self.disconnects
+            .record(log, client, shared, self.context.now());
+        client.give_up();
+        self.gate.forget(client.id);
+        if let Some(session) = client.session() {
+            session.detach(client.id);
+            if session.has_ended_locally() {
+                // The queued close will never be processed now.
+                self.context.sessions.remove(session.id);
+                self.close_latecomer(&session);
+            }
+        }
+        self.context.stats.metrics.connection_drop_count.increment();
+    }
+
+    /// Finds out why the clients of expired sessions were silent. Call about once a second.
+    pub fn check_probes(&self) {
+        let log = &self.context.events.client_log;
+        self.disconnects.check_probes(log, self.context.now());
+    }
+
+    /// Closes a connection that resumed a local session while an earlier connection was closing the session. The new
+    /// connection would get no responses.
+    fn close_latecomer(&self, session: &Session) {
+        let client = session.conn().and_then(|conn| self.get(conn));
+        // Spare the connection that sent the close: it accepts no more requests, but must still get its responses.
+        if let Some(client) = client.filter(|client| client.state().takes_requests()) {
+            client.kill();
+        }
+    }
+
+    /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each call blocks applying
+    /// transactions.
+    pub fn forget_some(&self, client: &Client) -> bool {
+        let mut watchers = self.watchers.lock();
+        let more = watchers.watches.remove_some(client.id);
+        if !more {
+            watchers.clients.remove(&client.id);
+        }
+        MutexGuard::unlock_fair(watchers);
+        more
+    }
+
+    /// Whether cleaning up many connections like this one would delay other clients.
+    pub fn has_many_watches(&self, client: &Client) -> bool {
+        self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
+    }
+
+    /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be faster than a
+    /// periodic check notices.
+    #[inline]
+    pub fn evict_displaced_watches(&self) {
+        if self.watch_memory.is_exceeded() {
+            self.enforce_watch_budget();
+        }
+    }
+
+    /// Closes the connections whose watches keep all others from adding any.
+    pub fn enforce_watch_budget(&self) {
+        let evicted = self.watchers.lock().watches.to_evict();
+        for (conn, bytes) in evicted {
+            let Some(client) = self.get(conn).filter(|client| client.state().is_open()) else {
+                continue;
+            };
+            self.watch_memory.count_refusal();
+            tracing::warn!(
+                remote = %client.remote,
+                "closing a connection: {} KiB of watches, watch budget exhausted",
+                bytes >> 10
+            );
+            client.set_end_reason(ConnectionState::Evicted);
+            client.give_up();
+        }
+    }
+
+    pub fn get(&self, id: ConnId) -> Option<Arc<Client>> {
+        self.watchers.lock().clients.get(&id).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.watchers.lock().clients.values().cloned().collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.watchers.lock().clients.len()
+    }
+
+    pub fn watch_count(&self) -> usize {
+        self.watchers.lock().watches.total()
+    }
+
+    pub fn watched_path_count(&self) -> usize {
+        self.watchers.lock().watches.path_count()
+    }
+
+    /// Number of paths that a client watches.
+    pub fn watch_count_of(&self, client: ConnId) -> usize {
+        self.watchers.lock().watches.count_of(client)
+    }
+
+    /// The connections that watch exactly this path in one of the `wanted` modes.
+    pub fn watchers_of(&self, path: &str, wanted: Modes) -> Vec<(ConnId, Modes)> {
+        self.watchers.lock().watches.watchers_of(path, wanted)
+    }
+
+    /// Calls `each` for every path with the connections that watch its data. Yields the lock between batches, so that
+    /// watch events are not held up.
+    pub fn each_data_watch(
+        &self,
+        mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
+    ) {
+        let mut watchers = self.watchers.lock();
+        let mut next = 0;
+        loop {
+            let Some(paths) = watchers.watches.data_watches(&mut next) else {
+                return;
+            };
+            for (path, mut conns) in paths {
+                if each(path, &mut conns).is_break() {
+                    return;
+                }
+            }
+            MutexGuard::bump(&mut watchers);
+        }
+    }
+
+    /// Locks the watches and the table. Hold the lock while applying transactions, so that every watcher sees all events
+    /// in order.
+    #[inline]
+    pub fn watchers(&self) -> MutexGuard<'_, Watchers> {
+        self.watchers.lock()
+    }
+
+    /// Access to the watch table for a single request.
+    #[inline]
+    pub fn watches(&self) -> impl WatchTable {
+        Locked(&self.watchers)
+    }
+
+    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the read's connection must
+    /// be closed.
+    #[cold]
+    pub fn may_overrun(&self, more: usize, came: Instant) -> bool {
+        let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
+        self.is_overrun.store(!may, Ordering::Relaxed);
+        may
+    }
+
+    #[inline]
+    pub fn is_overrun(&self) -> bool {
+        self.is_overrun.load(Ordering::Relaxed)
+    }
+
+    /// Evicts slow clients while the output account is exceeded. Call before producing more responses, and without the
+    /// lock of any connection.
+    #[inline]
+    pub fn enforce_response_budget(&self) {
+        if self.output.is_exceeded() {
+            self.evict_slow_readers();
+        }
+    }
+
+    #[cold]
+    fn evict_slow_readers(&self) {
+        self.output.evict(|conn, bytes_min| {
+            let Some(client) = self.get(conn) else {
+                return false;
+            };
+            let bytes = client.state().output.retained_bytes();
+            if bytes < bytes_min {
+                return false;
+            }
+            client.set_end_reason(ConnectionState::NotReading);
+            client.evict(&format!(
+                "client is not reading its responses ({bytes} bytes)"
+            ));
+            true
+        });
+    }
+}
+
+/// The watch table, locked on each access.
+struct Locked<'a>(&'a Mutex<Watchers>);
+
+impl WatchTable for Locked<'_> {
+    fn with(&mut self, change: &mut dyn FnMut(&mut Watches)) {
+        change(&mut self.0.lock().watches);
+    }
+}
+
+/// The watches, and the connections to which their events go, under one lock.
+#[derive(Default)]
+pub struct Watchers {
+    pub watches: Watches,
+    pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
+    next: u32,
+    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions are being applied.
+    pub recipients: Vec<ConnId>,
+}
+
+impl Watchers {
+    fn new(account: &Account) -> Watchers {
+        Watchers {
+            watches: Watches::new(account),
+            ..Watchers::default()
+        }
+    }
+
+    /// Returns an id that no live connection has.
+    fn new_id(&mut self) -> ConnId {
+        loop {
+            let id = ConnId(self.next);
+            // Skip `u32::MAX`: sessions store the id plus one.
+            self.next = if self.next == u32::MAX - 1 {
+                0
+            } else {
+                self.next + 1
+            };
+            if !self.clients.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+}

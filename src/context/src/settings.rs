@@ -1,0 +1,152 @@
+//! The settings for request processing, derived from the configuration.
+
+use std::time::Duration;
+
+use base::ids::ServerId;
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::memory::{self, MemoryBudget};
+use config::{
+    Config, ConnectionThrottleSettings, GroupCommitSettings, LargeRequestSettings,
+    RequestThrottleSettings,
+};
+use datatree::auth::{AuthConfigError, AuthSettings, Providers};
+use datatree::ops::Rules;
+use datatree::ops::keeper::Extensions;
+use datatree::ops::read::MultiReadLimits;
+
+/// How long a handshake waits for an election. That suffices beside Java members too, which take 200 ms longer.
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
+
+/// The settings that affect request processing.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Top byte of the session ids that this server generates. Unique within an ensemble.
+    pub session_id_byte: u8,
+    pub tick: Duration,
+    pub session_timeout_min: Duration,
+    pub session_timeout_max: Duration,
+    /// `jute.maxbuffer`.
+    pub frame_bytes_max: usize,
+    /// `globalOutstandingLimit`.
+    pub outstanding_max: usize,
+    /// A connection must authenticate with one of these schemes. Empty: no authentication is required.
+    pub enforced_schemes: Vec<String>,
+
+    pub group_commit: GroupCommitSettings,
+    pub large_request: LargeRequestSettings,
+    /// `None`: disabled.
+    pub request_throttle: Option<RequestThrottleSettings>,
+    /// `None`: disabled.
+    pub connection_throttle: Option<ConnectionThrottleSettings>,
+    /// New sessions are local sessions, known only to this server.
+    pub local_sessions: bool,
+    /// A local session that creates an ephemeral is upgraded to a global session.
+    pub local_session_upgrades: bool,
+    /// `audit.enable`.
+    pub audit: bool,
+    /// `leaderServes`.
+    pub leader_serves: bool,
+    /// `election.seamless`, on a member.
+    pub seamless_elections: bool,
+    /// `enableEagerACLCheck`.
+    pub eager_acl_check: bool,
+    /// The longest wait of a handshake, and for how long after the loss of a leader handshakes wait at all.
+    pub handshake_wait: Duration,
+    /// `slowRequest.thresholdMs`.
+    pub slow_threshold: Duration,
+    /// Shared by all parts of this server.
+    pub memory: MemoryBudget,
+}
+
+/// The rules by which operations are validated. Fails if the authentication settings are invalid.
+pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
+    let auth = &config.auth;
+    let settings = AuthSettings {
+        skip_acl: config.skip_acl,
+        digest_enabled: auth.digest_enabled,
+        digest_algorithm: auth.digest_algorithm.clone(),
+        super_digest: auth.super_digest.as_ref().map(|s| s.reveal().to_owned()),
+        provider_classes: auth.provider_classes.clone(),
+        ensemble_names: auth.ensemble_names.clone(),
+        let_any_sasl_user_do: auth.let_any_sasl_user_do.clone(),
+        x509_super_user: auth.x509_super_user.clone(),
+    };
+    let providers = Providers::new(settings)?;
+    if !config.enforced_schemes.is_empty() {
+        providers.check_enforced_schemes(&config.enforced_schemes)?;
+    }
+    Ok(Rules {
+        providers,
+        extended_types: config.extended_types_enabled,
+        enforce_quota: config.enforce_quota,
+        close_session_lists_paths: config.close_session_txn_enabled,
+        txn_bytes_max: if is_enabled(InjectedBug::TxnTooLong) {
+            usize::MAX
+        } else {
+            config.field_bytes_max()
+        },
+        reconfig_enabled: config.reconfig_enabled,
+        unused_container_age_max: config.container.never_used_max,
+        quota_warnings: Default::default(),
+        metrics: Default::default(),
+        tree_limit: Default::default(),
+        multi_read: MultiReadLimits {
+            ops_max: config.multi_read.ops_max as usize,
+            bytes_max: config.multi_read.response_bytes_max as usize,
+        },
+        extensions: Extensions::new(
+            config.clickhouse_extensions,
+            config.frame_bytes_max as usize,
+        ),
+    })
+}
+
+pub fn settings(config: &Config) -> Settings {
+    Settings {
+        session_id_byte: session_id_byte(config.member_id()),
+        tick: config.tick,
+        session_timeout_min: config.session_timeout_min,
+        session_timeout_max: config.session_timeout_max,
+        frame_bytes_max: config.frame_bytes_max as usize,
+        outstanding_max: config.global_outstanding_limit as usize,
+        enforced_schemes: config.enforced_schemes.clone(),
+
+        group_commit: config.group_commit,
+        large_request: config.large_request,
+        request_throttle: config.request_throttle,
+        connection_throttle: config.connection_throttle,
+        local_sessions: config.local_sessions,
+        local_session_upgrades: config.ensemble.local_sessions_upgrading_enabled,
+        audit: config.audit_enabled,
+        leader_serves: config.ensemble.leader_serves,
+        seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
+        eager_acl_check: config.eager_acl_check,
+        handshake_wait: HANDSHAKE_WAIT,
+        slow_threshold: config.slow_request_threshold,
+        memory: memory_budget(config),
+    }
+}
+
+fn memory_budget(config: &Config) -> MemoryBudget {
+    let total = config.memory_limit_bytes.or_else(memory::available_bytes);
+    total.map_or_else(MemoryBudget::unlimited, |bytes| {
+        MemoryBudget::new(bytes as usize)
+    })
+}
+
+/// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
+fn session_id_byte(member: Option<ServerId>) -> u8 {
+    member.map_or(1, |id| id.0 as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_id_byte_of_members_and_standalone() {
+        for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
+            assert_eq!(session_id_byte(member.map(ServerId)), byte, "{member:?}");
+        }
+    }
+}

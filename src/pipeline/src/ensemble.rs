@@ -1,0 +1,45 @@
+//! What a member's pipeline needs from its quorum peer. [`Replica`](crate::Replica) is the other direction.
+
+use base::ids::{ServerId, SessionId, Zxid};
+use datatree::auth::Id;
+use proto::OpCode;
+use proto::additions::hand_over::HandOverResponse;
+use proto::additions::piggyback::Revalidate;
+
+/// Decides what is committed. Called with no locks held except the log's.
+pub trait Quorum: Send + Sync {
+    /// Prep has transactions to propose. The quorum fetches them from the sync stage, by `take_proposal`.
+    fn propose(&self);
+    /// Reports that everything up to `zxid` is on disk.
+    fn durable(&self, zxid: Zxid);
+    /// Whether this server acknowledges what it logs. An observer does not. May be called under the prep lock.
+    fn acknowledges(&self) -> bool;
+    /// Local clients have issued syncs: see [`Replica::take_syncs`](crate::Replica::take_syncs).
+    fn sync(&self);
+}
+
+/// A learner's link to its leader.
+pub trait Forward: Send + Sync {
+    /// Queues a REQUEST packet. Called under the tree's read lock and a client's lock, so it must only enqueue.
+    fn request(
+        &self,
+        session: SessionId,
+        cxid: i32,
+        op: OpCode,
+        body: &[u8],
+        ids: &[Id],
+        joined_at: Zxid,
+    );
+    /// Queues the question whether a session is still valid.
+    fn revalidate(&self, request: Revalidate);
+
+    /// Sends the queued requests. Called with no lock held.
+    fn flush(&self);
+}
+
+/// Asks the leader for a hand-over. Called under the tree's read lock and a client's lock.
+pub trait Leadership: Send + Sync {
+    fn request(&self, to: Option<ServerId>, ticket: i64);
+    /// The current leader, and the refusal of the request with this ticket, if there is one.
+    fn take_result(&self, ticket: i64) -> HandOverResponse;
+}
