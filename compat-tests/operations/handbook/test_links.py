@@ -62,3 +62,15 @@ def test_every_alert_has_an_entry():
     alerts = re.findall(r"- alert: (\w+)", (ROOT / "docker/helm/alerts.yml").read_text())
     entries = [section for section in anchors(HANDBOOK / "alarms.md") if section.startswith("ferrokeeper")]
     assert sorted(entries) == sorted(set(map(anchor, alerts)))
+
+
+def test_the_architecture_page_names_existing_modules():
+    crates = {manifest.parent.name for manifest in ROOT.glob("src/*/Cargo.toml")}
+    text = (ROOT / "src/ARCHITECTURE.md").read_text()
+    assert {crate for crate in crates if f"`{crate}`" not in text} == set()
+    paths = [path.split("::") for path in re.findall(rf"`((?:{'|'.join(crates)})(?:::[a-z_]+)+)", text)]
+    assert len(paths) > 30
+    for crate, *names in paths:
+        module = ROOT.joinpath("src", crate, "src", *names)
+        is_function = f"pub fn {names[0]}" in (ROOT / "src" / crate / "src/lib.rs").read_text()
+        assert module.is_dir() or module.with_suffix(".rs").exists() or is_function, module

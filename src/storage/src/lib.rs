@@ -37,10 +37,8 @@
 //! acknowledged: a bad entry after the mark is a torn tail, and one before the mark is damage. A log that simply ends before
 //! the mark was restored.
 //!
-//! **Snapshots** follow a start, and are otherwise rare. They come from the live tree, so they are fuzzy like Java's and do
-//! not depend on the state. Only a snapshot lets the log be purged, so the disk budget (`disk/budget.rs`) reserves space for
-//! the next one. On a tight disk, old history and the state are deleted. A download or a remote backup needs an exact
-//! snapshot, and reads the state (`snapshot/state.rs`).
+//! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a remote backup needs an
+//! exact snapshot, and reads the state (`snapshot/state.rs`).
 //!
 //! **Lost files** (`files/mod.rs`). Every two seconds and at a clean stop, the server writes vanished files again. The
 //! snapshot and the log that a start has skipped are verified in the background, and a new snapshot supersedes a damaged

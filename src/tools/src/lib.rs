@@ -1,6 +1,26 @@
 //! The commands for znodes, diagnosis and operation. Each tool takes arguments, prints lines and returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
+//!
+//! This file only dispatches. All commands share one error type with its exit codes (`error`), and one `--output`
+//! (`output`). `restore` and `recover` install a tree by the same steps (`install`). At Ctrl-C, `client::interrupt` closes
+//! the sessions of any command.
+//!
+//! Remote tools, the shell and the load generator share their connection options (`remote`). They use the client port in
+//! three ways:
+//!
+//! - **Without a session**, so that a member without a quorum responds too: `rprt` gives one member's report.
+//!   `admin::ensemble` surveys all members, and judges by `zab`'s quorum rule.
+//! - **Ordinary requests**, so that ACLs hold and Java works: `get`, `tree`, and the steps of `ensemble add` and `remove`.
+//!   Trailing bytes of a getACL, which Java ignores, ask whether the znode is a container or has a TTL.
+//! - **Administrative requests** (`admin::requests`): the queries of `diagnose` and `top`, which the dashboard sends too,
+//!   `session kill`, `drain`, `rebalance`, the log level, and backups in chunks.
+//!
+//! `storage::view` opens the stores of another process, read-only and without a lock, so a local `backup` and `tree` need no
+//! cooperation from the server.
+//!
+//! `dev` runs members as child processes, behind a proxy for their client ports. Every fault is a signal, an act of that
+//! proxy or a `session kill`, so the server has no code for faults.
 
 mod arguments;
 pub mod backup;

@@ -3,6 +3,8 @@
 //! The log's disk or reader may hang, and every thread logs, sometimes while all others wait for that thread. So a line
 //! that does not fit into the queue is dropped, and the number of dropped lines is logged once writing resumes. Only audit
 //! records wait for space, and only while the writer makes progress.
+//!
+//! `tracing-appender` is not used, because this queue is bounded in bytes, and files must roll by size, as Java's do.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -5,6 +5,9 @@
 //! server lacks, because a missing series breaks dashboards.
 //!
 //! Corresponds to Java's `ServerMetrics` with the `DefaultMetricsProvider`.
+//!
+//! `prometheus-client` and `hdrhistogram` are not used, because threads must record without sharing a lock, and the text
+//! must be that of Java's client.
 
 mod cells;
 mod histogram;
