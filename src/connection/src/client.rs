@@ -409,7 +409,8 @@ impl Client {
         self.state.lock().phase
     }
 
-    /// Sends pending output, unless another thread is sending. Wakes the connection's task if output remains.
+    /// Sends pending output, unless another thread is sending or the member's lease has run out.
+    /// Wakes the connection's task if output remains.
     pub fn flush(&self) {
         let mut state = self.state.lock();
         if !state.output.begin_flush() && !state.is_closed() {

@@ -53,7 +53,7 @@ impl Outbox {
 }
 
 /// Flushes these connections, directly or through their I/O threads.
-pub fn deliver(clients: Vec<Arc<Client>>) {
+pub fn flush_clients(clients: Vec<Arc<Client>>) {
     if clients.len() <= DIRECT_SENDS_MAX {
         for client in clients {
             client.flush();
@@ -125,7 +125,7 @@ mod tests {
     fn few_connections_are_flushed_directly() {
         let outbox = Arc::<Outbox>::default();
         let (clients, sends) = with_output(DIRECT_SENDS_MAX, &outbox);
-        deliver(clients);
+        flush_clients(clients);
         assert_eq!(sends.0.load(Ordering::Relaxed), DIRECT_SENDS_MAX);
         let mut cx = Context::from_waker(Waker::noop());
         assert!(outbox.poll_take(&mut cx, &mut Vec::new()).is_pending());
@@ -142,7 +142,7 @@ mod tests {
         }
         let (mut clients, sends) = with_output(100, &outboxes[0]);
         clients.extend(with_output(50, &outboxes[1]).0);
-        deliver(clients);
+        flush_clients(clients);
         assert_eq!(wakes.0.load(Ordering::Relaxed), 2);
         assert_eq!(sends.0.load(Ordering::Relaxed), 0);
         for (outbox, count) in outboxes.iter().zip([100, 50]) {

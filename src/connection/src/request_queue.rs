@@ -41,7 +41,7 @@ pub enum Waiting {
         /// Learner only: the number under which the request was forwarded, and which its transaction carries.
         number: i32,
         since: Instant,
-        /// Learner only. Elsewhere the queued transaction holds this.
+        /// The request's permits, on a learner. Elsewhere the queued transaction holds them.
         held: HeldPermits,
         /// The error to return if the leader rejects the request, for reasons that only this server knows.
         refused_as: Option<ErrorCode>,

@@ -8,12 +8,13 @@ use connection::flow::admission::Permit;
 use connection::flow::throttle::HeldPermits;
 
 /// The connection that waits for a transaction, and the permits of its request. The default has neither: the
-/// transaction came from a leader, from the log, or from the server itself.
+/// transaction came from a leader, from a learner, from the log, or from the server itself.
 #[derive(Default)]
 pub(crate) struct Completion {
     client: Option<Arc<Client>>,
     held: HeldPermits,
-    /// Set on the last transaction of a batch, for the whole batch. Transactions are applied in order.
+    /// The admission permit of a whole batch. Its last transaction carries the permit, which is so released once all are
+    /// applied.
     admission: Option<Permit>,
 }
 

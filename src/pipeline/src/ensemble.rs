@@ -21,6 +21,9 @@ pub trait Quorum: Send + Sync {
 /// A learner's link to its leader.
 pub trait Forward: Send + Sync {
     /// Queues a REQUEST packet. Called under the tree's read lock and a client's lock, so it must only enqueue.
+    ///
+    /// `joined_at` is what this learner had applied when it began to serve, and becomes the packet's zxid. By that the
+    /// leader rejects a write from before its session resumed elsewhere.
     fn request(
         &self,
         session: SessionId,

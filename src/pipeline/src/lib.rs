@@ -19,17 +19,21 @@
 //!
 //! `stages.rs` wires them, and `roles` sets them up for each role. Unlike in Java, a stage is a function call and not a
 //! thread, except for sync. A **group** is the transactions that are proposed, logged or applied together.
+//! `prep::Queue` is the log's queue in every role, even on a learner, which prepares nothing.
 //!
 //! The client port calls [`Pipeline`]. The quorum peer (crate `quorum`) calls [`Replica`], and is called through the
 //! traits of [`ensemble`]. This crate knows neither sockets nor ZAB, nor how the tree gets to disk.
 //!
 //! # A write at a follower
 //!
-//! 1. The connection's task passes its input to [`Pipeline::receive`]. `Router::forward` in `intake/routing.rs` gives
-//!    the write a number, sends it by [`Forward::request`], and leaves an entry in the connection's request queue.
-//! 2. The leader gets the REQUEST packet by [`Replica::prepare_forwarded`]. `Prep::submit` in `prep/validation.rs` checks
-//!    the write against the tree and the outstanding changes, and assigns the zxid. The transaction is encoded once, with
-//!    the follower's number as its cxid. A rejected write becomes an error transaction.
+//! 1. The connection's task (`Connection::handle` in crate `server`) passes its input to [`Pipeline::receive`].
+//!    `Router::forward` in `intake/routing.rs` replaces the xid by a request number that is unique among the members,
+//!    queues a REQUEST by [`Forward::request`], and leaves an entry in the connection's request queue. `Batch::finish`
+//!    sends the packets.
+//! 2. The leader gets the packet by [`Replica::prepare_forwarded`], in `forward/leader.rs`. `Prep::submit` in
+//!    `prep/validation.rs` assigns the zxid, and has the operation (such as `datatree::ops::create`) check the write
+//!    against the tree and the outstanding changes. The transaction is encoded once, with the request number as its cxid.
+//!    A rejected write becomes an error transaction.
 //! 3. The leader's sync stage calls [`Quorum::propose`]. The quorum peer fetches the group by
 //!    [`Replica::take_proposal`], sends PROPOSAL, and has the group logged by [`Replica::append_own`].
 //! 4. Each follower gets the proposal by [`Replica::append`]. `sync/proposals.rs` gives one copy to the sync thread and
@@ -38,7 +42,10 @@
 //!    the group to finalize, even if the member's own fsync has not ended yet.
 //! 6. `apply_txn` in `finalize/mod.rs` changes the tree and fires watches. On our follower, `Forwarder::delivered`
 //!    recognises the number and finds the connection. `finalize/responses.rs` encodes the response, and executes the
-//!    reads that were queued behind the write. The same thread then writes to the socket.
+//!    reads that were queued behind the write. The applying thread then calls `Client::flush`, or leaves that to the I/O
+//!    threads if there are many connections. Output waits if the member's lease has run out (`connection::flow::gate`).
+//!
+//! The header of crate `quorum` follows the packets between these calls, through the protocol in crate `zab`.
 //!
 //! A write at the leader goes from intake straight to prep. A standalone server commits whatever is durable.
 //!

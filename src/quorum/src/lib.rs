@@ -19,6 +19,18 @@
 //! | `records` | the stores, the epochs, the member record and the configuration files |
 //! | `status` | metrics, events and alarms |
 //!
+//! Every packet enters in `driver/inputs.rs` and passes through the state machine, whose outputs are the arms of `execute`
+//! in `driver/mod.rs`. These are the packets of a write:
+//!
+//! | Event | In `zab` | Output | Then, on [`Replica`] |
+//! |---|---|---|---|
+//! | REQUEST | passed on unread | `Forwarded`, deferred to `Forwarding::receive` | `prepare_forwarded` |
+//! | a leader has a group | `leader/broadcast.rs` | `Send` of PROPOSAL, and `Persist` | `append_own` |
+//! | PROPOSAL | `follower.rs` | `Persist` | `append` |
+//! | a follower's fsync | `follower.rs` | `Send` of ACK | |
+//! | ACK, or a leader's fsync | `advance_commit` in `leader/broadcast.rs` | `Send` of COMMIT, and `Deliver`, deferred | `deliver` |
+//! | COMMIT | `follower.rs` | `Deliver`, deferred | `deliver` |
+//!
 //! **The tree holds only committed transactions.** A proposal stays in the log until a leader commits it, even across a
 //! restart, so truncating the log never undoes anything in the tree. The exception is **read-only mode**, in which a
 //! member without a leader serves reads in local sessions. Files from Java or from a copy do not say what was

@@ -17,7 +17,7 @@ use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use connection::Connections;
 use connection::client::{Client, ClientState};
-use connection::outbox::deliver;
+use connection::outbox::flush_clients;
 use connection::request_queue::Waiting;
 use context::{Context, Role};
 use datatree::ops::{self, Applied};
@@ -104,7 +104,7 @@ impl Final for FinalProcessor {
             self.connections.enforce_response_budget();
             self.connections.evict_displaced_watches();
         }
-        deliver(output.to_flush);
+        flush_clients(output.to_flush);
         let took = began.elapsed();
         let stages = &self.context.stats.stages;
         stages.apply.record(took.as_micros() as i64);

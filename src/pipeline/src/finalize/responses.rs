@@ -34,7 +34,7 @@ pub(super) struct Responses {
 type Done<'a> = (&'a TxnHeader, &'a [u8], &'a Applied<'a>);
 
 impl FinalProcessor {
-    /// Responds to the request behind a transaction, and to the reads queued after that request. Returns `None` if the
+    /// Responds to the request that caused a transaction, and to the reads queued behind it. Returns `None` if the
     /// connection is closed.
     pub(super) fn complete(
         &self,
@@ -141,6 +141,7 @@ impl FinalProcessor {
         count
     }
 
+    /// Responds to one queued request that needs no transaction.
     /// Returns the request's arrival time if the response counts in the metrics.
     fn respond(
         &self,

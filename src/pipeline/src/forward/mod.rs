@@ -150,9 +150,10 @@ impl RequestNumbers {
 }
 
 impl Forwarder {
-    /// Seeding the request numbers from the clock makes them differ across restarts.
+    /// Creates a forwarder without a link to a leader: see [`Forwarder::join`].
     pub(crate) fn new(context: Arc<Context>) -> Forwarder {
         let server = context.settings.session_id_byte;
+        // Seeding the request numbers from the clock makes them differ across restarts.
         let seed = WallTime::now().as_millis();
         Forwarder {
             context,
@@ -223,8 +224,8 @@ impl Forwarder {
         }
     }
 
-    /// Called by finalize for a transaction that was not prepared here. Returns the local connection that waits for the
-    /// transaction, if any.
+    /// Returns the local connection whose forwarded request has become this transaction, if any. Finalize asks about each
+    /// transaction whose completion names no client.
     pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
         match self.context.role() {
             Role::Learner => {}

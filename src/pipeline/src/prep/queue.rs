@@ -32,7 +32,7 @@ pub(crate) struct Queue {
     proposed: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
-    /// The log writer may block on the disk before it looks at prep's group again.
+    /// True while the log writer handles an item, and so may block on the disk. Other threads must then propose prep's group.
     pub is_writer_busy: bool,
     proposed_at: Option<Instant>,
     pub(super) single_writer: SingleWriterDetector,
@@ -58,7 +58,7 @@ impl Queue {
         self.has_prepared() || !self.proposed.is_empty() || !self.sealed.is_empty()
     }
 
-    /// The open group, which is written after the sealed items. `None` if empty.
+    /// The group that still grows, and is written after the sealed items: prep's, or else the newest proposals.
     pub(crate) fn open_group(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,

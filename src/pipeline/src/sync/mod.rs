@@ -108,8 +108,8 @@ impl SyncProcessor {
         self.has_work.notify_all();
     }
 
-    /// Flushes queued transactions: inline if `wake` asks for that and the disk is fast, otherwise on the sync thread.
-    /// The caller must hold no lock.
+    /// Wakes the sync thread for the queued transactions. A leader first proposes them if that is due. A standalone server
+    /// writes inline instead, if `wake` asks for that and the disk is fast. The caller must hold no lock.
     pub(crate) fn schedule_flush(&self, wake: Wake) {
         let is_inline = match wake {
             Wake::Nobody => return,
@@ -121,7 +121,7 @@ impl SyncProcessor {
         }
         if let Some(quorum) = self.commit.quorum() {
             let queue = self.prep.queue();
-            // The sync thread wakes while a single writer's proposal travels.
+            // A single writer proposes here, so that sending overlaps the wake-up of the sync thread.
             let proposes = (is_inline && !queue.is_writer_busy) || queue.is_proposal_due();
             drop(queue);
             if proposes {
@@ -271,6 +271,7 @@ impl SyncProcessor {
         written
     }
 
+    /// Takes the next item for the log. A leader first proposes prep's group, which returns to the queue by `append_own`.
     fn take_next(&self) -> Option<Sealed> {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = true;

@@ -144,9 +144,9 @@ impl Quorum for QuorumPeer {
 }
 
 /// Event handler for a connection from a learner.
-pub(super) struct Inbound(pub Arc<QuorumPeer>);
+pub(super) struct FromLearner(pub Arc<QuorumPeer>);
 
-impl Events for Inbound {
+impl Events for FromLearner {
     fn up(&self, link: &Arc<Link>) {
         self.0.up(link, Input::Accepted(link.id));
     }
@@ -182,7 +182,7 @@ impl Events for Inbound {
 }
 
 /// Event handler for the connection to the leader.
-pub(super) struct Outbound {
+pub(super) struct FromLeader {
     pub member: Arc<QuorumPeer>,
     pub leader: ServerId,
     /// The id of the server at the other end. `None` if that is a follower that serves observers.
@@ -191,7 +191,7 @@ pub(super) struct Outbound {
     pub heard: Mutex<Heard>,
 }
 
-impl Outbound {
+impl FromLeader {
     #[cold]
     fn warn_of_clock_skew(&self, ms: i64) {
         let leader = self.leader;
@@ -203,7 +203,7 @@ impl Outbound {
     }
 }
 
-impl Events for Outbound {
+impl Events for FromLeader {
     fn up(&self, link: &Arc<Link>) {
         if let Some(server) = self.server {
             link.belongs_to(server);

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! One lock, the core, guards the state machine and orders the outputs: packets are buffered on their links and writes
-//! are queued for the log under the lock. Work that is slow or takes pipeline locks (applying, responding, changing
+//! are queued for the log under the lock. Work that is slow or locks the tree (applying, responding, changing
 //! roles) is deferred, and runs in the same order on the first available thread.
 
 mod combining_lock;

@@ -28,7 +28,7 @@ pub(crate) struct Outbox {
 /// Work that runs after the core lock is released.
 pub(crate) enum Deferred {
     Deliver(Zxid),
-    /// Consecutive packets of one link.
+    /// One link's REQUEST, REVALIDATE and SYNC packets. Without packets, only the link's backlog is drained.
     Forwarded(LinkId, Vec<QuorumPacket>),
     ContinueTimeouts,
     SyncedHere,

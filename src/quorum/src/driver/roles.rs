@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use zab::quorum::is_quorum;
 use zab::{Input, LearnerStatus, Peer, Status};
 
-use super::inputs::{Inbound, Outbound};
+use super::inputs::{FromLeader, FromLearner};
 use super::{Core, Deferred, Task};
 use crate::links::Destination;
 use crate::role::Role;
@@ -125,7 +125,7 @@ impl QuorumPeer {
     /// Opens or moves the port for learners, if the role has one. Call when the role or the configuration changes.
     fn listen(&self, core: &mut Core) {
         if let Some(learners) = core.role.learners() {
-            let events = Arc::new(Inbound(self.feed.member()));
+            let events = Arc::new(FromLearner(self.feed.member()));
             let port = &mut learners.port;
             port.follow(&core.peer, &self.links, &self.feed, events);
         }
@@ -146,7 +146,7 @@ impl QuorumPeer {
         core.outbox.defer(Deferred::Barrier(done));
         let member = self.feed.member();
         let delay = self.links.dial_delay(&core.peer);
-        let events = Arc::new(Outbound {
+        let events = Arc::new(FromLeader {
             member: member.clone(),
             leader,
             server: matches!(destination, Destination::Leader(_)).then_some(leader),

@@ -153,6 +153,7 @@ impl Forwarding {
         };
         let upstream = self.upstream();
         let upstream = upstream.as_deref();
+        // `window` is the byte limit of admission, and `share` is what one learner may have in flight.
         // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
         // this load, requests bypass the backlog.
         let window = self.connections.limits.admission.bytes_max();

@@ -145,7 +145,7 @@ impl Leader {
         }
     }
 
-    /// Tells the partners what is durable here.
+    /// Sends EARLYCOMMIT, which says what is durable here, to each follower that forms a quorum with this leader alone.
     pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut Ctx<'_>) {
         if self.is_reconfiguring() {
             return;
