@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, Visitor};
-use serde::ser::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A nullable byte string. Null and empty are different values and the server
 /// stores them as such.
@@ -90,35 +89,12 @@ impl Serialize for Buffer<'_> {
 impl<'de: 'a, 'a> Deserialize<'de> for Buffer<'a> {
     #[inline]
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_option(BufferVisitor)
+        let content = Option::<Content<'a>>::deserialize(deserializer)?;
+        Ok(Buffer(content.map(|content| content.0)))
     }
 }
 
-struct BufferVisitor;
-
-impl<'de> Visitor<'de> for BufferVisitor {
-    type Value = Buffer<'de>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("bytes or null")
-    }
-
-    #[inline]
-    fn visit_none<E>(self) -> Result<Self::Value, E> {
-        Ok(Buffer(None))
-    }
-
-    #[inline]
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        deserializer.deserialize_bytes(self)
-    }
-
-    #[inline]
-    fn visit_borrowed_bytes<E>(self, bytes: &'de [u8]) -> Result<Self::Value, E> {
-        Ok(Buffer(Some(Cow::Borrowed(bytes))))
-    }
-
-    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Self::Value, E> {
-        Ok(Buffer(Some(Cow::Owned(bytes.to_owned()))))
-    }
-}
+/// The content of a [`Buffer`]. Serde borrows a `Cow` only if that is a field's whole type.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Content<'a>(#[serde(borrow)] Cow<'a, [u8]>);
