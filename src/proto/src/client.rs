@@ -131,12 +131,6 @@ pub struct WatchedPath<'a> {
     pub watch: bool,
 }
 
-/// A response with nothing but a stat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StatResponse {
-    pub stat: Stat,
-}
-
 /// One step of a SASL exchange, in either direction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaslToken<'a> {
@@ -158,8 +152,6 @@ pub struct AuthPacket<'a> {
 
 pub type GetSaslRequest<'a> = SaslToken<'a>;
 
-/// Part of the schema, but no operation uses it.
-pub type SetSaslRequest<'a> = SaslToken<'a>;
 pub type SetSaslResponse<'a> = SaslToken<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,13 +187,6 @@ pub struct CreateTtlRequest<'a> {
 
 pub type CreateResponse<'a> = PathRecord<'a>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Create2Response<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    pub stat: Stat,
-}
-
 pub type DeleteRequest<'a> = VersionedPath<'a>;
 
 /// The path is a buffer in the schema, but its bytes are a string.
@@ -216,8 +201,6 @@ pub struct SetDataRequest<'a> {
     pub version: i32,
 }
 
-pub type SetDataResponse = StatResponse;
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAclRequest<'a> {
     #[serde(borrow)]
@@ -227,10 +210,8 @@ pub struct SetAclRequest<'a> {
     pub version: i32,
 }
 
-pub type SetAclResponse = StatResponse;
 pub type CheckVersionRequest<'a> = VersionedPath<'a>;
 pub type SyncRequest<'a> = PathRecord<'a>;
-pub type SyncResponse<'a> = PathRecord<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReconfigRequest<'a> {
@@ -246,7 +227,6 @@ pub struct ReconfigRequest<'a> {
 // Reads.
 
 pub type ExistsRequest<'a> = WatchedPath<'a>;
-pub type ExistsResponse = StatResponse;
 pub type GetDataRequest<'a> = WatchedPath<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -288,18 +268,7 @@ pub struct GetEphemeralsRequest<'a> {
     pub prefix_path: Text<'a>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetEphemeralsResponse<'a> {
-    #[serde(borrow)]
-    pub ephemerals: Vec<Text<'a>>,
-}
-
 pub type GetAllChildrenNumberRequest<'a> = PathRecord<'a>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetAllChildrenNumberResponse {
-    pub total_number: i32,
-}
 
 // Watches.
 

@@ -136,6 +136,14 @@ named_numbers! {
     }
 }
 
+/// The response to a request that cannot be decoded.
+impl From<jute::Error> for ErrorCode {
+    #[inline]
+    fn from(_: jute::Error) -> ErrorCode {
+        ErrorCode::MARSHALLING_ERROR
+    }
+}
+
 impl ErrorCode {
     #[inline]
     pub const fn is_ok(self) -> bool {

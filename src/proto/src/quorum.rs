@@ -126,6 +126,11 @@ impl QuorumPacket {
         }
     }
 
+    /// A packet without a zxid, whose data is one record.
+    pub(crate) fn with_record(kind: PacketKind, record: &impl Serialize) -> Self {
+        QuorumPacket::with_data(kind, Zxid::NONE, encoded(record))
+    }
+
     /// The data, or an empty slice if it is null.
     pub fn data_or_empty(&self) -> &[u8] {
         self.data.as_deref().unwrap_or_default()
@@ -223,6 +228,12 @@ const NULL_LEN: usize = 4;
 const HEAD_LEN: usize = 16;
 /// Space for the authinfo that follows the data. Growing a buffer for these few bytes would copy all the data.
 const USUAL_IDS_LEN: usize = 256;
+
+fn encoded(record: &impl Serialize) -> Bytes {
+    jute::to_vec(record)
+        .expect("callers keep lists below the jute limit")
+        .into()
+}
 
 fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("callers keep data below the jute limit")
@@ -441,11 +452,7 @@ impl LearnerInfo {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut data = BytesMut::with_capacity(Self::LEN);
-        data.put_i64(self.serverid.0);
-        data.put_i32(self.protocol_version);
-        data.put_i64(self.config_version.0);
-        data.freeze()
+        encoded(self)
     }
 }
 
@@ -555,7 +562,7 @@ impl Touch {
 }
 
 /// Data of a leader's REVALIDATE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Revalidated {
     pub session_id: SessionId,
     pub is_valid: bool,
@@ -572,10 +579,7 @@ impl Revalidated {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut data = BytesMut::with_capacity(9);
-        data.put_i64(self.session_id.0);
-        data.put_u8(u8::from(self.is_valid));
-        data.freeze()
+        encoded(self)
     }
 }
 

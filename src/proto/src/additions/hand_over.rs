@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use base::ids::{Epoch, ServerId, Zxid};
+use base::ids::{Epoch, ServerId};
 use serde::{Deserialize, Serialize};
 
 use crate::quorum::{PacketKind, QuorumPacket};
@@ -60,14 +60,12 @@ impl HandOverMessage {
             HandOverMessage::Designate(successor) => [4, successor.0, 0],
             HandOverMessage::Stopping => [5, 0, 0],
         };
-        let data = numbers.map(i64::to_be_bytes).concat();
-        QuorumPacket::with_data(PacketKind::HANDOVER, Zxid::NONE, data)
+        QuorumPacket::with_record(PacketKind::HANDOVER, &numbers)
     }
 
     /// `None` if the data is malformed, or has the tag of a later release.
     pub fn from_packet(packet: &QuorumPacket) -> Option<HandOverMessage> {
-        let (numbers, _) = packet.data_or_empty().as_chunks();
-        let [tag, number, ticket] = numbers.first_chunk()?.map(i64::from_be_bytes);
+        let [tag, number, ticket]: [i64; 3] = jute::from_slice(packet.data_or_empty()).ok()?;
         Some(match tag {
             0 => HandOverMessage::Request {
                 to: successor(ServerId(number)),

@@ -1,7 +1,7 @@
 //! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
 //! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
-use base::ids::{SessionId, Zxid};
+use base::ids::SessionId;
 use jute::Trailing;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub struct Lease {
 
 impl Lease {
     pub fn to_packet(self) -> QuorumPacket {
-        packet(PacketKind::LEASE, &self)
+        QuorumPacket::with_record(PacketKind::LEASE, &self)
     }
 
     /// `None` for malformed data. Later releases may append fields.
@@ -90,16 +90,11 @@ pub struct ReportAge {
 
 impl SessionUpdate {
     pub fn to_packet(&self) -> QuorumPacket {
-        packet(PacketKind::SESSIONS, self)
+        QuorumPacket::with_record(PacketKind::SESSIONS, self)
     }
 
     /// `None` for malformed data. Later releases may append fields.
     pub fn from_packet(packet: &QuorumPacket) -> Option<SessionUpdate> {
         jute::from_slice(packet.data_or_empty()).ok()
     }
-}
-
-fn packet(kind: PacketKind, record: &impl Serialize) -> QuorumPacket {
-    let data = jute::to_vec(record).expect("callers keep lists below the jute limit");
-    QuorumPacket::with_data(kind, Zxid::NONE, data)
 }

@@ -4,7 +4,7 @@ use base::ids::{ServerId, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
 use crate::quorum::{LearnerInfo, PacketError, PacketKind, QuorumPacket, Touch};
-use crate::{Id, Text};
+use crate::{Id, Text, Trailing};
 
 /// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,19 +95,21 @@ pub struct Revalidate {
 
 impl Revalidate {
     pub fn to_packet(self) -> QuorumPacket {
-        let mut data = Touch::encode_all(&[self.touch]).to_vec();
-        data.extend(self.server_byte);
-        data.extend(self.applied.iter().flat_map(|zxid| zxid.0.to_be_bytes()));
-        QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data)
+        let record = (
+            self.touch,
+            Trailing(self.server_byte),
+            Trailing(self.applied),
+        );
+        QuorumPacket::with_record(PacketKind::REVALIDATE, &record)
     }
 
     pub fn from_packet(packet: &QuorumPacket) -> Result<Revalidate, PacketError> {
         let data = packet.data_or_empty();
-        let applied = data.get(Touch::LEN + 1..).and_then(<[u8]>::first_chunk);
+        let applied = data.get(Touch::LEN + 1..);
         Ok(Revalidate {
             touch: Touch::decode_one(packet)?,
             server_byte: data.get(Touch::LEN).copied(),
-            applied: applied.map(|bytes| Zxid(i64::from_be_bytes(*bytes))),
+            applied: applied.and_then(|bytes| jute::from_slice(bytes).ok()),
         })
     }
 }
@@ -123,14 +125,13 @@ impl Contested {
     const VERDICT: u8 = 2;
 
     pub fn to_packet(self) -> QuorumPacket {
-        let data = [&self.session_id.0.to_be_bytes()[..], &[Self::VERDICT]];
-        QuorumPacket::with_data(PacketKind::REVALIDATE, Zxid::NONE, data.concat())
+        QuorumPacket::with_record(PacketKind::REVALIDATE, &(self.session_id, Self::VERDICT))
     }
 
     pub fn from_packet(packet: &QuorumPacket) -> Option<Contested> {
-        let (id, rest) = packet.data_or_empty().split_first_chunk()?;
-        let session_id = SessionId(i64::from_be_bytes(*id));
-        (rest.first() == Some(&Self::VERDICT)).then_some(Contested { session_id })
+        let (session_id, verdict): (SessionId, u8) =
+            jute::from_slice(packet.data_or_empty()).ok()?;
+        (verdict == Self::VERDICT).then_some(Contested { session_id })
     }
 }
 
@@ -152,8 +153,7 @@ impl EpochEnds {
         let Some(data) = data.strip_prefix(Self::MAGIC) else {
             return EpochEnds(vec![snapshot]);
         };
-        let ends = data.chunks_exact(8).take(Self::COUNT_MAX);
-        let ends = ends.filter_map(|bytes| bytes.try_into().ok());
+        let ends = data.as_chunks().0.iter().copied().take(Self::COUNT_MAX);
         EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
     }
 

@@ -141,10 +141,10 @@ fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
     };
     let id = number(key.rsplit('.').next().unwrap_or(key))?;
     let line = server_line::parse(id, value, limits.multiple_addresses).map_err(of_server)?;
-    match (&line.client, &line.secure_client) {
-        (None, None) => Err(BadArguments(format!("server.{id} has no client port"))),
-        _ => Ok(line),
+    if !line.has_client_ports() {
+        return Err(BadArguments(format!("server.{id} has no client port")));
     }
+    Ok(line)
 }
 
 fn enough(next: Membership, limits: Limits) -> Result<Membership, ChangeError> {

@@ -104,23 +104,15 @@ impl Membership {
     }
 
     fn lines(&self) -> impl Iterator<Item = String> {
-        let servers = in_java_order(self.servers.keys().map(|id| id.0));
-        let servers = servers
-            .into_iter()
-            .map(|id| self.servers[&ServerId(id)].to_string());
-        let group_of = self.group_of();
+        let servers = in_java_order(&self.servers, |id| id.0).map(|(_, line)| line.to_string());
         let mut members: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for id in in_java_order(group_of.keys().map(|id| id.0)) {
-            let group = group_of[&ServerId(id)];
+        for (id, group) in in_java_order(self.group_of(), |id| id.0) {
             members.entry(group).or_default().push(id.to_string());
         }
-        let groups = in_java_order(members.keys().copied())
-            .into_iter()
-            .map(move |group| format!("group.{group}={}", members[&group].join(":")));
-        let weights = self.effective_weights();
-        let weights = in_java_order(weights.keys().map(|id| id.0))
-            .into_iter()
-            .map(move |id| format!("weight.{id}={}", weights[&ServerId(id)]));
+        let groups = in_java_order(members, |group| *group)
+            .map(|(group, ids)| format!("group.{group}={}", ids.join(":")));
+        let weights = in_java_order(self.effective_weights(), |id| id.0)
+            .map(|(id, weight)| format!("weight.{id}={weight}"));
         servers.chain(groups).chain(weights)
     }
 }
@@ -134,20 +126,24 @@ impl fmt::Display for Membership {
     }
 }
 
-/// Sorts ids in the iteration order of a Java `HashMap` with these keys. Parsers do not need this order, but it makes
+/// Sorts entries in the iteration order of a Java `HashMap` of longs. Parsers do not need this order, but it makes
 /// equal memberships print identically on every server of an ensemble, including Java servers.
-fn in_java_order(numbers: impl Iterator<Item = i64>) -> Vec<i64> {
-    let mut numbers: Vec<i64> = numbers.collect();
+fn in_java_order<K, V>(
+    map: impl IntoIterator<Item = (K, V)>,
+    number_of: fn(&K) -> i64,
+) -> impl Iterator<Item = (K, V)> {
+    let mut entries = Vec::from_iter(map);
     let mut buckets = 16;
-    while numbers.len() * 4 > buckets * 3 {
+    while entries.len() * 4 > buckets * 3 {
         buckets *= 2;
     }
-    numbers.sort_by_key(|number| {
-        let hash = (number ^ ((*number as u64) >> 32) as i64) as u32;
+    entries.sort_by_key(|(key, _)| {
+        let number = number_of(key);
+        let hash = (number ^ ((number as u64) >> 32) as i64) as u32;
         let bucket = (hash ^ (hash >> 16)) as usize & (buckets - 1);
-        (bucket, *number)
+        (bucket, number)
     });
-    numbers
+    entries.into_iter()
 }
 
 /// Why a text is not a valid list of members.

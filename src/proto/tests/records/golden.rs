@@ -12,8 +12,16 @@ use crate::list::with_every_record;
 pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
-/// Records that are in the schema, but that no operation reads or writes.
-const UNUSED: [&str; 6] = [
+/// Records that are in the schema, but have no type here: they are unused, or written field by field.
+const UNUSED: [&str; 14] = [
+    "SetSASLRequest",
+    "Create2Response",
+    "SetDataResponse",
+    "SetACLResponse",
+    "SyncResponse",
+    "ExistsResponse",
+    "GetEphemeralsResponse",
+    "GetAllChildrenNumberResponse",
     "GetMaxChildrenRequest",
     "GetMaxChildrenResponse",
     "GetStatPersistedRequest",
