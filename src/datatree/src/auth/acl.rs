@@ -5,32 +5,14 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash};
 use std::ops::Deref;
 
 use base::hashing::RandomState;
 use hashbrown::HashTable;
+use proto::ErrorCode;
 
 use super::{Acl, AclEntry, Id, Provider, Providers, digest, ip, perm, sasl, scheme, x509};
-
-/// An ACL entry from a request. Unlike a stored entry, it may contain nulls.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct RequestedAcl<'a> {
-    pub perms: i32,
-    pub scheme: Option<&'a str>,
-    pub id: Option<&'a str>,
-}
-
-/// Why a requested ACL is rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum AclError {
-    /// The response is InvalidACL (-114).
-    #[error("the ACL is invalid")]
-    Invalid,
-    /// An id is null although its scheme needs one. Java fails on that and responds with MarshallingError (-5).
-    #[error("an ACL entry has no id")]
-    NullId,
-}
 
 /// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the client's identities. A
 /// larger ACL could not be read back.
@@ -70,31 +52,31 @@ impl<I: Deref<Target = [Id]>> IndexedIds<I> {
 }
 
 impl Providers {
-    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store.
+    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store. A null id gives
+    /// MarshallingError if its scheme needs one, because Java fails on that.
     pub(crate) fn fix_up(
         &self,
-        requested: Option<Vec<RequestedAcl<'_>>>,
+        requested: &[proto::Acl<'_>],
         ids: &[Id],
-    ) -> Result<Vec<AclEntry>, AclError> {
-        let requested = requested.unwrap_or_default();
-        check_nulls_like_java(&requested)?;
-        let requested = without_duplicates(requested);
+    ) -> Result<Vec<AclEntry>, ErrorCode> {
+        check_nulls_like_java(requested)?;
+        let requested = without_duplicates(requested.iter().collect());
         if requested.is_empty() {
-            return Err(AclError::Invalid);
+            return Err(ErrorCode::INVALID_ACL);
         }
         let mut fixed = Vec::with_capacity(requested.len());
         let mut expanded_bytes = 0;
         for entry in requested {
-            let scheme = entry.scheme.ok_or(AclError::Invalid)?;
+            let scheme = entry.id.scheme.as_str().ok_or(ErrorCode::INVALID_ACL)?;
             if scheme == scheme::AUTH {
                 self.expand_auth(entry.perms, ids, &mut fixed, &mut expanded_bytes)?;
                 continue;
             }
-            let id = self.check_id(scheme, entry.id)?;
+            let id = self.check_id(scheme, entry.id.id.as_str())?;
             fixed.push(AclEntry::new(entry.perms, scheme, id));
         }
         if fixed.len() > ENTRIES_MAX {
-            return Err(AclError::Invalid);
+            return Err(ErrorCode::INVALID_ACL);
         }
         Ok(fixed)
     }
@@ -105,7 +87,7 @@ impl Providers {
         ids: &[Id],
         fixed: &mut Vec<AclEntry>,
         expanded_bytes: &mut usize,
-    ) -> Result<(), AclError> {
+    ) -> Result<(), ErrorCode> {
         let before = fixed.len();
         for id in ids {
             if self
@@ -114,29 +96,29 @@ impl Providers {
             {
                 *expanded_bytes += size_of::<AclEntry>() + id.scheme.len() + id.id.len();
                 if *expanded_bytes > EXPANDED_BYTES_MAX {
-                    return Err(AclError::Invalid);
+                    return Err(ErrorCode::INVALID_ACL);
                 }
                 fixed.push(AclEntry::new(perms, id.scheme.clone(), id.id.clone()));
             }
         }
         if fixed.len() == before {
-            return Err(AclError::Invalid);
+            return Err(ErrorCode::INVALID_ACL);
         }
         Ok(())
     }
 
     /// Checks that `id` is valid in an ACL entry of this scheme.
-    fn check_id<'a>(&self, scheme: &str, id: Option<&'a str>) -> Result<&'a str, AclError> {
+    fn check_id<'a>(&self, scheme: &str, id: Option<&'a str>) -> Result<&'a str, ErrorCode> {
         let is_valid: fn(&str) -> bool = match self.provider(scheme) {
             None if scheme == scheme::WORLD => |id| id == super::ANYONE,
-            None | Some(Provider::Ensemble) => return Err(AclError::Invalid),
+            None | Some(Provider::Ensemble) => return Err(ErrorCode::INVALID_ACL),
             Some(Provider::Digest) => digest::is_valid_id,
             Some(Provider::Ip) => |id| ip::Pattern::parse(id).is_some(),
             Some(Provider::X509) => x509::is_valid_name,
             Some(Provider::Sasl) => sasl::is_valid_name,
         };
-        let id = id.ok_or(AclError::NullId)?;
-        is_valid(id).then_some(id).ok_or(AclError::Invalid)
+        let id = id.ok_or(ErrorCode::MARSHALLING_ERROR)?;
+        is_valid(id).then_some(id).ok_or(ErrorCode::INVALID_ACL)
     }
 
     /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
@@ -149,7 +131,7 @@ impl Providers {
     /// Whether every client has the permission. Fast path: nearly every ACL is open to the world, and then the
     /// identities do not matter. The order of the checks does not affect the result.
     fn allows_everyone(&self, acl: &Acl, perm: i32) -> bool {
-        self.skip_acl
+        self.settings.skip_acl
             || acl.is_empty()
             || acl
                 .iter()
@@ -207,8 +189,10 @@ impl Providers {
     fn can_match_inexactly(&self, id: &Id) -> bool {
         match &*id.scheme {
             scheme::IP => true,
-            scheme::X509 => self.x509_super_user.as_deref() == Some(&*id.id),
-            scheme::SASL => &*id.id == sasl::SUPER_USER || self.let_any_sasl_user_do.is_some(),
+            scheme::X509 => self.settings.x509_super_user.as_deref() == Some(&*id.id),
+            scheme::SASL => {
+                &*id.id == sasl::SUPER_USER || self.settings.let_any_sasl_user_do.is_some()
+            }
             _ => false,
         }
     }
@@ -221,12 +205,13 @@ impl Providers {
         let mut same_scheme = ids.iter().filter(|id| id.scheme == entry.scheme);
         match provider {
             Provider::Digest => same_scheme.any(|id| id.id == entry.id),
-            Provider::X509 => same_scheme
-                .any(|id| id.id == entry.id || self.x509_super_user.as_deref() == Some(&*id.id)),
+            Provider::X509 => same_scheme.any(|id| {
+                id.id == entry.id || self.settings.x509_super_user.as_deref() == Some(&*id.id)
+            }),
             Provider::Sasl => same_scheme.any(|id| {
                 &*id.id == sasl::SUPER_USER
                     || id.id == entry.id
-                    || self.let_any_sasl_user_do.as_deref() == Some(&*entry.id)
+                    || self.settings.let_any_sasl_user_do.as_deref() == Some(&*entry.id)
             }),
             Provider::Ip | Provider::Ensemble => false,
         }
@@ -279,20 +264,28 @@ pub(super) fn hashed(id: &str) -> &[u8] {
 
 /// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
 /// comparison hits a null.
-fn check_nulls_like_java(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
-    if list.iter().all(|e| e.scheme.is_some() && e.id.is_some()) {
+fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
+    if list
+        .iter()
+        .all(|e| !e.id.scheme.is_null() && !e.id.id.is_null())
+    {
         return Ok(());
     }
-    let mut kept: Vec<&RequestedAcl<'_>> = Vec::new();
+    let mut kept: Vec<&proto::Acl<'_>> = Vec::new();
     for (at, entry) in list.iter().enumerate() {
         if at == NULL_CHECK_ENTRIES_MAX {
-            return Err(AclError::Invalid);
+            return Err(ErrorCode::INVALID_ACL);
         }
         let mut known = false;
         for earlier in kept.iter().filter(|e| e.perms == entry.perms) {
-            let scheme = entry.scheme.ok_or(AclError::NullId)?;
-            if earlier.scheme == Some(scheme) {
-                known = earlier.id == Some(entry.id.ok_or(AclError::NullId)?);
+            let scheme = entry
+                .id
+                .scheme
+                .as_str()
+                .ok_or(ErrorCode::MARSHALLING_ERROR)?;
+            if earlier.id.scheme == scheme {
+                known =
+                    earlier.id.id == entry.id.id.as_str().ok_or(ErrorCode::MARSHALLING_ERROR)?;
                 if known {
                     break;
                 }
@@ -311,7 +304,7 @@ const NULL_CHECK_ENTRIES_MAX: usize = 256;
 
 /// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use a set to keep the
 /// cost linear.
-fn without_duplicates(mut list: Vec<RequestedAcl<'_>>) -> Vec<RequestedAcl<'_>> {
+fn without_duplicates<T: Copy + Eq + Hash>(mut list: Vec<T>) -> Vec<T> {
     const SMALL: usize = 8;
     if list.len() <= SMALL {
         let mut kept = 0;

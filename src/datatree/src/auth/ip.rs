@@ -6,14 +6,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use nom::branch::alt;
-use nom::bytes::complete::{tag, take_while, take_while_m_n};
-use nom::character::complete::char;
-use nom::combinator::{all_consuming, map_opt, opt};
-use nom::multi::separated_list0;
-use nom::sequence::preceded;
-use nom::{IResult, Parser};
-
 const GROUPS: usize = 8;
 
 /// An address and prefix length from an ACL entry.
@@ -26,8 +18,14 @@ pub(crate) struct Pattern {
 impl Pattern {
     /// Parses `address[/bits]`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (_, pattern) = all_consuming(pattern).parse(text).ok()?;
-        Some(pattern)
+        let mut parts = text.splitn(2, '/');
+        let address = parse(parts.next()?)?;
+        let width = if address.is_ipv4() { 32 } else { 128 };
+        let bits = parts.next().map_or(Some(width), decimal)?;
+        (bits <= width).then_some(Pattern {
+            address,
+            bits: bits.into(),
+        })
     }
 
     /// Whether `ip` is of the same family and has the same leading bits.
@@ -47,74 +45,48 @@ impl Pattern {
 }
 
 pub(crate) fn parse(text: &str) -> Option<IpAddr> {
-    let (_, address) = all_consuming(address).parse(text).ok()?;
-    Some(address)
-}
-
-fn pattern(input: &str) -> IResult<&str, Pattern> {
-    let (input, address) = address(input)?;
-    let width = if address.is_ipv4() { 32 } else { 128 };
-    // Everything after the slash has to be a single number.
-    let number = map_opt(take_while(|_| true), |text: &str| {
-        text.parse::<i32>()
-            .ok()
-            .and_then(|bits| u32::try_from(bits).ok())
-            .filter(|bits| *bits <= width)
-    });
-    let (input, bits) = opt(preceded(char('/'), number)).parse(input)?;
-    let bits = bits.unwrap_or(width);
-    Ok((input, Pattern { address, bits }))
-}
-
-fn address(input: &str) -> IResult<&str, IpAddr> {
-    alt((v4.map(IpAddr::V4), v6.map(IpAddr::V6))).parse(input)
-}
-
-fn v4(input: &str) -> IResult<&str, Ipv4Addr> {
-    // Java accepts anything that parses as an int from 0 to 255, including +1, -0 and 007.
-    fn part(input: &str) -> IResult<&str, u8> {
-        map_opt(
-            take_while(|c| !matches!(c, '.' | '/' | ':')),
-            |text: &str| {
-                text.parse::<i32>()
-                    .ok()
-                    .and_then(|part| u8::try_from(part).ok())
-            },
-        )
-        .parse(input)
+    if text.contains(':') {
+        v6(text).map(IpAddr::V6)
+    } else {
+        v4(text).map(IpAddr::V4)
     }
-    (part, char('.'), part, char('.'), part, char('.'), part)
-        .map(|(a, _, b, _, c, _, d)| Ipv4Addr::new(a, b, c, d))
-        .parse(input)
 }
 
-fn v6(input: &str) -> IResult<&str, Ipv6Addr> {
-    map_opt(
-        (groups, opt(preceded(tag("::"), groups))),
-        |(head, tail)| {
-            let mut all = [0; GROUPS];
-            match tail {
-                None if head.len() == GROUPS => all.copy_from_slice(&head),
-                // `::` replaces at least one group.
-                Some(tail) if head.len() + tail.len() < GROUPS => {
-                    all[..head.len()].copy_from_slice(&head);
-                    all[GROUPS - tail.len()..].copy_from_slice(&tail);
-                }
-                _ => return None,
-            }
-            Some(Ipv6Addr::from(all))
-        },
-    )
-    .parse(input)
+/// Parses a number from 0 to 255. Java accepts anything that parses as an int, including +1, -0 and 007.
+fn decimal(text: &str) -> Option<u8> {
+    text.parse::<i32>().ok()?.try_into().ok()
 }
 
-fn groups(input: &str) -> IResult<&str, Vec<u16>> {
+fn v4(text: &str) -> Option<Ipv4Addr> {
+    let mut parts = text.splitn(4, '.');
+    let mut octet = || decimal(parts.next()?);
+    Some(Ipv4Addr::new(octet()?, octet()?, octet()?, octet()?))
+}
+
+fn v6(text: &str) -> Option<Ipv6Addr> {
+    let all = match text.split_once("::") {
+        None => groups(text)?,
+        Some((head, tail)) => {
+            let head = groups(head)?;
+            let tail = groups(tail)?;
+            // `::` replaces at least one group.
+            let zeros = 1 + (GROUPS - 1).checked_sub(head.len() + tail.len())?;
+            [head, vec![0; zeros], tail].concat()
+        }
+    };
+    <[u16; GROUPS]>::try_from(all).ok().map(Ipv6Addr::from)
+}
+
+fn groups(text: &str) -> Option<Vec<u16>> {
+    if text.is_empty() {
+        return Some(Vec::new());
+    }
     // A sign counts as one of the four characters. A negative group is taken as two's complement.
-    let group = map_opt(
-        take_while_m_n(1, 4, |c| !matches!(c, ':' | '/')),
-        |text: &str| i32::from_str_radix(text, 16).ok().map(|group| group as u16),
-    );
-    separated_list0(char(':'), group).parse(input)
+    let group = |digits: &str| {
+        let number = i32::from_str_radix(digits, 16).ok()?;
+        (digits.len() <= 4).then_some(number as u16)
+    };
+    text.split(':').map(group).collect()
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ mod acl;
 
 use std::net::IpAddr;
 
-pub use acl::{AclError, IndexedIds, RequestedAcl};
+pub use acl::IndexedIds;
 use digest::Algorithm;
 
 /// Permission bits. A request may contain any int: unknown bits are stored and never match.
@@ -118,14 +118,15 @@ pub fn names_without_hashes(ids: &[Id]) -> String {
     Vec::from_iter(ids.iter().map(|id| without_hash(&id.scheme, &id.id))).join(",")
 }
 
-/// An entry of a stored ACL. `fix_up` has validated the scheme and id.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+/// An entry of a stored ACL. `fix_up` has validated the scheme and id. Serialises like [`proto::Acl`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize)]
 pub struct AclEntry {
     pub perms: i32,
     pub scheme: Box<str>,
     pub id: Box<str>,
     /// The pre-parsed id of an `ip` entry. An ACL is checked for every request and every watcher, which blocks other
     /// clients.
+    #[serde(skip)]
     addresses: Option<Box<ip::Pattern>>,
 }
 
@@ -254,16 +255,12 @@ impl Provider {
 /// The authentication schemes of this server.
 #[derive(Debug, Clone)]
 pub struct Providers {
-    skip_acl: bool,
-    digest: bool,
+    settings: AuthSettings,
     digest_algorithm: Algorithm,
-    super_digest: Option<Box<str>>,
+    digest: bool,
     x509: bool,
-    x509_super_user: Option<Box<str>>,
     sasl: bool,
-    let_any_sasl_user_do: Option<Box<str>>,
     ensemble: bool,
-    ensemble_names: Option<Vec<Box<str>>>,
 }
 
 const CLASS_PREFIX: &str = "org.apache.zookeeper.server.auth.";
@@ -271,23 +268,17 @@ const CLASS_PREFIX: &str = "org.apache.zookeeper.server.auth.";
 impl Providers {
     pub fn new(settings: AuthSettings) -> Result<Self, AuthConfigError> {
         let digest_algorithm = Algorithm::from_name(&settings.digest_algorithm).ok_or(
-            AuthConfigError::UnknownDigestAlgorithm(settings.digest_algorithm),
+            AuthConfigError::UnknownDigestAlgorithm(settings.digest_algorithm.clone()),
         )?;
         let mut providers = Providers {
-            skip_acl: settings.skip_acl,
-            digest: settings.digest_enabled,
             digest_algorithm,
-            super_digest: settings.super_digest.map(Into::into),
+            digest: settings.digest_enabled,
             x509: false,
-            x509_super_user: settings.x509_super_user.map(Into::into),
             sasl: false,
-            let_any_sasl_user_do: settings.let_any_sasl_user_do.map(Into::into),
             ensemble: false,
-            ensemble_names: settings
-                .ensemble_names
-                .map(|csv| csv.split(',').map(|name| name.trim().into()).collect()),
+            settings,
         };
-        for class in settings.provider_classes {
+        for class in &providers.settings.provider_classes {
             match class.trim().strip_prefix(CLASS_PREFIX) {
                 Some("SASLAuthenticationProvider") => providers.sasl = true,
                 Some("X509AuthenticationProvider") => providers.x509 = true,
@@ -297,7 +288,7 @@ impl Providers {
                 Some("IPAuthenticationProvider") => {}
                 // Java's sample provider. Not implemented: ACL entries of its scheme are rejected and match nobody.
                 Some("KeyAuthenticationProvider") => {}
-                _ => return Err(AuthConfigError::UnknownProvider(class)),
+                _ => return Err(AuthConfigError::UnknownProvider(class.clone())),
             }
         }
         Ok(providers)
@@ -343,7 +334,7 @@ impl Providers {
         let credentials = String::from_utf8_lossy(data);
         let id = digest::id_of(self.digest_algorithm, &credentials);
         let mut ids = Vec::with_capacity(2);
-        if self.super_digest.as_deref() == Some(id.as_str()) {
+        if self.settings.super_digest.as_deref() == Some(id.as_str()) {
             ids.push(Id::new(scheme::SUPER, ""));
         }
         ids.push(Id::new(scheme::DIGEST, id));
@@ -353,7 +344,7 @@ impl Providers {
     /// The identities of a connection whose certificate has this subject.
     pub fn x509_ids(&self, subject: &str) -> Vec<Id> {
         let mut ids = Vec::with_capacity(2);
-        if self.x509_super_user.as_deref() == Some(subject) {
+        if self.settings.x509_super_user.as_deref() == Some(subject) {
             ids.push(Id::new(scheme::SUPER, subject));
         }
         ids.push(Id::new(scheme::X509, subject));
@@ -361,10 +352,10 @@ impl Providers {
     }
 
     fn ensemble_outcome(&self, data: &[u8]) -> AuthOutcome {
-        match &self.ensemble_names {
+        match &self.settings.ensemble_names {
             Some(names) if !data.is_empty() => {
                 let name = String::from_utf8_lossy(data);
-                if names.iter().any(|known| **known == *name) {
+                if names.split(',').any(|known| known.trim() == name) {
                     AuthOutcome::Accepted
                 } else {
                     AuthOutcome::Close

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use proptest::prelude::*;
+use proto::ErrorCode;
 
 use super::*;
 
@@ -42,12 +43,14 @@ fn asked<'a>(
     perms: i32,
     scheme: impl Into<Option<&'a str>>,
     id: impl Into<Option<&'a str>>,
-) -> RequestedAcl<'a> {
-    RequestedAcl {
-        perms,
+) -> proto::Acl<'a> {
+    let scheme: Option<&str> = scheme.into();
+    let id: Option<&str> = id.into();
+    let id = proto::Id {
         scheme: scheme.into(),
         id: id.into(),
-    }
+    };
+    proto::Acl { perms, id }
 }
 
 #[test]
@@ -144,8 +147,8 @@ fn digest_can_be_switched_off_and_on() {
         AuthOutcome::Refused
     );
     assert_eq!(
-        providers.fix_up(Some(vec![asked(31, "digest", "a:b")]), &[]),
-        Err(AclError::Invalid)
+        providers.fix_up(&[asked(31, "digest", "a:b")], &[]),
+        Err(ErrorCode::INVALID_ACL)
     );
     assert!(!providers.check(
         &[entry(31, "digest", "a:b")],
@@ -199,50 +202,48 @@ fn fix_up_keeps_order_and_removes_duplicates() {
         entry(1, "x509", "CN=a"),
         entry(2, "world", "anyone"),
     ];
-    assert_eq!(all().fix_up(Some(requested.clone()), &[]).unwrap(), stored);
+    assert_eq!(all().fix_up(&requested, &[]).unwrap(), stored);
     // A long ACL takes a different code path, with the same result.
     let twice = [requested.clone(), requested].concat();
-    assert_eq!(all().fix_up(Some(twice), &[]).unwrap(), stored);
+    assert_eq!(all().fix_up(&twice, &[]).unwrap(), stored);
 }
 
 #[test]
 fn fix_up_rejects_invalid_acls() {
     let ids = [id("ip", "127.0.0.1"), id("super", "")];
     for (list, error) in [
-        (vec![], AclError::Invalid),
-        (vec![asked(31, None, "anyone")], AclError::Invalid),
-        (vec![asked(31, None, None)], AclError::Invalid),
-        (vec![asked(31, "world", "me")], AclError::Invalid),
-        (vec![asked(31, "world", None)], AclError::NullId),
-        (vec![asked(31, "auth", "")], AclError::Invalid),
-        (vec![asked(31, "auth", None)], AclError::Invalid),
-        (vec![asked(31, "super", "")], AclError::Invalid),
-        (vec![asked(31, "super", None)], AclError::Invalid),
-        (vec![asked(31, "ensemble", "one")], AclError::Invalid),
-        (vec![asked(31, "ensemble", None)], AclError::Invalid),
-        (vec![asked(31, "nope", "x")], AclError::Invalid),
-        (vec![asked(31, "nope", None)], AclError::Invalid),
-        (vec![asked(31, "digest", "a")], AclError::Invalid),
-        (vec![asked(31, "digest", None)], AclError::NullId),
-        (vec![asked(31, "ip", "1.2.3")], AclError::Invalid),
-        (vec![asked(31, "ip", None)], AclError::NullId),
-        (vec![asked(31, "sasl", "a@b@c")], AclError::Invalid),
-        (vec![asked(31, "x509", "a")], AclError::Invalid),
+        (vec![], ErrorCode::INVALID_ACL),
+        (vec![asked(31, None, "anyone")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, None, None)], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "world", "me")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "world", None)], ErrorCode::MARSHALLING_ERROR),
+        (vec![asked(31, "auth", "")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "auth", None)], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "super", "")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "super", None)], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "ensemble", "one")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "ensemble", None)], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "nope", "x")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "nope", None)], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "digest", "a")], ErrorCode::INVALID_ACL),
+        (
+            vec![asked(31, "digest", None)],
+            ErrorCode::MARSHALLING_ERROR,
+        ),
+        (vec![asked(31, "ip", "1.2.3")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "ip", None)], ErrorCode::MARSHALLING_ERROR),
+        (vec![asked(31, "sasl", "a@b@c")], ErrorCode::INVALID_ACL),
+        (vec![asked(31, "x509", "a")], ErrorCode::INVALID_ACL),
         (
             vec![asked(31, "world", "anyone"), asked(31, "ip", "")],
-            AclError::Invalid,
+            ErrorCode::INVALID_ACL,
         ),
     ] {
-        assert_eq!(
-            all().fix_up(Some(list.clone()), &ids),
-            Err(error),
-            "{list:?}"
-        );
+        assert_eq!(all().fix_up(&list, &ids), Err(error), "{list:?}");
     }
-    assert_eq!(all().fix_up(None, &ids), Err(AclError::Invalid));
     assert_eq!(
-        default().fix_up(Some(vec![asked(1, "sasl", "bob")]), &ids),
-        Err(AclError::Invalid)
+        default().fix_up(&[asked(1, "sasl", "bob")], &ids),
+        Err(ErrorCode::INVALID_ACL)
     );
 }
 
@@ -252,10 +253,10 @@ fn long_acl_with_null_is_rejected_even_if_mostly_duplicates() {
     let fixed = |duplicates| {
         let mut list = vec![asked(31, "world", "anyone"); duplicates];
         list.push(asked(31, "auth", None));
-        all().fix_up(Some(list), &[id("digest", "bob:hash")])
+        all().fix_up(&list, &[id("digest", "bob:hash")])
     };
     assert_eq!(fixed(255).map(|list| list.len()), Ok(2));
-    assert_eq!(fixed(256), Err(AclError::Invalid));
+    assert_eq!(fixed(256), Err(ErrorCode::INVALID_ACL));
 }
 
 #[test]
@@ -282,11 +283,11 @@ fn auth_expands_to_the_authenticated_identities() {
         entry(3, "sasl", "bob"),
         entry(3, "x509", "CN=a"),
     ];
-    assert_eq!(all().fix_up(Some(requested), &ids).unwrap(), stored);
+    assert_eq!(all().fix_up(&requested, &ids).unwrap(), stored);
     // An identity is skipped if its scheme has no provider.
-    let requested = Some(vec![asked(1, "auth", None)]);
+    let requested = [asked(1, "auth", None)];
     assert_eq!(
-        default().fix_up(requested, &ids).unwrap(),
+        default().fix_up(&requested, &ids).unwrap(),
         [entry(1, "digest", "a:b")]
     );
 }
@@ -294,10 +295,10 @@ fn auth_expands_to_the_authenticated_identities() {
 #[test]
 fn auth_expansion_is_bounded() {
     let ids: Vec<_> = (0..2000).map(|n| id("digest", &format!("{n}:x"))).collect();
-    let requested = (0..2000).map(|n| asked(n, "auth", None)).collect();
+    let requested: Vec<_> = (0..2000).map(|n| asked(n, "auth", None)).collect();
     assert_eq!(
-        default().fix_up(Some(requested), &ids),
-        Err(AclError::Invalid)
+        default().fix_up(&requested, &ids),
+        Err(ErrorCode::INVALID_ACL)
     );
 }
 
@@ -546,10 +547,10 @@ fn acl_entry_count_is_limited() {
     let list = |count| {
         let entries = names.iter().take(count);
         let list = entries.map(|name| asked(perm::READ, "digest", &**name));
-        default().fix_up(Some(list.collect()), &[])
+        default().fix_up(&Vec::from_iter(list), &[])
     };
     assert_eq!(list(1024).unwrap().len(), 1024);
-    assert_eq!(list(1025), Err(AclError::Invalid));
+    assert_eq!(list(1025), Err(ErrorCode::INVALID_ACL));
 }
 
 proptest! {
@@ -582,8 +583,8 @@ proptest! {
     ) {
         let providers = all();
         let ids: Vec<Id> = ids.into_iter().map(|(s, i)| Id::new(s, i)).collect();
-        let requested = lists.iter().map(|(p, s, i)| asked(*p, s.as_deref(), i.as_deref())).collect();
-        if let Ok(stored) = providers.fix_up(Some(requested), &ids) {
+        let requested: Vec<_> = lists.iter().map(|(p, s, i)| asked(*p, s.as_deref(), i.as_deref())).collect();
+        if let Ok(stored) = providers.fix_up(&requested, &ids) {
             prop_assert!(!stored.is_empty());
             prop_assert!(stored.iter().all(|entry| &*entry.scheme != scheme::AUTH));
             let _ = providers.check(&stored, perms, &ids);

@@ -5,9 +5,7 @@ use proto::OpCode;
 use proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
 
 use super::apply_context::{Applied, Apply, ChangeListener};
-use super::{
-    close_session, create, create_session, delete, multi, quota, reconfig, set_acl, set_data,
-};
+use super::{close_session, create, create_session, delete, multi, reconfig, set_acl, set_data};
 use crate::tree::Tree;
 
 /// Applies one encoded transaction. Fails only if the bytes are not a valid transaction.
@@ -78,16 +76,4 @@ pub(super) fn apply_one<'a>(
             "{other} is not a transaction"
         ))),
     }
-}
-
-/// Rebuilds the index of paths with quotas. Call after loading a stored tree.
-pub fn rebuild_quota_index(tree: &mut Tree) {
-    quota::restore_marks(tree);
-}
-
-/// Rebuilds the quota index of a tree from an external source, and recomputes the usage, which may be older or newer
-/// than the znodes.
-pub fn recount_quotas(tree: &mut Tree) {
-    quota::restore_marks(tree);
-    quota::recount_all(tree);
 }

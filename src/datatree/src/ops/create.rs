@@ -9,7 +9,7 @@ use proto::{Acl, ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
 use super::outstanding::{ChangeRecord, Effect};
-use super::write_context::{WriteContext, put_acl};
+use super::write_context::WriteContext;
 use super::{ChangeListener, put, quota, required};
 use crate::auth::{self, perm};
 use crate::tree::acl::{self, AclList};
@@ -67,7 +67,7 @@ pub(super) fn check(
     if !path::has_parent(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    let acl = ctx.fix_up(request.acl.as_ref())?;
+    let acl = ctx.fix_up(request.acl.as_deref())?;
     let (parent_path, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
     let mut parent = ctx.node(parent_path)?;
     ctx.allow(&parent, perm::CREATE)?;
@@ -114,7 +114,7 @@ pub(super) fn check(
     parent.stat.pzxid = ctx.zxid;
     parent.children += 1;
     put(out, &(path, &request.data));
-    put_acl(out, &acl);
+    put(out, &*acl);
     put_kind(out, kind, parent.stat.cversion);
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);

@@ -8,7 +8,7 @@ use super::apply_context::{Applied, Apply};
 use super::{ChangeListener, put};
 
 pub(super) fn check(body: &[u8], out: &mut Vec<u8>) -> Result<OpCode, ErrorCode> {
-    let txn: CreateSessionTxn = jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
+    let txn: CreateSessionTxn = jute::from_slice(body)?;
     put(out, &txn);
     Ok(OpCode::CREATE_SESSION)
 }

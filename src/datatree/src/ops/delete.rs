@@ -1,7 +1,6 @@
 //! delete, and the removal of empty containers and expired TTL znodes.
 
 use base::time::WallTime;
-use jute::Text;
 use proto::client::{DeleteContainerRequest, DeleteRequest};
 use proto::txn::DeleteTxn;
 use proto::{ErrorCode, OpCode};
@@ -28,8 +27,7 @@ pub(super) fn check(
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
-    record_change(ctx, path, parent_path, node)?;
-    put(out, &Text::from(path));
+    record_change(ctx, path, parent_path, node, out)?;
     Ok(OpCode::DELETE)
 }
 
@@ -40,8 +38,7 @@ pub(super) fn check_container(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
-    let request: DeleteContainerRequest<'_> =
-        jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
+    let request: DeleteContainerRequest<'_> = jute::from_slice(body)?;
     let path = required(&request.path)?;
     let parent_path = deletable(path)?;
     let node = ctx.node(path)?;
@@ -52,8 +49,7 @@ pub(super) fn check_container(
     if !ctx.rules.is_outdated(node.kind, node.stat.cversion, age) {
         return Err(ErrorCode::BAD_VERSION);
     }
-    record_change(ctx, path, parent_path, node)?;
-    put(out, &Text::from(path));
+    record_change(ctx, path, parent_path, node, out)?;
     Ok(OpCode::DELETE_CONTAINER)
 }
 
@@ -67,12 +63,13 @@ pub(super) fn deletable(path: &str) -> Result<&str, ErrorCode> {
         .ok_or(ErrorCode::BAD_ARGUMENTS)
 }
 
-/// Records the delete as an outstanding change, visible to later requests.
+/// Records the delete as an outstanding change, visible to later requests, and appends the transaction's record.
 pub(super) fn record_change(
     ctx: &mut WriteContext<'_>,
     path: &str,
     parent_path: &str,
     node: ChangeRecord,
+    out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     let mut parent = ctx.node(parent_path)?;
     parent.stat.pzxid = ctx.zxid;
@@ -81,6 +78,7 @@ pub(super) fn record_change(
     let bytes = node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Gone);
     ctx.pending.resizes_tree(bytes, 0);
+    put(out, path);
     Ok(())
 }
 

@@ -20,7 +20,7 @@ pub fn refusal(
     mut body: &[u8],
 ) -> Option<ErrorCode> {
     let body = &mut body;
-    let of_list = |requested: Option<&Vec<Acl<'_>>>| {
+    let of_list = |requested: Option<&[Acl<'_>]>| {
         let error = fix_up(tree, rules, ids, requested).err();
         error.filter(|code| *code == ErrorCode::INVALID_ACL)
     };
@@ -32,7 +32,7 @@ pub fn refusal(
         Write::Create | Write::Create2 => {
             let request: CreateRequest<'_> = jute::read(body).ok()?;
             let (parent, _) = path::split(request.path.or_empty())?;
-            of_list(request.acl.as_ref()).or_else(|| of_node(parent, perm::CREATE))
+            of_list(request.acl.as_deref()).or_else(|| of_node(parent, perm::CREATE))
         }
         Write::Delete => {
             let request: DeleteRequest<'_> = jute::read(body).ok()?;
@@ -46,7 +46,7 @@ pub fn refusal(
         Write::SetAcl => {
             let request: SetAclRequest<'_> = jute::read(body).ok()?;
             let path = request.path.or_empty();
-            of_list(request.acl.as_ref()).or_else(|| of_node(path, perm::ADMIN))
+            of_list(request.acl.as_deref()).or_else(|| of_node(path, perm::ADMIN))
         }
         Write::CreateContainer
         | Write::CreateTtl

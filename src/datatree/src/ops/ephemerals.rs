@@ -1,7 +1,5 @@
 //! getEphemerals: the ephemerals of the client's own session, by prefix.
 
-use jute::Text;
-
 use super::put;
 use super::read_context::ReadContext;
 
@@ -17,7 +15,7 @@ pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>
         ctx.tree.path_into(id, &mut path);
         if path.starts_with(prefix) {
             count += 1;
-            put(out, &Text::from(&*path));
+            put(out, &path);
         }
     }
     out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub use apply::{apply, leading_bytes, leading_path, path_of, rebuild_quota_index, recount_quotas};
+pub use apply::{apply, leading_bytes, leading_path, path_of};
 pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
 use base::hashing::RandomState;
 use base::time::{AtomicTime, Wall, WallTime};
@@ -54,7 +54,7 @@ use hashbrown::HashMap;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{any_path, only_deletes, parts};
 use proto::ErrorCode;
-pub use quota::quota_gauges;
+pub use quota::{quota_gauges, rebuild_quota_index, recount_quotas};
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use read_context::{ReadContext, WatchTable};
 pub use shared_values::SharedValues;

@@ -2,8 +2,7 @@
 
 use jute::Text;
 use proto::client::{
-    CheckVersionRequest, CreateRequest, DeleteRequest, GetChildrenRequest, GetDataRequest,
-    MultiHeader, SetDataRequest,
+    CheckVersionRequest, CreateRequest, DeleteRequest, MultiHeader, SetDataRequest, WatchedPath,
 };
 use proto::txn::{ErrorTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
@@ -38,12 +37,6 @@ impl MultiOp<'_> {
     }
 }
 
-/// One read of a multiRead.
-pub(super) enum ReadRequest<'a> {
-    Data(GetDataRequest<'a>),
-    Children(GetChildrenRequest<'a>),
-}
-
 /// Approximate size of one operation.
 const PART_BYTES: usize = 128;
 
@@ -63,7 +56,8 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Re
             };
         }
         // Reads are accepted until the first write, as in a multiRead.
-        if requests.is_empty() && read_request(header.op, &mut rest)?.is_some() {
+        if requests.is_empty() && is_read(header.op) {
+            jute::read::<WatchedPath<'_>>(&mut rest)?;
             reads = true;
             continue;
         }
@@ -139,36 +133,25 @@ pub fn only_deletes(mut body: &[u8]) -> bool {
     false
 }
 
-/// Decodes one operation of a multiRead. `None` if the operation is not a read.
-fn read_request<'a>(
-    op: OpCode,
-    rest: &mut &'a [u8],
-) -> Result<Option<ReadRequest<'a>>, jute::Error> {
-    Ok(Some(match op {
-        OpCode::GET_DATA => ReadRequest::Data(jute::read(rest)?),
-        OpCode::GET_CHILDREN => ReadRequest::Children(jute::read(rest)?),
-        _ => return Ok(None),
-    }))
+/// Whether ZooKeeper's multiRead accepts the operation.
+fn is_read(op: OpCode) -> bool {
+    matches!(op, OpCode::GET_DATA | OpCode::GET_CHILDREN)
 }
 
-/// Decodes the operations of a multiRead.
-pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCode> {
-    let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
+/// Decodes the operations of a multiRead, each with its path.
+pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<(OpCode, Text<'_>)>, ErrorCode> {
     let mut rest = body;
     let mut requests = Vec::new();
     loop {
-        let header: MultiHeader = jute::read(&mut rest).map_err(undecodable)?;
+        let header: MultiHeader = jute::read(&mut rest)?;
         if header.done {
             return Ok(requests);
         }
-        let request = read_request(header.op, &mut rest).map_err(undecodable)?;
-        let request = request.ok_or(ErrorCode::MARSHALLING_ERROR)?;
-        let path = match &request {
-            ReadRequest::Data(r) => &r.path,
-            ReadRequest::Children(r) => &r.path,
-        };
-        super::required(path)?;
-        requests.push(request);
+        let WatchedPath { path, .. } = jute::read(&mut rest)?;
+        if !is_read(header.op) || path.is_null() {
+            return Err(ErrorCode::MARSHALLING_ERROR);
+        }
+        requests.push((header.op, path));
     }
 }
 
@@ -271,9 +254,8 @@ pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     let mut rest = txn.get(TxnHeader::LEN..).unwrap_or_default();
     let count: i32 = jute::read(&mut rest).unwrap_or(0);
     (0..count).map_while(move |_| {
-        let op: OpCode = jute::read(&mut rest).ok()?;
-        let record: Record<'_> = jute::read(&mut rest).ok()?;
-        Some((op, leading_path(record.0)))
+        let (op, record): (OpCode, &[u8]) = jute::read(&mut rest).ok()?;
+        Some((op, leading_path(record)))
     })
 }
 
@@ -289,15 +271,10 @@ pub(super) fn apply<'a>(
     let mut results = Vec::with_capacity((count.max(0) as usize).min(body.len() / 8));
     let mut behind = false;
     for _ in 0..count {
-        let op: OpCode = jute::read(body)?;
-        let record: Record<'a> = jute::read(body)?;
-        let record = &mut { record.0 };
-        refuse_nested(op)?;
-        if !failed {
-            results.push((op, apply_one(cx, op, record)?));
-        } else if op == OpCode::ERROR {
-            behind = true;
-            results.push((op, apply_one(cx, op, record)?));
+        let (op, mut record) = read_part(body)?;
+        behind |= op == OpCode::ERROR;
+        if !failed || op == OpCode::ERROR {
+            results.push((op, apply_one(cx, op, &mut record)?));
         } else {
             let code = if behind {
                 ErrorCode::RUNTIME_INCONSISTENCY
@@ -315,21 +292,19 @@ pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
     let failed = has_failed(body)?;
     let count: i32 = jute::read(body)?;
     for _ in 0..count {
-        let op: OpCode = jute::read(body)?;
-        let record: Record<'_> = jute::read(body)?;
-        refuse_nested(op)?;
+        let (op, mut record) = read_part(body)?;
         if !failed || op == OpCode::ERROR {
-            validate::record(op, &mut { record.0 })?;
+            validate::record(op, &mut record)?;
         }
     }
     Ok(())
 }
 
-/// Rejects a nested multi, which could overflow the stack.
-fn refuse_nested(op: OpCode) -> Result<(), jute::Error> {
-    match op {
-        OpCode::MULTI => Err(serde::de::Error::custom("nested multi")),
-        _ => Ok(()),
+/// Reads the type and the record of a sub-transaction. Rejects a nested multi, which could overflow the stack.
+fn read_part<'a>(body: &mut &'a [u8]) -> Result<(OpCode, &'a [u8]), jute::Error> {
+    match jute::read(body)? {
+        (OpCode::MULTI, _) => Err(serde::de::Error::custom("nested multi")),
+        part => Ok(part),
     }
 }
 
@@ -340,18 +315,15 @@ fn has_failed(mut body: &[u8]) -> Result<bool, jute::Error> {
         if op == OpCode::ERROR {
             return Ok(true);
         }
-        let _: Record<'_> = jute::read(&mut body)?;
+        let _: &[u8] = jute::read(&mut body)?;
     }
     Ok(false)
 }
 
-/// The bytes of one sub-transaction, borrowed from the transaction.
-#[derive(serde::Deserialize)]
-struct Record<'a>(#[serde(borrow)] &'a [u8]);
-
 #[cfg(test)]
 mod tests {
     use proto::Buffer;
+    use proto::client::GetChildrenRequest;
 
     use super::*;
 

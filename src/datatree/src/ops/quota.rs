@@ -175,8 +175,11 @@ fn put_usage(tree: &mut Tree, tracked: &str, usage: &[u8]) {
     }
 }
 
-/// Computes all usages before writing any, because stats znodes count as data too.
-pub(super) fn recount_all(tree: &mut Tree) {
+/// Rebuilds the quota index of a tree from an external source, and recomputes the usage, which may be older or newer
+/// than the znodes.
+pub fn recount_quotas(tree: &mut Tree) {
+    rebuild_quota_index(tree);
+    // Computes all usages before writing any, because stats znodes count as data too.
     let tracked = tree.quotas.iter().map(str::to_owned);
     let usages: Vec<_> = tracked.map(|path| (usage(tree, &path), path)).collect();
     for (usage, path) in usages {
@@ -184,7 +187,8 @@ pub(super) fn recount_all(tree: &mut Tree) {
     }
 }
 
-pub(super) fn restore_marks(tree: &mut Tree) {
+/// Rebuilds the index of paths with quotas. Call after loading a stored tree.
+pub fn rebuild_quota_index(tree: &mut Tree) {
     let Some(root) = tree.find(crate::tree::quota::QUOTA_ROOT) else {
         return;
     };

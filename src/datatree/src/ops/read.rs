@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use jute::Text;
+use jute::{Text, from_slice};
 use proto::additions::reads::{GetChildrenPageRequest, GetChildrenPageResponse, SHOW_KIND};
 use proto::client::{
     AddWatchRequest, CheckWatchesRequest, ErrorResponse, ExistsRequest, GetAclRequest,
@@ -11,7 +11,7 @@ use proto::client::{
     GetEphemeralsRequest, MultiHeader, RemoveWatchesRequest, SetWatches, SetWatches2, SyncRequest,
     WhoAmIResponse,
 };
-use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
+use proto::{ClientInfo, ErrorCode, OpCode, Stat};
 
 use super::read_context::ReadContext;
 use super::{
@@ -19,14 +19,9 @@ use super::{
     watches,
 };
 use crate::auth::{self, AclEntry, Id, perm};
+use crate::tree::Tree;
 use crate::tree::first_names::FirstNames;
 use crate::tree::watch::Modes;
-use crate::tree::{Tree, acl};
-
-/// Decodes a request body. On failure the client gets an error, and the connection stays open.
-fn decode<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {
-    jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
-}
 
 /// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response, which the caller
 /// removes. `events` receives the notification frames that must be sent before the response.
@@ -51,7 +46,7 @@ fn dispatch(
 ) -> Result<(), ErrorCode> {
     match op {
         Read::GetData => {
-            let request: GetDataRequest<'_> = decode(body)?;
+            let request: GetDataRequest<'_> = from_slice(body)?;
             let stat = data(ctx, required(&request.path)?, out)?;
             if request.watch {
                 ctx.watch(request.path.or_empty(), Modes::DATA)?;
@@ -60,39 +55,39 @@ fn dispatch(
             Ok(())
         }
         Read::Exists => {
-            let request: ExistsRequest<'_> = decode(body)?;
+            let request: ExistsRequest<'_> = from_slice(body)?;
             exists(ctx, &request, out)
         }
         Read::GetChildren => {
-            let request: GetChildrenRequest<'_> = decode(body)?;
+            let request: GetChildrenRequest<'_> = from_slice(body)?;
             children(ctx, required(&request.path)?, request.watch, out)?;
             Ok(())
         }
         Read::GetChildren2 => {
-            let request: GetChildren2Request<'_> = decode(body)?;
+            let request: GetChildren2Request<'_> = from_slice(body)?;
             let stat = children(ctx, required(&request.path)?, request.watch, out)?;
             put_stat(out, &stat);
             Ok(())
         }
         Read::GetAcl => {
-            let request: GetAclRequest<'_> = decode(body)?;
-            let shows_kind = matches!(decode(body), Ok((GetAclRequest { .. }, SHOW_KIND)));
+            let request: GetAclRequest<'_> = from_slice(body)?;
+            let shows_kind = matches!(from_slice(body), Ok((GetAclRequest { .. }, SHOW_KIND)));
             get_acl(ctx, required(&request.path)?, shows_kind, out)
         }
         Read::Sync => {
-            let request: SyncRequest<'_> = decode(body)?;
+            let request: SyncRequest<'_> = from_slice(body)?;
             put(out, &request.path);
             Ok(())
         }
         Read::Ping => Ok(()),
         Read::MultiRead => multi_read(ctx, body, out),
         Read::GetEphemerals => {
-            let request: GetEphemeralsRequest<'_> = decode(body)?;
+            let request: GetEphemeralsRequest<'_> = from_slice(body)?;
             ephemerals::get(ctx, request.prefix_path.as_str(), out);
             Ok(())
         }
         Read::GetAllChildrenNumber => {
-            let request: GetAllChildrenNumberRequest<'_> = decode(body)?;
+            let request: GetAllChildrenNumberRequest<'_> = from_slice(body)?;
             if let Some(stat) = keeper::stat(ctx, request.path.or_empty()) {
                 put(out, &stat.num_children);
                 return Ok(());
@@ -104,34 +99,34 @@ fn dispatch(
             put(out, &(ctx.tree.below(id).nodes as i32 + root));
             Ok(())
         }
-        Read::GetChildrenPage => page(ctx, &decode(body)?, out),
-        Read::FilteredList => keeper::filtered(ctx, &decode(body)?, out),
-        Read::ListWithStatsAndData => keeper::with_stats_and_data(ctx, &decode(body)?, out),
-        Read::ListRecursive => keeper::recursive(ctx, &decode(body)?, out),
+        Read::GetChildrenPage => page(ctx, &from_slice(body)?, out),
+        Read::FilteredList => keeper::filtered(ctx, &from_slice(body)?, out),
+        Read::ListWithStatsAndData => keeper::with_stats_and_data(ctx, &from_slice(body)?, out),
+        Read::ListRecursive => keeper::recursive(ctx, &from_slice(body)?, out),
         Read::WhoAmI => {
             who_am_i(ctx, out);
             Ok(())
         }
         Read::AddWatch => {
-            let request: AddWatchRequest<'_> = decode(body)?;
+            let request: AddWatchRequest<'_> = from_slice(body)?;
             watches::add(ctx, request.path.or_empty(), request.mode)?;
             put(out, &ErrorResponse { err: ErrorCode::OK });
             Ok(())
         }
         Read::CheckWatches => {
-            let request: CheckWatchesRequest<'_> = decode(body)?;
+            let request: CheckWatchesRequest<'_> = from_slice(body)?;
             watches::check(ctx, request.path.or_empty(), request.kind)
         }
         Read::RemoveWatches => {
-            let request: RemoveWatchesRequest<'_> = decode(body)?;
+            let request: RemoveWatchesRequest<'_> = from_slice(body)?;
             watches::remove(ctx, request.path.or_empty(), request.kind)
         }
         Read::SetWatches => {
-            let request: SetWatches<'_> = decode(body)?;
+            let request: SetWatches<'_> = from_slice(body)?;
             watches::set(ctx, &request.into(), events)
         }
         Read::SetWatches2 => {
-            let request: SetWatches2<'_> = decode(body)?;
+            let request: SetWatches2<'_> = from_slice(body)?;
             watches::set(ctx, &request, events)
         }
     }
@@ -251,8 +246,7 @@ pub(super) fn children(
 ) -> Result<Stat, ErrorCode> {
     let Ok((id, node)) = ctx.find(path) else {
         let names = keeper::children(ctx, path).ok_or(ErrorCode::NO_NODE)?;
-        let names: Vec<Text<'_>> = names.iter().copied().map(Text::from).collect();
-        put(out, &names);
+        put(out, names);
         if watch {
             ctx.watch(path, Modes::CHILD)?;
         }
@@ -332,8 +326,7 @@ fn get_acl(
         .providers
         .visible_acl(ctx.tree.acl(node), ctx.ids)
         .ok_or(ErrorCode::NO_AUTH)?;
-    let list: Vec<Acl<'_>> = visible.iter().map(acl::to_wire).collect();
-    put(out, &list);
+    put(out, &*visible);
     let mut stat = ctx.tree.stat(node);
     if shows_kind {
         stat.ephemeral_owner = node.owner;
@@ -405,19 +398,13 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
         return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
     }
     let mut bytes = 0;
-    for request in &requests {
+    for (op, path) in requests {
         let start = out.len();
-        let op = match request {
-            multi::ReadRequest::Data(_) => OpCode::GET_DATA,
-            multi::ReadRequest::Children(_) => OpCode::GET_CHILDREN,
-        };
         put(out, &MultiHeader::success(op));
         let value_at = out.len() + ctx.shared.bytes() + COUNT_BYTES;
-        let outcome = match request {
-            multi::ReadRequest::Data(r) => data(ctx, r.path.or_empty(), out).map(Some),
-            multi::ReadRequest::Children(r) => {
-                children(ctx, r.path.or_empty(), false, out).map(|_| None)
-            }
+        let outcome = match op {
+            OpCode::GET_DATA => data(ctx, path.or_empty(), out).map(Some),
+            _ => children(ctx, path.or_empty(), false, out).map(|_| None),
         };
         let outcome = outcome.map(|stat| {
             bytes += out.len() + ctx.shared.bytes() - value_at;

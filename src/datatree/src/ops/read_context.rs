@@ -6,7 +6,7 @@ use base::ids::{ConnId, SessionId};
 use proto::ErrorCode;
 
 use super::{Rules, SharedValues, WorkMeter};
-use crate::auth::{Id, perm};
+use crate::auth::Id;
 use crate::tree::watch::{Full, Modes, Watches};
 use crate::tree::{Node, NodeId, Tree};
 
@@ -54,14 +54,6 @@ impl<'t> ReadContext<'t> {
             Ok(())
         } else {
             Err(ErrorCode::NO_AUTH)
-        }
-    }
-
-    pub(super) fn may_read(&self, node: &Node) -> Result<bool, ErrorCode> {
-        match self.allow(node, perm::READ) {
-            Ok(()) => Ok(true),
-            Err(ErrorCode::NO_AUTH) => Ok(false),
-            Err(other) => Err(other),
         }
     }
 

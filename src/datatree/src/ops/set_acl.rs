@@ -6,7 +6,7 @@ use proto::{ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
 use super::outstanding::Effect;
-use super::write_context::{WriteContext, next_version, put_acl};
+use super::write_context::{WriteContext, next_version};
 use super::{ChangeListener, put, valid_path};
 use crate::auth::perm;
 use crate::tree::acl::{self, AclList};
@@ -18,12 +18,12 @@ pub(super) fn check(
 ) -> Result<OpCode, ErrorCode> {
     ctx.check_session()?;
     let path = valid_path(&request.path)?;
-    let acl = ctx.fix_up(request.acl.as_ref())?;
+    let acl = ctx.fix_up(request.acl.as_deref())?;
     let mut node = ctx.node(path)?;
     ctx.allow(&node, perm::ADMIN)?;
     node.stat.aversion = next_version(node.stat.aversion, request.version)?;
     put(out, &request.path);
-    put_acl(out, &acl);
+    put(out, &*acl);
     put(out, &node.stat.aversion);
     let bytes = ctx.tree.new_acl_bytes(&acl);
     node.acl = acl;

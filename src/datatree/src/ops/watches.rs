@@ -7,6 +7,7 @@ use proto::{ErrorCode, EventType, KeeperState};
 
 use super::put_frame;
 use super::read_context::ReadContext;
+use crate::auth::perm;
 use crate::tree::Node;
 use crate::tree::watch::Modes;
 
@@ -72,9 +73,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.mzxid > since => {
-                if may_notify(ctx, node)? {
-                    catch_up(events, EventType::NODE_DATA_CHANGED, path);
-                }
+                notify_reader(ctx, node, events, EventType::NODE_DATA_CHANGED, path)?;
             }
             Some(_) => ctx.watch(path, Modes::DATA)?,
         }
@@ -84,9 +83,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => ctx.watch(path, Modes::DATA)?,
             Some(node) => {
-                if may_notify(ctx, node)? {
-                    catch_up(events, EventType::NODE_CREATED, path);
-                }
+                notify_reader(ctx, node, events, EventType::NODE_CREATED, path)?;
             }
         }
     }
@@ -95,9 +92,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.pzxid() > since => {
-                if may_notify(ctx, node)? {
-                    catch_up(events, EventType::NODE_CHILDREN_CHANGED, path);
-                }
+                notify_reader(ctx, node, events, EventType::NODE_CHILDREN_CHANGED, path)?;
             }
             Some(_) => ctx.watch(path, Modes::CHILD)?,
         }
@@ -111,10 +106,21 @@ pub(super) fn set(
     Ok(())
 }
 
-/// Whether the client may read the znode, and so be notified. Exceeding the work limit gives the same error as too many
-/// watches, which closes the connection.
-fn may_notify(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
-    ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
+/// Notifies the client if it may read the znode. Exceeding the work limit gives the same error as too many watches,
+/// which closes the connection.
+fn notify_reader(
+    ctx: &ReadContext<'_>,
+    node: &Node,
+    events: &mut Vec<u8>,
+    kind: EventType,
+    path: &str,
+) -> Result<(), ErrorCode> {
+    match ctx.allow(node, perm::READ) {
+        Ok(()) => catch_up(events, kind, path),
+        Err(ErrorCode::NO_AUTH) => {}
+        Err(_) => return Err(ErrorCode::QUOTA_EXCEEDED),
+    }
+    Ok(())
 }
 
 fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], ErrorCode> {

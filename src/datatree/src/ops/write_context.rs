@@ -6,10 +6,11 @@ use proto::{Acl, ErrorCode};
 
 use super::members::Members;
 use super::outstanding::{ChangeRecord, Effect, Pending};
-use super::{Rules, WorkMeter, put};
-use crate::auth::{self, AclEntry, AclError, Id, RequestedAcl};
+use super::{Rules, WorkMeter};
+use crate::auth;
+use crate::auth::Id;
 use crate::tree::Tree;
-use crate::tree::acl::{self, AclList};
+use crate::tree::acl::AclList;
 
 /// The input for validating a write.
 pub struct WriteContext<'a> {
@@ -71,7 +72,7 @@ impl WriteContext<'_> {
     }
 
     /// Validates and expands a requested ACL into the ACL to store.
-    pub(super) fn fix_up(&self, requested: Option<&Vec<Acl<'_>>>) -> Result<AclList, ErrorCode> {
+    pub(super) fn fix_up(&self, requested: Option<&[Acl<'_>]>) -> Result<AclList, ErrorCode> {
         fix_up(self.tree, self.rules, self.ids, requested)
     }
 }
@@ -81,27 +82,15 @@ pub(super) fn fix_up(
     tree: &Tree,
     rules: &Rules,
     ids: &[Id],
-    requested: Option<&Vec<Acl<'_>>>,
+    requested: Option<&[Acl<'_>]>,
 ) -> Result<AclList, ErrorCode> {
-    if let Some([only]) = requested.map(Vec::as_slice)
+    let requested = requested.unwrap_or_default();
+    if let [only] = requested
         && is_open(only)
     {
         return Ok(tree.open_acl());
     }
-    let requested = requested.map(|list| {
-        list.iter()
-            .map(|a| RequestedAcl {
-                perms: a.perms,
-                scheme: a.id.scheme.as_str(),
-                id: a.id.id.as_str(),
-            })
-            .collect()
-    });
-    match rules.providers.fix_up(requested, ids) {
-        Ok(list) => Ok(AclList::from(list)),
-        Err(AclError::Invalid) => Err(ErrorCode::INVALID_ACL),
-        Err(AclError::NullId) => Err(ErrorCode::MARSHALLING_ERROR),
-    }
+    rules.providers.fix_up(requested, ids).map(AclList::from)
 }
 
 /// Whether this is `world:anyone` with all permissions.
@@ -119,12 +108,6 @@ pub(super) fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode
         -1 => 0,
         next => next,
     })
-}
-
-/// Appends a stored ACL in jute format.
-pub(super) fn put_acl(out: &mut Vec<u8>, acl: &[AclEntry]) {
-    let list: Vec<Acl<'_>> = acl.iter().map(acl::to_wire).collect();
-    put(out, &list);
 }
 
 /// Size of the digest that follows a transaction's record.

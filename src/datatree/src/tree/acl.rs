@@ -86,9 +86,9 @@ impl Default for AclTable {
 
 impl AclTable {
     pub(crate) fn get(&self, id: u32) -> &AclList {
-        match self.slots.get(id as usize) {
-            Some(Some(slot)) => &slot.list,
-            _ => panic!("a node names ACL {id}, which is not in the table"),
+        match self.find(id) {
+            Some(list) => list,
+            None => panic!("a node names ACL {id}, which is not in the table"),
         }
     }
 
@@ -103,9 +103,7 @@ impl AclTable {
     /// Interns the ACL, increments the reference count and returns the id.
     pub(super) fn take(&mut self, list: AclList) -> u32 {
         if let Some(id) = self.id_of(&list) {
-            if let Some(Some(slot)) = self.slots.get_mut(id as usize) {
-                slot.nodes += 1;
-            }
+            self.take_id(id);
             return id;
         }
         let id = self.free.pop().unwrap_or_else(|| {
@@ -149,7 +147,7 @@ impl AclTable {
         }
     }
 
-    /// Increments the reference count of an id, and returns whether the id exists. Used when loading nodes from disk.
+    /// Increments the reference count of an id, and returns whether the id exists.
     pub(super) fn take_id(&mut self, id: u32) -> bool {
         let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
             return false;

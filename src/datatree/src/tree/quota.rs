@@ -3,6 +3,7 @@
 //! The tree owns the znodes under /zookeeper/quota; this module only handles paths and text. Corresponds to Java's
 //! `Quotas`, `StatsTrack`, `PathTrie` and `ZooKeeperServer.checkQuota`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::prefix_index::PrefixIndex;
@@ -66,22 +67,19 @@ pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
 }
 
 /// The `name=number` pairs of a limits or stats znode, including unknown names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Entries<'a>(Vec<(&'a str, i64)>);
+struct Entries<'a>(BTreeMap<&'a str, i64>);
 
 impl<'a> Entries<'a> {
-    /// Malformed entries are ignored: older servers accepted them.
+    /// Malformed entries are ignored: older servers accepted them. For duplicate names, the last entry wins.
     fn parse(text: &'a str) -> Self {
-        Entries(entries(text).flatten().collect())
+        let mut map = BTreeMap::new();
+        map.extend(entries(text).flatten());
+        Entries(map)
     }
 
-    /// Returns -1 if the name is missing. For duplicate names, the last entry wins.
-    fn get(&self, name: &str) -> i64 {
-        self.0
-            .iter()
-            .rev()
-            .find_map(|(key, number)| (*key == name).then_some(*number))
-            .unwrap_or(-1)
+    /// Removes an entry and returns its number, or -1 if the name is missing.
+    fn take(&mut self, name: &str) -> i64 {
+        self.0.remove(name).unwrap_or(-1)
     }
 }
 
@@ -119,32 +117,13 @@ impl QuotaLimits {
     /// Reads a limits znode. A missing or malformed number means no limit.
     pub(crate) fn parse(data: Option<&[u8]>) -> Self {
         let text = String::from_utf8_lossy(data.unwrap_or_default());
-        let entries = Entries::parse(&text);
+        let mut entries = Entries::parse(&text);
         QuotaLimits {
-            count: entries.get(COUNT),
-            bytes: entries.get(BYTES),
-            count_hard: entries.get(COUNT_HARD_LIMIT),
-            bytes_hard: entries.get(BYTE_HARD_LIMIT),
+            count: entries.take(COUNT),
+            bytes: entries.take(BYTES),
+            count_hard: entries.take(COUNT_HARD_LIMIT),
+            bytes_hard: entries.take(BYTE_HARD_LIMIT),
         }
-    }
-}
-
-impl fmt::Display for QuotaLimits {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{COUNT}={},{BYTES}={}", self.count, self.bytes)?;
-        let hard = [
-            (BYTE_HARD_LIMIT, self.bytes_hard),
-            (COUNT_HARD_LIMIT, self.count_hard),
-        ];
-        if hard.iter().any(|(_, limit)| *limit != -1) {
-            f.write_str("=")?;
-        }
-        for (name, limit) in hard {
-            if limit != -1 {
-                write!(f, ";{name}={limit}")?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -164,26 +143,17 @@ impl QuotaUsage {
 
     /// Returns the updated data of a stats znode. Extra entries written by clients are preserved, sorted by name.
     pub(crate) fn charge(data: Option<&[u8]>, count_change: i64, bytes_change: i64) -> Vec<u8> {
-        let usage = Self::parse(data);
         let text = String::from_utf8_lossy(data.unwrap_or_default());
-        let entries = Entries::parse(&text);
-        // For duplicate names the last entry wins, so reverse before deduplicating.
-        let others = entries.0.iter().rev();
-        let mut others: Vec<(&str, i64)> = others
-            .filter(|(name, _)| *name != COUNT && *name != BYTES)
-            .copied()
-            .collect();
-        others.sort_by_key(|(name, _)| *name);
-        others.dedup_by_key(|(name, _)| *name);
+        let mut entries = Entries::parse(&text);
         let changed = QuotaUsage {
-            count: usage.count.wrapping_add(count_change),
-            bytes: usage.bytes.wrapping_add(bytes_change),
+            count: entries.take(COUNT).wrapping_add(count_change),
+            bytes: entries.take(BYTES).wrapping_add(bytes_change),
         };
         let mut text = changed.to_string();
-        if !others.is_empty() {
+        if !entries.0.is_empty() {
             text.push('=');
         }
-        for (name, number) in others {
+        for (name, number) in entries.0 {
             use fmt::Write;
             write!(text, ";{name}={number}").expect("writing to a String cannot fail");
         }
@@ -300,6 +270,26 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// The text that clients write.
+    impl fmt::Display for QuotaLimits {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "{COUNT}={},{BYTES}={}", self.count, self.bytes)?;
+            let hard = [
+                (BYTE_HARD_LIMIT, self.bytes_hard),
+                (COUNT_HARD_LIMIT, self.count_hard),
+            ];
+            if hard.iter().any(|(_, limit)| *limit != -1) {
+                f.write_str("=")?;
+            }
+            for (name, limit) in hard {
+                if limit != -1 {
+                    write!(f, ";{name}={limit}")?;
+                }
+            }
+            Ok(())
+        }
+    }
 
     const UNLIMITED: QuotaLimits = QuotaLimits {
         count: -1,

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use jute::Text;
 use proto::ErrorCode;
 use proto::client::{FilteredListRequest, ListRecursiveRequest, ListWithStatsAndDataRequest};
 
@@ -162,7 +161,7 @@ fn list<'t>(
         if !filter.takes(tree.kind(node)) {
             continue;
         }
-        put(out, &Text::from(node.name()));
+        put(out, node.name());
         nodes.push(node);
         if out.len() - began > LIST_BYTES_MAX {
             return Err(LIMIT_EXCEEDED);
@@ -207,7 +206,7 @@ pub(crate) fn recursive(
                 Err(ErrorCode::NO_AUTH) => continue,
                 may => may?,
             }
-            put(out, &Text::from(ctx.tree.path_of(id)));
+            put(out, &ctx.tree.path_of(id));
             count += 1;
             if out.len() - began > LIST_BYTES_MAX {
                 return Err(LIMIT_EXCEEDED);

@@ -17,7 +17,6 @@ pub(crate) fn multi_read(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
-    let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
     let mut rest = body;
     let began = out.len();
     let mut ops = 0;
@@ -25,7 +24,7 @@ pub(crate) fn multi_read(
     let limits = &ctx.rules.multi_read;
     let tree_bytes = ctx.tree.below(NodeId::ROOT).bytes as usize;
     loop {
-        let header: MultiHeader = jute::read(&mut rest).map_err(undecodable)?;
+        let header: MultiHeader = jute::read(&mut rest)?;
         if header.done {
             put(out, &MultiHeader::END);
             return Ok(());
@@ -36,7 +35,7 @@ pub(crate) fn multi_read(
         }
         let op = Read::of(header.op).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         let request = rest;
-        skip(op, &mut rest).map_err(undecodable)?;
+        skip(op, &mut rest)?;
         let start = out.len();
         put(out, &MultiHeader::success(header.op));
         if let Err(err) = read(ctx, op, request, out, &mut Vec::new()) {

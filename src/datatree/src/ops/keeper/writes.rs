@@ -95,7 +95,8 @@ pub(crate) fn check(
         }
         ExtendedRequest::CreateIfNotExists(r) => {
             const PERSISTENT: i32 = 0;
-            if r.flags != PERSISTENT && !(create::is_ephemeral(r.flags) && r.flags == 1) {
+            const EPHEMERAL: i32 = 1;
+            if !matches!(r.flags, PERSISTENT | EPHEMERAL) {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
             match multi::put_part(out, |out| {
@@ -194,8 +195,7 @@ fn remove(
         ctx.allow(&node, perm::DELETE)?;
         let (parent, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         multi::put_part(out, |out| {
-            delete::record_change(ctx, path, parent, node)?;
-            put(out, &Text::from(path.as_str()));
+            delete::record_change(ctx, path, parent, node, out)?;
             Ok(OpCode::DELETE)
         })?;
     }
