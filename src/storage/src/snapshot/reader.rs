@@ -85,20 +85,20 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     /// Reads the stream that follows a SNAP packet. `into` is a [`Tree::bare`].
     pub fn packet(into: Tree, limits: Limits) -> SnapshotReader {
-        Self::new(into, limits, Stage::SessionCount, false)
+        Self::new(into, limits, Stage::SessionCount)
     }
 
     /// Reads the content of a snapshot file.
     pub fn file(into: Tree, limits: Limits) -> SnapshotReader {
-        Self::new(into, limits, Stage::Header, true)
+        Self::new(into, limits, Stage::Header)
     }
 
-    fn new(tree: Tree, limits: Limits, stage: Stage, is_file: bool) -> SnapshotReader {
+    fn new(tree: Tree, limits: Limits, stage: Stage) -> SnapshotReader {
         let mut numbers = HashMap::default();
         numbers.insert(tree.open_acl(), acl::OPEN);
         SnapshotReader {
             stage,
-            is_file,
+            is_file: stage == Stage::Header,
             limits,
             tree,
             keys: HashMap::default(),

@@ -8,7 +8,6 @@ use datatree::ops::put;
 use datatree::tree::acl;
 use datatree::tree::digest::{self, NodeDigest};
 use datatree::tree::stored::StoredNode;
-use jute::Text;
 
 use super::{DigestRecord, END, FILE_HEADER, OPEN_KEY, SessionRecord, put_node, put_seal};
 use crate::{RecordError, StateVisitor};
@@ -71,7 +70,7 @@ impl<W: Write> StateWriter<W> {
     /// Writes the trailer, after the last node. Returns the snapshot's zxid and the writer.
     pub fn finish(mut self) -> io::Result<(Zxid, W)> {
         assert!(self.nodes > 0, "a state without a root");
-        put(&mut self.piece, &Text::from(END));
+        put(&mut self.piece, END);
         self.seal()?;
         let record = DigestRecord {
             zxid: self.zxid,

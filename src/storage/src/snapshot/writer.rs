@@ -8,15 +8,13 @@ use base::ids::Zxid;
 use base::time::AsMillis;
 use datatree::auth::AclEntry;
 use datatree::ops::put;
-use datatree::tree::acl::{self, AclList};
+use datatree::tree::acl::AclList;
 use datatree::tree::cursor::Cursor;
 use datatree::tree::{Tree, digest};
 use hashbrown::HashMap;
-use jute::Text;
 
 use super::{
-    AclRecord, DigestRecord, END, FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord, put_node,
-    put_seal,
+    DigestRecord, END, FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord, put_node, put_seal,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,9 +151,7 @@ impl SnapshotWriter {
                     return;
                 };
                 *next += 1;
-                let list = Some(list.iter().map(acl::to_wire).collect());
-                let key = i64::from(*key);
-                put(out, &AclRecord { key, list });
+                put(out, &(i64::from(*key), &**list));
             }
             Stage::Nodes => {
                 let more = self.cursor.advance(tree, |path, node| {
@@ -168,12 +164,12 @@ impl SnapshotWriter {
                     out.len() < end
                 });
                 if !more {
-                    put(out, &Text::from(END));
+                    put(out, END);
                     self.stage = Stage::End;
                 }
             }
             Stage::End if self.form == Form::Packet => {
-                put(out, &Text::from(SIGNATURE));
+                put(out, SIGNATURE);
                 self.stage = Stage::Done;
             }
             Stage::End => {
