@@ -40,28 +40,20 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             };
             let mut still_open = true;
             if readable {
-                let Slot {
-                    conn,
-                    begun,
-                    frames,
-                } = slot;
-                still_open = conn.receive(&mut scratch, |conn, frame| {
-                    if *frames == 1 && wire::reply(frame)?.xid == wire::XID_AUTH {
+                still_open = slot.conn.receive(&mut scratch, |conn, frame| {
+                    if slot.frames == 1 && wire::reply(frame)?.xid == wire::XID_AUTH {
                         return Ok(());
                     }
-                    *frames += 1;
-                    match *frames {
+                    slot.frames += 1;
+                    match slot.frames {
                         1 => {
-                            ensure!(
-                                wire::granted_timeout_ms(frame)? > 0,
-                                "the server refused a new session"
-                            );
+                            wire::check_granted(frame)?;
                             for (scheme, secret) in
                                 &limits.servers[token % limits.servers.len()].auth
                             {
                                 wire::auth(&mut conn.out, scheme, secret);
                             }
-                            wire::close(&mut conn.out, 1);
+                            wire::close(&mut conn.out);
                         }
                         2 => {
                             let reply = wire::reply(frame)?;
@@ -69,7 +61,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                                 meter.error(reply.err);
                             }
                             last_progress = uptime();
-                            meter.record(*begun, last_progress, 1);
+                            meter.record(slot.begun, last_progress, 1);
                         }
                         _ => bail!("a frame after the end of a session"),
                     }
@@ -118,7 +110,7 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
         conn
     };
     SockRef::from(&conn.fd()).set_linger(Some(Duration::ZERO))?;
-    epoll.add(conn.fd(), token, false)?;
+    epoll.add(conn.fd(), token)?;
     // On loopback the connection is already established. Otherwise epoll reports it later.
     conn.flush(epoll, token)?;
     Ok(Slot {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::conn::read_frame;
+use crate::engine::Limits;
 use crate::server::{Server, Stream};
 use crate::wire::{self, body, err, op};
 
@@ -32,7 +33,7 @@ impl Client {
     }
 
     /// Pipelines one request per item, and passes each reply's error code and body to the callback.
-    pub(crate) fn each<T>(
+    fn each<T>(
         &mut self,
         items: &[T],
         mut encode: impl FnMut(&mut Vec<u8>, i32, &T),
@@ -56,18 +57,6 @@ impl Client {
             }
         }
         Ok(())
-    }
-
-    /// Creates those nodes that do not exist yet.
-    pub(crate) fn create_all(&mut self, paths: &[String], data: &[u8]) -> Result<()> {
-        self.each(
-            paths,
-            |out, xid, path| wire::create(out, xid, path, data, 0),
-            |path, code, _| match code {
-                0 | err::NODE_EXISTS => Ok(()),
-                _ => bail!("cannot create {path}: error {code}"),
-            },
-        )
     }
 
     /// Deletes a subtree. The root need not exist.
@@ -127,9 +116,23 @@ impl Client {
 
     pub(crate) fn close(mut self) -> Result<()> {
         let mut bye = Vec::new();
-        wire::close(&mut bye, i32::MAX);
+        wire::close(&mut bye);
         self.stream.get_mut().send(&bye)?;
         read_frame(&mut self.stream).context("no answer to the close of a session")?;
         Ok(())
     }
+}
+
+/// Creates those nodes that do not exist yet, in a session of its own.
+pub(crate) fn create_all(limits: &Limits, paths: &[String], data: &[u8]) -> Result<()> {
+    let mut client = Client::open(&limits.servers, limits.session_timeout)?;
+    client.each(
+        paths,
+        |out, xid, path| wire::create(out, xid, path, data, 0),
+        |path, code, _| match code {
+            0 | err::NODE_EXISTS => Ok(()),
+            _ => bail!("cannot create {path}: error {code}"),
+        },
+    )?;
+    client.close()
 }

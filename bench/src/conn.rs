@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 
 use crate::epoll::Epoll;
 use crate::server::{Server, Stream};
@@ -59,13 +59,12 @@ impl Conn {
     }
 
     /// Closes the sessions, so that the server has nothing left to do for them in the next measurement.
-    pub fn close(conns: Vec<Conn>) -> Result<()> {
-        let mut conns = conns;
+    pub fn close(mut conns: Vec<Conn>) -> Result<()> {
         for chunk in conns.chunks_mut(HANDSHAKES_IN_FLIGHT_MAX) {
             for conn in chunk.iter_mut() {
                 conn.stream.tcp.set_nonblocking(false)?;
                 let mut bye = conn.out.split_off(conn.sent);
-                wire::close(&mut bye, i32::MAX);
+                wire::close(&mut bye);
                 conn.stream.send(&bye)?;
             }
             for conn in chunk.iter_mut() {
@@ -164,14 +163,9 @@ fn each_frame(
 
 /// Reads one frame from a blocking stream.
 pub fn read_frame(stream: &mut impl Read) -> Result<Vec<u8>> {
-    let mut frame = vec![0; 4];
-    stream.read_exact(&mut frame)?;
-    let length = wire::i32_at(&frame, 0)?;
-    ensure!(
-        (0..=256 << 20).contains(&length),
-        "the server sent a frame length that is no length"
-    );
-    frame.resize(length as usize, 0);
+    let mut prefix = [0; 4];
+    stream.read_exact(&mut prefix)?;
+    let mut frame = vec![0; wire::frame_length(prefix)?];
     stream.read_exact(&mut frame)?;
     Ok(frame)
 }

@@ -67,29 +67,25 @@ impl Limits {
 }
 
 pub(crate) trait Workload {
-    /// Appends the next request of a connection and returns its kind; `None` if there are no more requests.
+    /// Appends the next request of a connection and returns how many operations it counts as. `None` if there are no
+    /// more requests.
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32>;
 
-    /// The error in the reply to a request of this kind, or 0.
-    fn verdict(&self, _kind: u32, reply: &Reply) -> Result<i32> {
+    /// The error in a reply, or 0.
+    fn verdict(&self, reply: &Reply) -> Result<i32> {
         Ok(reply.err)
-    }
-
-    /// How many operations a request of this kind counts as.
-    fn weight(&self, _kind: u32) -> u64 {
-        1
     }
 }
 
 struct InFlight {
     begun: Duration,
-    kind: u32,
+    weight: u32,
     xid: i32,
 }
 
 struct Run<'a, W> {
     limits: &'a Limits,
-    work: &'a mut W,
+    work: W,
     meter: &'a mut Meter,
     conns: Vec<Conn>,
     waiting: Vec<VecDeque<InFlight>>,
@@ -99,7 +95,7 @@ struct Run<'a, W> {
     last_reply: Duration,
 }
 
-pub(crate) fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
+pub(crate) fn run<W: Workload>(limits: &Limits, work: W, meter: &mut Meter) -> Result<()> {
     let conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
     let mut run = Run {
         limits,
@@ -119,15 +115,15 @@ pub(crate) fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter)
 impl<W: Workload> Run<'_, W> {
     fn drive(&mut self) -> Result<()> {
         for (token, conn) in self.conns.iter().enumerate() {
-            self.epoll.add(conn.fd(), token, false)?;
+            self.epoll.add(conn.fd(), token)?;
         }
         let timer = Timer::new()?;
         let timer_token = self.conns.len();
-        self.epoll.add(timer.fd(), timer_token, false)?;
+        self.epoll.add(timer.fd(), timer_token)?;
         // The first SIGINT ends the measurement, and a second one the process.
         let interrupt = Interrupt::new()?;
         let interrupt_token = timer_token + 1;
-        self.epoll.add(interrupt.fd(), interrupt_token, false)?;
+        self.epoll.add(interrupt.fd(), interrupt_token)?;
         let mut interrupt = Some(interrupt);
 
         let begun = uptime();
@@ -213,29 +209,24 @@ impl<W: Workload> Run<'_, W> {
             }
         }
         // If the workload ran out of requests, the last reply ends the measurement.
-        if self.meter.is_measuring() {
-            self.meter.stop()?;
-        }
-        Ok(())
+        self.meter.stop()
     }
 
     fn issue(&mut self, token: usize, n: usize, begun: Duration) {
         let conn = &mut self.conns[token];
         for _ in 0..n {
             let xid = conn.next_xid();
-            let Some(kind) = self.work.request(token, xid, &mut conn.out) else {
+            let Some(weight) = self.work.request(token, xid, &mut conn.out) else {
                 self.sending = false;
                 return;
             };
-            self.waiting[token].push_back(InFlight { begun, kind, xid });
+            self.waiting[token].push_back(InFlight { begun, weight, xid });
             self.in_flight += 1;
         }
     }
 
     fn receive(&mut self, token: usize, scratch: &mut [u8]) -> Result<()> {
         let waiting = &mut self.waiting[token];
-        let work = &mut *self.work;
-        let meter = &mut *self.meter;
         let mut answered = 0;
         let mut now = Duration::ZERO;
         let open = self.conns[token].receive(scratch, |_, frame| {
@@ -253,11 +244,11 @@ impl<W: Workload> Run<'_, W> {
                 );
             };
             answered += 1;
-            let verdict = work.verdict(request.kind, &reply)?;
+            let verdict = self.work.verdict(&reply)?;
             if verdict != 0 {
-                meter.error(verdict);
+                self.meter.error(verdict);
             }
-            meter.record(request.begun, now, work.weight(request.kind));
+            self.meter.record(request.begun, now, request.weight.into());
             Ok(())
         })?;
         ensure!(

@@ -25,33 +25,22 @@ impl Epoll {
         })
     }
 
-    pub fn add(&self, fd: impl AsFd, token: usize, write: bool) -> io::Result<()> {
-        Ok(self.epoll.add(fd, interest(token, write))?)
+    pub fn add(&self, fd: impl AsFd, token: usize) -> io::Result<()> {
+        Ok(self.epoll.add(fd, interest(token, false))?)
     }
 
     pub fn modify(&self, fd: impl AsFd, token: usize, write: bool) -> io::Result<()> {
         Ok(self.epoll.modify(fd, &mut interest(token, write))?)
     }
 
-    /// Waits at most `timeout` and fills `ready` with (token, readable, closed by peer).
+    /// Waits at most `timeout` and fills `ready` with (token, readable, closed by peer). `Duration::MAX` avoids the cost
+    /// of a timer.
     pub fn wait(
         &mut self,
         timeout: Duration,
         ready: &mut Vec<(usize, bool, bool)>,
     ) -> io::Result<()> {
-        self.collect(timeout.try_into().unwrap_or(EpollTimeout::MAX), ready)
-    }
-
-    /// Like `wait`, without the cost of a timer.
-    pub fn wait_forever(&mut self, ready: &mut Vec<(usize, bool, bool)>) -> io::Result<()> {
-        self.collect(EpollTimeout::NONE, ready)
-    }
-
-    fn collect(
-        &mut self,
-        timeout: EpollTimeout,
-        ready: &mut Vec<(usize, bool, bool)>,
-    ) -> io::Result<()> {
+        let timeout: EpollTimeout = timeout.try_into().unwrap_or(EpollTimeout::NONE);
         ready.clear();
         let count = match self.epoll.wait(&mut self.events, timeout) {
             Err(Errno::EINTR) => 0,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::client::Client;
+use crate::client::create_all;
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES, TICK};
 use crate::epoll::{Epoll, uptime};
@@ -14,16 +14,14 @@ use crate::wire;
 
 pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -> Result<()> {
     let node = format!("{root}/watched");
-    let mut client = Client::open(&limits.servers, limits.session_timeout)?;
-    client.create_all(&[root.to_string(), node.clone()], data)?;
-    client.close()?;
+    create_all(limits, &[root.to_string(), node.clone()], data)?;
 
     let watchers = limits.connections;
     let mut conns = Conn::open(&limits.servers, watchers + 1, limits.session_timeout)?;
     let writer = watchers;
     let mut epoll = Epoll::new()?;
     for (token, conn) in conns.iter_mut().enumerate() {
-        epoll.add(conn.fd(), token, false)?;
+        epoll.add(conn.fd(), token)?;
         if token != writer {
             let xid = conn.next_xid();
             wire::add_persistent_watch(&mut conn.out, xid, &node);
@@ -32,10 +30,10 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
     }
 
     let mut armed = 0;
-    let mut notified = vec![0u64; watchers];
-    let mut notified_total = 0u64;
+    let mut notified = vec![0usize; watchers];
+    let mut notified_total = 0;
     let mut sent_at: Vec<Duration> = Vec::new();
-    let mut set_replies = 0u64;
+    let mut set_replies = 0;
     let mut sending = true;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
@@ -50,18 +48,14 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
         let conn = &mut conns[writer];
         while sending
             && armed == watchers
-            && (sent_at.len() * watchers) as u64
-                <= notified_total + ((limits.depth - 1) * watchers) as u64
+            && sent_at.len() * watchers <= notified_total + (limits.depth - 1) * watchers
         {
             let xid = conn.next_xid();
             sent_at.push(uptime());
             wire::set(&mut conn.out, xid, &node, data);
         }
         conn.flush(&epoll, writer)?;
-        if !sending
-            && set_replies == sent_at.len() as u64
-            && notified_total == set_replies * watchers as u64
-        {
+        if !sending && set_replies == sent_at.len() && notified_total == set_replies * watchers {
             break;
         }
 
@@ -76,7 +70,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
                     }
                     let reply = wire::reply(frame)?;
                     if reply.xid == wire::XID_NOTIFICATION && token != writer {
-                        let Some(&sent) = sent_at.get(notified[token] as usize) else {
+                        let Some(&sent) = sent_at.get(notified[token]) else {
                             bail!("more notifications than changes");
                         };
                         notified[token] += 1;

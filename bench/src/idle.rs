@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, raise_descriptor_limit, uptime};
+use crate::epoll::{Epoll, uptime};
 use crate::report::Meter;
 use crate::wire;
 
@@ -21,7 +21,6 @@ struct Session {
 }
 
 pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
-    raise_descriptor_limit(limits.connections as u64 + 50)?;
     let mut epoll = Epoll::new()?;
     let mut conns: Vec<Conn> = Vec::new();
     let mut sessions: Vec<Session> = Vec::new();
@@ -35,7 +34,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             let more = missing.min(OPENED_TOGETHER);
             for conn in Conn::open(&limits.servers, more, limits.session_timeout)? {
                 let token = conns.len();
-                epoll.add(conn.fd(), token, false)?;
+                epoll.add(conn.fd(), token)?;
                 // The first pings are spread over the interval, like those of independent clients.
                 let share = interval * token as u32 / limits.connections as u32;
                 let ping_at = uptime() + share;
@@ -52,11 +51,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
         }
         let now = uptime();
         meter.progress.tick(now);
-        if now >= period.start && !meter.is_measuring() {
-            meter.start()?;
-        }
-        if now >= period.end {
-            meter.stop()?;
+        if !limits.advance(&period, now, meter)? {
             break;
         }
         for (token, session) in sessions.iter_mut().enumerate() {

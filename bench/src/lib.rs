@@ -30,7 +30,7 @@ pub use engine::SCRATCH_BYTES;
 use progress::{Progress, print};
 use report::Meter;
 pub use requests::random_data;
-use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled};
+use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled, create_numbered};
 pub use server::{Server, address};
 use tracepoint::Tracepoint;
 use wire::op;
@@ -175,23 +175,18 @@ pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
         .kind
         .to_possible_value()
         .context("every work has a name")?;
-    let mut report = meter.report(work.get_name(), args.kind.unit());
-    report.connections = args.connections;
-    report.depth = args.depth;
+    let work = work.get_name();
     if is_quiet {
-        eprintln!("{}", report.text());
-        print(report.json());
+        eprintln!("{}", meter.text(work, args));
+        print(meter.json(work, args));
     } else {
-        print(report.text());
+        print(meter.text(work, args));
         if let Some(path) = json {
-            fs::write(path, report.json() + "\n")
+            fs::write(path, meter.json(work, args) + "\n")
                 .with_context(|| format!("cannot write {path}"))?;
         }
     }
-    match report.failure() {
-        Some(what) => bail!(what),
-        None => Ok(()),
-    }
+    meter.check(work)
 }
 
 fn clean(args: &Load, servers: &[Server], roots: &[&str]) -> Result<()> {
@@ -221,15 +216,13 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
         args.kind,
         Kind::Sync | Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled
     );
-    let mut client = Client::open(&limits.servers, args.session_timeout)?;
     if own_root {
-        client.purge(root)?;
+        clean(args, servers, &[root])?;
     }
+    let nodes = args.nodes.unwrap_or(1000);
     match args.kind {
         Kind::Get | Kind::Exists | Kind::Set | Kind::Mixed => {
-            let nodes = args.nodes.unwrap_or(1000);
-            ReadWrite::prepare(&mut client, root, nodes, &data)?;
-            client.close()?;
+            create_numbered(&limits, root, nodes, &data)?;
             let reads = match args.kind {
                 Kind::Mixed => args.reads,
                 Kind::Set => 0,
@@ -242,89 +235,59 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
             };
             engine::run(
                 &limits,
-                &mut ReadWrite::new(root, read_op, reads, nodes, &data),
+                ReadWrite::new(root, read_op, reads, nodes, &data),
                 meter,
-            )?;
+            )
         }
         Kind::Children => {
-            let mut work = Repeated::children(&mut client, root, args.nodes.unwrap_or(100))?;
-            client.close()?;
-            engine::run(&limits, &mut work, meter)?;
+            let work = Repeated::children(&limits, root, args.nodes.unwrap_or(100))?;
+            engine::run(&limits, work, meter)
         }
-        Kind::Sync => {
-            client.close()?;
-            engine::run(&limits, &mut Repeated::sync(), meter)?;
-        }
-        Kind::Create => {
-            Numbered::prepare(&mut client, root, limits.connections)?;
-            client.close()?;
-            engine::run(
-                &limits,
-                &mut Numbered::create(root, limits.connections, u64::MAX, &data),
-                meter,
-            )?;
-        }
+        Kind::Sync => engine::run(&limits, Repeated::sync(), meter),
+        Kind::Create => engine::run(&limits, Numbered::create(&limits, root, &data)?, meter),
         Kind::Delete => {
-            let ops = args.ops.unwrap_or(100_000);
-            Numbered::prepare_delete(&mut client, root, limits.connections, ops, &data)?;
-            client.close()?;
+            let work = Numbered::delete(&limits, root, args.ops.unwrap_or(100_000), &data)?;
             // Every node can be deleted only once, so there is no warm-up.
             limits.warmup = Duration::ZERO;
             limits.measured = None;
             limits.ops = None;
-            let work = Numbered::delete(root, limits.connections, u64::MAX);
-            engine::run(&limits, &mut work.share_evenly(ops), meter)?;
+            engine::run(&limits, work, meter)
         }
         Kind::Multi => {
             let batch = args.batch.unwrap_or(10);
-            let nodes = args.nodes.unwrap_or(1000);
             ensure!(
                 (1..=nodes).contains(&batch),
                 "--batch must be from 1 to --nodes"
             );
-            ReadWrite::prepare(&mut client, root, nodes, &data)?;
-            client.close()?;
-            engine::run(&limits, &mut Multi::new(root, batch, nodes, &data), meter)?;
+            create_numbered(&limits, root, nodes, &data)?;
+            engine::run(&limits, Multi::new(root, batch, nodes, &data), meter)
         }
-        Kind::Watch => {
-            client.close()?;
-            fanout::run(&limits, root, &data, meter)?;
-        }
-        Kind::Lock => {
-            client.close()?;
-            lock::run(&limits, root, meter)?;
-        }
+        Kind::Watch => fanout::run(&limits, root, &data, meter),
+        Kind::Lock => lock::run(&limits, root, meter),
         Kind::Churn => {
-            client.close()?;
-            churn::run(&limits, meter)?;
+            // Reports an unreachable server or wrong credentials, which would look like a closed connection.
+            Client::open(servers, args.session_timeout)?.close()?;
+            churn::run(&limits, meter)
         }
         Kind::Idle => {
-            client.close()?;
-            idle::run(&limits, meter)?;
+            limits.ops = None;
+            idle::run(&limits, meter)
         }
         Kind::Fill => {
-            client.close()?;
             let nodes = args.nodes.context("fill needs --nodes")?;
-            let mut work = Fill::prepare(
-                &limits.servers,
-                args.session_timeout,
-                nodes,
-                args.batch.unwrap_or(1),
-                args.size,
-            )?;
+            let work = Fill::prepare(&limits, nodes, args.batch.unwrap_or(1), args.size)?;
             limits.warmup = Duration::ZERO;
             limits.measured = None;
-            engine::run(&limits, &mut work, meter)?;
+            engine::run(&limits, work, meter)
         }
         Kind::SetFilled => {
-            client.close()?;
             let nodes = args
                 .nodes
                 .context("set-filled needs the --nodes of the fill")?;
-            engine::run(&limits, &mut SetFilled::new(nodes, args.size), meter)?;
+            engine::run(&limits, SetFilled::new(nodes, data), meter)
         }
         Kind::Clean => bail!("handled before"),
-    }
+    }?;
     if own_root && !args.no_cleanup {
         clean(args, servers, &[root])?;
     } else if args.kind == Kind::Fill && !args.no_cleanup {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::client::Client;
+use crate::client::create_all;
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES, TICK};
 use crate::epoll::{Epoll, uptime};
@@ -44,15 +44,13 @@ struct Contender<'a> {
 pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
     let directory = format!("{root}/lock");
     let prefix = format!("{directory}/l-");
-    let mut client = Client::open(&limits.servers, limits.session_timeout)?;
-    client.create_all(&[root.to_string(), directory.clone()], b"")?;
-    client.close()?;
+    create_all(limits, &[root.to_string(), directory.clone()], b"")?;
 
     let mut conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
     let mut epoll = Epoll::new()?;
     let mut contenders = Vec::new();
     for (token, conn) in conns.iter_mut().enumerate() {
-        epoll.add(conn.fd(), token, false)?;
+        epoll.add(conn.fd(), token)?;
         let mut contender = Contender {
             directory: &directory,
             prefix: &prefix,

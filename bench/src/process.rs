@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result};
 use nix::unistd::{SysconfVar, sysconf};
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Sample {
     /// User and system time of all threads, including those that have ended.
     pub cpu_us: f64,
@@ -15,19 +15,16 @@ pub(crate) struct Sample {
 
 /// The sum for several processes; `None` if there are none.
 pub(crate) fn sum(pids: &[u32]) -> Result<Option<Sample>> {
-    let mut all: Option<Sample> = None;
+    let mut all = Sample::default();
     for pid in pids {
         let one = sample(*pid)?;
-        let so_far = all.map_or((0.0, 0), |sample| (sample.cpu_us, sample.rss_kib));
-        all = Some(Sample {
-            cpu_us: so_far.0 + one.cpu_us,
-            rss_kib: so_far.1 + one.rss_kib,
-        });
+        all.cpu_us += one.cpu_us;
+        all.rss_kib += one.rss_kib;
     }
-    Ok(all)
+    Ok((!pids.is_empty()).then_some(all))
 }
 
-pub(crate) fn sample(pid: u32) -> Result<Sample> {
+fn sample(pid: u32) -> Result<Sample> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("no process {pid}"))?;
     // The second field is a parenthesized name that may contain anything, so fields are counted from the last `)`.

@@ -1,12 +1,12 @@
 //! Counts, latencies and resource usage of a measurement, as text and as JSON for comparisons.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 
+use crate::Load;
 use crate::epoll::uptime;
 use crate::process::{self, Sample, Switches, Ticks};
 use crate::progress::Progress;
@@ -29,21 +29,25 @@ pub(crate) struct Meter {
     pids: Vec<u32>,
     measuring: bool,
     started_at: Duration,
-    stopped_at: Duration,
+    seconds: f64,
     pub done: u64,
     latencies: Histogram<u64>,
     errors: BTreeMap<i32, u64>,
-    before: Option<Sample>,
-    after: Option<Sample>,
-    own_before: Option<Sample>,
-    own_after: Option<Sample>,
     pub progress: Progress,
-    /// Each with its count at the start.
-    counters: Vec<(Counter, u64)>,
-    switches_before: Switches,
-    ticks_before: Ticks,
-    counts: Vec<(String, u64)>,
-    steal_percent: f64,
+    counters: Vec<Counter>,
+    before: Usage,
+    after: Usage,
+}
+
+/// The resources used up to one moment. The default stands for a measurement that never began.
+#[derive(Default)]
+struct Usage {
+    servers: Option<Sample>,
+    own: Option<Sample>,
+    switches: Switches,
+    ticks: Ticks,
+    /// The value of each counter.
+    counts: Vec<u64>,
 }
 
 impl Meter {
@@ -54,36 +58,39 @@ impl Meter {
     ) -> Result<Meter> {
         let counters = tracepoints
             .iter()
-            .map(|tracepoint| Ok((Counter::open(tracepoint, pids)?, 0)));
+            .map(|tracepoint| Counter::open(tracepoint, pids));
         Ok(Meter {
             pids: pids.to_vec(),
             measuring: false,
             started_at: Duration::ZERO,
-            stopped_at: Duration::ZERO,
+            seconds: 0.0,
             done: 0,
             latencies: Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3)?,
             errors: BTreeMap::new(),
-            before: None,
-            after: None,
-            own_before: None,
-            own_after: None,
+
             progress,
             counters: counters.collect::<Result<_>>()?,
-            switches_before: Switches::default(),
-            ticks_before: Ticks::default(),
-            counts: Vec::new(),
-            steal_percent: 0.0,
+            before: Usage::default(),
+            after: Usage::default(),
+        })
+    }
+
+    fn usage(&self) -> Result<Usage> {
+        Ok(Usage {
+            servers: process::sum(&self.pids)?,
+            own: process::sum(&[std::process::id()])?,
+            switches: Switches::sample(&self.pids)?,
+            ticks: Ticks::sample()?,
+            counts: self
+                .counters
+                .iter()
+                .map(Counter::read)
+                .collect::<Result<_>>()?,
         })
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
-        for (counter, before) in &mut self.counters {
-            *before = counter.read()?;
-        }
-        self.switches_before = Switches::sample(&self.pids)?;
-        self.ticks_before = Ticks::sample()?;
-        self.before = process::sum(&self.pids)?;
-        self.own_before = Some(process::sample(std::process::id())?);
+        self.before = self.usage()?;
         self.started_at = uptime();
         self.progress.start(self.started_at);
         self.measuring = true;
@@ -95,22 +102,10 @@ impl Meter {
         if !std::mem::take(&mut self.measuring) {
             return Ok(());
         }
-        self.stopped_at = uptime();
-        self.progress.stop(self.stopped_at);
-        self.after = process::sum(&self.pids)?;
-        self.own_after = Some(process::sample(std::process::id())?);
-        self.steal_percent = Ticks::sample()?.steal_percent_since(&self.ticks_before);
-        if !self.pids.is_empty() {
-            let (wakeups, preemptions) = Switches::sample(&self.pids)?.since(&self.switches_before);
-            self.counts = vec![
-                ("wakeups".into(), wakeups),
-                ("preemptions".into(), preemptions),
-            ];
-        }
-        for (counter, before) in &self.counters {
-            self.counts
-                .push((counter.name.clone(), counter.read()? - before));
-        }
+        let now = uptime();
+        self.seconds = (now - self.started_at).as_secs_f64();
+        self.progress.stop(now);
+        self.after = self.usage()?;
         Ok(())
     }
 
@@ -136,131 +131,101 @@ impl Meter {
         self.progress.error();
     }
 
-    pub(crate) fn report(self, work: &str, unit: &'static str) -> Report {
-        let seconds = self
-            .stopped_at
-            .saturating_sub(self.started_at)
-            .as_secs_f64();
-        let per = |a: Option<Sample>, b: Option<Sample>| Some(b?.cpu_us - a?.cpu_us);
-        Report {
-            work: work.to_string(),
-            unit,
-            connections: 0,
-            depth: 0,
-            seconds,
-            done: self.done,
-            latencies: self.latencies,
-            errors: self.errors,
-            cpu_us: per(self.before, self.after),
-            own_cpu_us: per(self.own_before, self.own_after),
-            rss_before_kib: self.before.map(|s| s.rss_kib),
-            rss_after_kib: self.after.map(|s| s.rss_kib),
-            progress: self.progress,
-            counts: self.counts,
-            steal_percent: self.steal_percent,
-        }
+    /// Fails if a reply was wrong, or no operation completed.
+    pub(crate) fn check(&self, work: &str) -> Result<()> {
+        let errors = self
+            .errors
+            .iter()
+            .map(|(code, n)| format!("{n} x error {code}"));
+        let errors = Vec::from_iter(errors).join(", ");
+        ensure!(errors.is_empty(), "{work}: unexpected answers: {errors}");
+        ensure!(self.done > 0, "{work}: nothing was completed");
+        Ok(())
     }
-}
 
-pub(crate) struct Report {
-    pub work: String,
-    pub unit: &'static str,
-    pub connections: usize,
-    pub depth: usize,
-    pub seconds: f64,
-    pub done: u64,
-    latencies: Histogram<u64>,
-    errors: BTreeMap<i32, u64>,
-    cpu_us: Option<f64>,
-    own_cpu_us: Option<f64>,
-    rss_before_kib: Option<u64>,
-    rss_after_kib: Option<u64>,
-    progress: Progress,
+    fn per_second(&self) -> f64 {
+        self.done as f64 / self.seconds.max(1e-9)
+    }
+
+    fn per_op(&self, total: f64) -> f64 {
+        total / self.done.max(1) as f64
+    }
+
+    fn cpu_us(&self) -> Option<f64> {
+        Some(self.after.servers?.cpu_us - self.before.servers?.cpu_us)
+    }
+
+    fn own_cpu_us_per_op(&self) -> Option<f64> {
+        Some(self.per_op(self.after.own?.cpu_us - self.before.own?.cpu_us))
+    }
+
     /// Named events in the servers.
-    counts: Vec<(String, u64)>,
-    steal_percent: f64,
-}
-
-impl Report {
-    pub(crate) fn failure(&self) -> Option<String> {
-        if !self.errors.is_empty() {
-            let list: Vec<String> = self
-                .errors
-                .iter()
-                .map(|(code, n)| format!("{n} x error {code}"))
-                .collect();
-            return Some(format!(
-                "{}: unexpected answers: {}",
-                self.work,
-                list.join(", ")
+    fn counts_per_op(&self) -> impl Iterator<Item = (&str, f64)> {
+        let mut counts = Vec::new();
+        if self.after.servers.is_some() {
+            let (wakeups, preemptions) = self.after.switches.since(&self.before.switches);
+            counts = vec![("wakeups", wakeups), ("preemptions", preemptions)];
+        }
+        for (at, after) in self.after.counts.iter().enumerate() {
+            counts.push((
+                self.counters[at].name.as_str(),
+                after - self.before.counts[at],
             ));
         }
-        (self.done == 0).then(|| format!("{}: nothing was completed", self.work))
+        counts
+            .into_iter()
+            .map(move |(name, count)| (name, self.per_op(count as f64)))
     }
 
-    fn per_op(&self, us: Option<f64>) -> Option<f64> {
-        us.map(|us| us / self.done.max(1) as f64)
-    }
-
-    fn counts_per_op(&self) -> impl Iterator<Item = (&str, f64)> {
-        let ops = self.done.max(1) as f64;
-        self.counts
-            .iter()
-            .map(move |(name, count)| (name.as_str(), *count as f64 / ops))
-    }
-
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn text(&self, work: &str, load: &Load) -> String {
         let mut text = format!(
-            "{}, {} connections x depth {}: {:.0} {}/s",
-            self.work,
-            self.connections,
-            self.depth,
-            self.done as f64 / self.seconds.max(1e-9),
-            self.unit
+            "{work}, {} connections x depth {}: {:.0} {}/s",
+            load.connections,
+            load.depth,
+            self.per_second(),
+            load.kind.unit()
         );
         if !self.latencies.is_empty() {
             text.push_str("\nlatency (us):");
             for (name, q) in PERCENTILES {
-                let _ = write!(
-                    text,
+                text += &format!(
                     " {name} {:.1}",
                     self.latencies.value_at_quantile(q) as f64 / 1e3
                 );
             }
         }
-        let _ = write!(text, "\nsteal {:.1} %", self.steal_percent);
-        if let Some(us) = self.per_op(self.cpu_us) {
-            let _ = write!(text, "  server CPU {us:.2} us/op");
+        text += &format!(
+            "\nsteal {:.1} %",
+            self.after.ticks.steal_percent_since(&self.before.ticks)
+        );
+        if let Some(us) = self.cpu_us() {
+            text += &format!("  server CPU {:.2} us/op", self.per_op(us));
         }
-        if let Some(us) = self.per_op(self.own_cpu_us) {
-            let _ = write!(text, "  own CPU {us:.2} us/op");
+        if let Some(us) = self.own_cpu_us_per_op() {
+            text += &format!("  own CPU {us:.2} us/op");
         }
-        if let (Some(a), Some(b)) = (self.rss_before_kib, self.rss_after_kib) {
-            let _ = write!(
-                text,
+        if let (Some(a), Some(b)) = (self.before.servers, self.after.servers) {
+            text += &format!(
                 "  RSS {:.1} -> {:.1} MB",
-                a as f64 / 1e3 * 1.024,
-                b as f64 / 1e3 * 1.024
+                a.rss_kib as f64 / 1e3 * 1.024,
+                b.rss_kib as f64 / 1e3 * 1.024
             );
         }
         for (name, count) in self.counts_per_op() {
-            let _ = write!(text, "  {name} {count:.2}/op");
+            text += &format!("  {name} {count:.2}/op");
         }
         format!("{text}\n{}", self.progress.summary())
     }
 
-    pub(crate) fn json(&self) -> String {
+    pub(crate) fn json(&self, work: &str, load: &Load) -> String {
         let mut fields = vec![
-            format!("\"work\":\"{}\"", self.work),
-            format!("\"unit\":\"{}\"", self.unit),
-            format!("\"connections\":{}", self.connections),
-            format!("\"depth\":{}", self.depth),
+            format!("\"work\":\"{work}\""),
+            format!("\"unit\":\"{}\"", load.kind.unit()),
+            format!("\"connections\":{}", load.connections),
+            format!("\"depth\":{}", load.depth),
             format!("\"seconds\":{:.3}", self.seconds),
             format!("\"done\":{}", self.done),
-            format!(
-                "\"per_second\":{:.1}",
-                self.done as f64 / self.seconds.max(1e-9)
-            ),
+            format!("\"per_second\":{:.1}", self.per_second()),
             format!("\"errors\":{}", self.errors.values().sum::<u64>()),
             format!(
                 "\"longest_pause_us\":{}",
@@ -277,18 +242,24 @@ impl Report {
             }
         }
         let optional = [
-            ("cpu_us_total", self.cpu_us),
-            ("cpu_us_per_op", self.per_op(self.cpu_us)),
-            ("own_cpu_us_per_op", self.per_op(self.own_cpu_us)),
-            ("rss_before_kib", self.rss_before_kib.map(|v| v as f64)),
-            ("rss_after_kib", self.rss_after_kib.map(|v| v as f64)),
-            ("steal_percent", Some(self.steal_percent)),
+            ("cpu_us_total", self.cpu_us()),
+            ("cpu_us_per_op", self.cpu_us().map(|us| self.per_op(us))),
+            ("own_cpu_us_per_op", self.own_cpu_us_per_op()),
+            (
+                "rss_before_kib",
+                self.before.servers.map(|s| s.rss_kib as f64),
+            ),
+            (
+                "rss_after_kib",
+                self.after.servers.map(|s| s.rss_kib as f64),
+            ),
+            (
+                "steal_percent",
+                Some(self.after.ticks.steal_percent_since(&self.before.ticks)),
+            ),
         ];
-        let given = optional
-            .iter()
-            .filter_map(|(name, value)| value.map(|v| (*name, v)));
-        for (name, value) in given {
-            fields.push(format!("\"{name}\":{value:.3}"));
+        for (name, value) in optional {
+            fields.extend(value.map(|value| format!("\"{name}\":{value:.3}")));
         }
         for (name, count) in self.counts_per_op() {
             fields.push(format!("\"{name}_per_op\":{count:.3}"));

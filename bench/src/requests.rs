@@ -1,14 +1,11 @@
 //! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and fill.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
-use crate::Server;
-use crate::client::Client;
-use crate::engine::Workload;
+use crate::client::create_all;
+use crate::engine::{Limits, Workload};
 use crate::tree_shape::FillTree;
 use crate::wire::{self, KEY_DIGITS, Reply, Template, body, op};
 
@@ -23,6 +20,23 @@ pub fn random_data(size: usize) -> Vec<u8> {
     let mut data = vec![0; size];
     SplitMix64::seed_from_u64(1).fill_bytes(&mut data);
     data
+}
+
+/// Creates `parent`, and `nodes` children with the names that the templates use.
+pub(crate) fn create_numbered(
+    limits: &Limits,
+    parent: &str,
+    nodes: u64,
+    data: &[u8],
+) -> Result<()> {
+    create_all(limits, &[parent.to_string()], b"")?;
+    create_all(limits, &numbered_paths(parent, nodes), data)
+}
+
+fn numbered_paths(parent: &str, nodes: u64) -> Vec<String> {
+    (0..nodes)
+        .map(|key| format!("{parent}/n{key:0KEY_DIGITS$}"))
+        .collect()
 }
 
 /// Reads and writes on `nodes` znodes in a fixed ratio. At 0 % or 100 % reads this is a pure set, get or exists
@@ -54,14 +68,6 @@ impl ReadWrite {
             random: SplitMix64::seed_from_u64(2),
         }
     }
-
-    pub(crate) fn prepare(client: &mut Client, root: &str, nodes: u64, data: &[u8]) -> Result<()> {
-        let paths: Vec<String> = (0..nodes)
-            .map(|key| format!("{root}/n{key:0KEY_DIGITS$}"))
-            .collect();
-        client.create_all(&[root.to_string()], b"")?;
-        client.create_all(&paths, data)
-    }
 }
 
 impl Workload for ReadWrite {
@@ -76,7 +82,7 @@ impl Workload for ReadWrite {
             self.random
                 .fill_bytes(&mut out[end - self.value_bytes..end]);
         }
-        Some(0)
+        Some(1)
     }
 }
 
@@ -93,13 +99,11 @@ impl Repeated {
     }
 
     /// Creates a node with children, for getChildren.
-    pub(crate) fn children(client: &mut Client, root: &str, children: u64) -> Result<Repeated> {
+    pub(crate) fn children(limits: &Limits, root: &str, children: u64) -> Result<Repeated> {
         let parent = format!("{root}/parent");
-        client.create_all(&[root.to_string(), parent.clone()], b"")?;
-        let paths: Vec<String> = (0..children)
-            .map(|n| format!("{parent}/child-{n:06}"))
-            .collect();
-        client.create_all(&paths, b"")?;
+        let mut paths = vec![root.to_string(), parent.clone()];
+        paths.extend((0..children).map(|n| format!("{parent}/child-{n:06}")));
+        create_all(limits, &paths, b"")?;
         let mut request = Vec::new();
         wire::read(&mut request, 0, op::GET_CHILDREN, &parent, false);
         Ok(Repeated { request })
@@ -108,97 +112,63 @@ impl Repeated {
 
 impl Workload for Repeated {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        let start = out.len();
-        out.extend_from_slice(&self.request);
-        out[start + 4..start + 8].copy_from_slice(&xid.to_be_bytes());
-        Some(0)
+        wire::repeat(out, xid, &self.request);
+        Some(1)
     }
 }
 
 /// Creates or deletes numbered nodes. Every connection has its own parent.
 pub(crate) struct Numbered {
     per_conn: Vec<(Template, u64)>,
-    left: u64,
+    /// The requests of each connection. The measurement ends when the fastest connection has sent its share.
+    share: u64,
 }
 
 impl Numbered {
-    pub(crate) fn create(root: &str, conns: usize, ops: u64, data: &[u8]) -> Numbered {
-        Numbered::new(root, conns, ops, |o, path| {
+    pub(crate) fn create(limits: &Limits, root: &str, data: &[u8]) -> Result<Numbered> {
+        Numbered::prepare(limits, root, u64::MAX, |o, path| {
             wire::create(o, 0, path, data, 0)
         })
     }
 
-    pub(crate) fn delete(root: &str, conns: usize, ops: u64) -> Numbered {
-        Numbered::new(root, conns, ops, |o, path| wire::delete(o, 0, path))
-    }
-
-    fn new(root: &str, conns: usize, ops: u64, encode: impl Fn(&mut Vec<u8>, &str)) -> Numbered {
-        let per_conn = (0..conns)
-            .map(|c| (Template::new(&format!("{}/n", parent(root, c)), &encode), 0))
-            .collect();
-        Numbered {
-            per_conn,
-            left: ops,
+    /// Also creates the nodes that the workload deletes.
+    pub(crate) fn delete(limits: &Limits, root: &str, ops: u64, data: &[u8]) -> Result<Numbered> {
+        let share = ops.div_ceil(limits.connections as u64);
+        let work = Numbered::prepare(limits, root, share, |o, path| wire::delete(o, 0, path))?;
+        for conn in 0..limits.connections {
+            create_all(limits, &numbered_paths(&parent(root, conn), share), data)?;
         }
+        Ok(work)
     }
 
-    pub(crate) fn prepare(client: &mut Client, root: &str, conns: usize) -> Result<()> {
-        client.create_all(&[root.to_string()], b"")?;
-        let parents: Vec<String> = (0..conns).map(|c| parent(root, c)).collect();
-        client.create_all(&parents, b"")
-    }
-
-    /// Creates the nodes that `delete` removes with the same arguments. Each connection gets an equal share.
-    pub(crate) fn prepare_delete(
-        client: &mut Client,
+    /// Creates the parents.
+    fn prepare(
+        limits: &Limits,
         root: &str,
-        conns: usize,
-        ops: u64,
-        data: &[u8],
-    ) -> Result<()> {
-        Numbered::prepare(client, root, conns)?;
-        let share = ops.div_ceil(conns as u64);
-        for c in 0..conns {
-            let paths: Vec<String> = (0..share)
-                .map(|key| format!("{}/n{key:0KEY_DIGITS$}", parent(root, c)))
-                .collect();
-            client.create_all(&paths, data)?;
+        share: u64,
+        encode: impl Fn(&mut Vec<u8>, &str),
+    ) -> Result<Numbered> {
+        let mut paths = vec![root.to_string()];
+        let mut per_conn = Vec::new();
+        for conn in 0..limits.connections {
+            let parent = parent(root, conn);
+            per_conn.push((Template::new(&format!("{parent}/n"), &encode), 0));
+            paths.push(parent);
         }
-        Ok(())
-    }
-
-    pub(crate) fn share_evenly(self, ops: u64) -> EvenShares {
-        let share = ops.div_ceil(self.per_conn.len() as u64);
-        EvenShares {
-            numbered: self,
-            share,
-        }
+        create_all(limits, &paths, b"")?;
+        Ok(Numbered { per_conn, share })
     }
 }
 
 impl Workload for Numbered {
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        self.left = self.left.checked_sub(1)?;
         let (template, next) = &mut self.per_conn[conn];
-        template.put(out, xid, *next);
-        *next += 1;
-        Some(0)
-    }
-}
-
-/// A numbered workload with a fixed share per connection. The measurement ends when the fastest connection has finished
-/// its share.
-pub(crate) struct EvenShares {
-    numbered: Numbered,
-    share: u64,
-}
-
-impl Workload for EvenShares {
-    fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        if self.numbered.per_conn[conn].1 >= self.share {
+        if *next == self.share {
             return None;
         }
-        self.numbered.request(conn, xid, out)
+        template.put(out, xid, *next);
+        *next += 1;
+        Some(1)
     }
 }
 
@@ -237,10 +207,7 @@ impl Multi {
 
 impl Workload for Multi {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        let start = out.len();
-        out.extend_from_slice(&self.request);
-        let frame = &mut out[start..];
-        frame[4..8].copy_from_slice(&xid.to_be_bytes());
+        let frame = wire::repeat(out, xid, &self.request);
         // Consecutive znodes from a random start, so that every operation has a different one.
         let first = below(&mut self.random, self.nodes);
         for (n, &at) in self.key_positions.iter().enumerate() {
@@ -249,10 +216,10 @@ impl Workload for Multi {
                 (first + n as u64) % self.nodes,
             );
         }
-        Some(0)
+        Some(1)
     }
 
-    fn verdict(&self, _kind: u32, reply: &Reply) -> Result<i32> {
+    fn verdict(&self, reply: &Reply) -> Result<i32> {
         wire::multi_error(reply.err, reply.body)
     }
 }
@@ -267,19 +234,9 @@ pub(crate) struct Fill {
 }
 
 impl Fill {
-    pub(crate) fn prepare(
-        servers: &[Server],
-        timeout: Duration,
-        leaves: u64,
-        batch: u64,
-        size: usize,
-    ) -> Result<Fill> {
+    pub(crate) fn prepare(limits: &Limits, leaves: u64, batch: u64, size: usize) -> Result<Fill> {
         let tree = FillTree::new(leaves);
-        let mut client = Client::open(servers, timeout)?;
-        for level in tree.inner_levels() {
-            client.create_all(&level, b"")?;
-        }
-        client.close()?;
+        create_all(limits, &tree.inner_levels().concat(), b"")?;
         Ok(Fill {
             tree,
             next: 0,
@@ -313,16 +270,12 @@ impl Workload for Fill {
         Some(n as u32)
     }
 
-    fn verdict(&self, _kind: u32, reply: &Reply) -> Result<i32> {
+    fn verdict(&self, reply: &Reply) -> Result<i32> {
         if self.batch == 1 {
             Ok(reply.err)
         } else {
             wire::multi_error(reply.err, reply.body)
         }
-    }
-
-    fn weight(&self, kind: u32) -> u64 {
-        kind.into()
     }
 }
 
@@ -334,10 +287,10 @@ pub(crate) struct SetFilled {
 }
 
 impl SetFilled {
-    pub(crate) fn new(leaves: u64, size: usize) -> SetFilled {
+    pub(crate) fn new(leaves: u64, data: Vec<u8>) -> SetFilled {
         SetFilled {
             tree: FillTree::new(leaves),
-            data: random_data(size),
+            data,
             random: SplitMix64::seed_from_u64(5),
         }
     }
@@ -347,6 +300,6 @@ impl Workload for SetFilled {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let leaf = below(&mut self.random, self.tree.leaves());
         wire::set(out, xid, &self.tree.leaf(leaf), &self.data);
-        Some(0)
+        Some(1)
     }
 }

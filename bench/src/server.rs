@@ -71,10 +71,7 @@ impl Server {
     /// Waits for the session that [`Server::connect`] has asked for, and authenticates.
     pub(crate) fn establish(&self, stream: &mut Stream) -> Result<()> {
         let frame = read_frame(stream).context("no answer to a session's handshake")?;
-        ensure!(
-            wire::granted_timeout_ms(&frame)? > 0,
-            "the server refused a new session"
-        );
+        wire::check_granted(&frame)?;
         for (scheme, secret) in &self.auth {
             let mut request = Vec::new();
             wire::auth(&mut request, scheme, secret);

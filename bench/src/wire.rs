@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 pub mod op {
     pub const CREATE: i32 = 1;
@@ -29,11 +29,6 @@ pub mod err {
     pub const NODE_EXISTS: i32 = -110;
 }
 
-pub mod event {
-    pub const DELETED: i32 = 2;
-    pub const DATA_CHANGED: i32 = 3;
-}
-
 pub const XID_NOTIFICATION: i32 = -1;
 pub const XID_PING: i32 = -2;
 pub const XID_AUTH: i32 = -4;
@@ -54,12 +49,16 @@ pub fn next_frame(buf: &[u8]) -> Result<Option<(&[u8], &[u8])>> {
     let Some((length, rest)) = buf.split_first_chunk::<4>() else {
         return Ok(None);
     };
-    let length = i32::from_be_bytes(*length);
-    let length = usize::try_from(length)
-        .ok()
-        .filter(|l| *l <= FRAME_BYTES_MAX);
-    let length = length.context("the server sent a frame length that is no length")?;
-    Ok((rest.len() >= length).then(|| rest.split_at(length)))
+    Ok(rest.split_at_checked(frame_length(*length)?))
+}
+
+pub fn frame_length(prefix: [u8; 4]) -> Result<usize> {
+    let length = u32::from_be_bytes(prefix) as usize;
+    ensure!(
+        length <= FRAME_BYTES_MAX,
+        "the server sent a frame length that is no length"
+    );
+    Ok(length)
 }
 
 pub fn reply(frame: &[u8]) -> Result<Reply<'_>> {
@@ -153,12 +152,6 @@ pub mod body {
         put_bytes(out, data);
         put_i32(out, -1);
     }
-
-    /// getData, exists and getChildren have the same form.
-    pub fn read(out: &mut Vec<u8>, path: &str, watch: bool) {
-        put_bytes(out, path.as_bytes());
-        out.push(watch.into());
-    }
 }
 
 pub fn create(out: &mut Vec<u8>, xid: i32, path: &str, data: &[u8], flags: i32) {
@@ -173,8 +166,12 @@ pub fn set(out: &mut Vec<u8>, xid: i32, path: &str, data: &[u8]) {
     frame(out, xid, op::SET_DATA, |o| body::set(o, path, data));
 }
 
+/// getData, exists and getChildren have the same form.
 pub fn read(out: &mut Vec<u8>, xid: i32, op: i32, path: &str, watch: bool) {
-    frame(out, xid, op, |o| body::read(o, path, watch));
+    frame(out, xid, op, |o| {
+        put_bytes(o, path.as_bytes());
+        o.push(watch.into());
+    });
 }
 
 pub fn sync(out: &mut Vec<u8>, xid: i32, path: &str) {
@@ -232,8 +229,8 @@ pub fn ping(out: &mut Vec<u8>) {
     frame(out, XID_PING, op::PING, |_| ());
 }
 
-pub fn close(out: &mut Vec<u8>, xid: i32) {
-    frame(out, xid, op::CLOSE, |_| ());
+pub fn close(out: &mut Vec<u8>) {
+    frame(out, i32::MAX, op::CLOSE, |_| ());
 }
 
 pub fn connect(out: &mut Vec<u8>, timeout: Duration) {
@@ -246,41 +243,10 @@ pub fn connect(out: &mut Vec<u8>, timeout: Duration) {
     out.push(0);
 }
 
-/// The server's response to [`connect`].
-pub fn connect_response(out: &mut Vec<u8>) {
-    put_i32(out, 37);
-    put_i32(out, 0);
-    put_i32(out, 30_000);
-    out.extend_from_slice(&[1; 8]);
-    put_bytes(out, &[0; 16]);
-    out.push(0);
-}
-
-/// The server's reply to a request.
-pub fn write_reply(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    put_i32(out, 0);
-    put_i32(out, xid);
-    out.extend_from_slice(&[0; 8]);
-    put_i32(out, err);
-    body(out);
-    let length = (out.len() - start - 4) as i32;
-    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-}
-
-/// The server's watch notification.
-pub fn notification(out: &mut Vec<u8>, event: i32, path: &str) {
-    const CONNECTED: i32 = 3;
-    write_reply(out, XID_NOTIFICATION, 0, |out| {
-        put_i32(out, event);
-        put_i32(out, CONNECTED);
-        put_bytes(out, path.as_bytes());
-    });
-}
-
-/// The session timeout in a ConnectResponse. 0 means that the session was refused.
-pub fn granted_timeout_ms(frame: &[u8]) -> Result<i32> {
-    i32_at(frame, 4)
+/// Fails if a ConnectResponse has no session timeout, which means that the session was refused.
+pub fn check_granted(frame: &[u8]) -> Result<()> {
+    ensure!(i32_at(frame, 4)? > 0, "the server refused a new session");
+    Ok(())
 }
 
 /// An encoded request. Before each use, the xid and the digits at the end of the path are replaced.
@@ -305,12 +271,19 @@ impl Template {
     }
 
     pub fn put(&self, out: &mut Vec<u8>, xid: i32, key: u64) {
-        let start = out.len();
-        out.extend_from_slice(&self.bytes);
-        let frame = &mut out[start..];
-        frame[4..8].copy_from_slice(&xid.to_be_bytes());
+        let frame = repeat(out, xid, &self.bytes);
         put_key(&mut frame[self.key_at..self.key_at + KEY_DIGITS], key);
     }
+}
+
+/// Appends an encoded request with a new xid, and returns the copy.
+#[inline]
+pub fn repeat<'a>(out: &'a mut Vec<u8>, xid: i32, request: &[u8]) -> &'a mut [u8] {
+    let start = out.len();
+    out.extend_from_slice(request);
+    let frame = &mut out[start..];
+    frame[4..8].copy_from_slice(&xid.to_be_bytes());
+    frame
 }
 
 pub fn put_key(digits: &mut [u8], mut key: u64) {

@@ -7,11 +7,13 @@ use std::net::TcpListener;
 use anyhow::{Result, ensure};
 use ferrokeeper_bench::conn::Conn;
 use ferrokeeper_bench::epoll::Epoll;
-use ferrokeeper_bench::wire::{self, err, event, op};
+use ferrokeeper_bench::wire;
+use ferrokeeper_bench::wire::{err, op};
 
 use super::queue::Queue;
 use super::replica::Replica;
 use super::{FIRST_CLIENT, register};
+use crate::responses::{self, event};
 
 const STAT: [u8; 68] = [0; 68];
 /// Stands for a write in `Client::waiting`.
@@ -152,7 +154,7 @@ impl Clients {
         match kind {
             op::CREATE if is_sequential => self.znodes.create_sequential(session, path()?),
             op::SET_DATA if !self.watchers.is_empty() => {
-                wire::notification(&mut self.notifications, event::DATA_CHANGED, path()?);
+                responses::notification(&mut self.notifications, event::DATA_CHANGED, path()?);
             }
             op::DELETE => {
                 let path = path()?;
@@ -170,18 +172,18 @@ impl Clients {
         };
         let out = &mut client.conn.out;
         match kind {
-            op::CREATE_SESSION => wire::connect_response(out),
+            op::CREATE_SESSION => responses::connect_response(out),
             op::CREATE => {
                 let path = match self.znodes.sequential.back() {
                     Some(znode) if is_sequential => &znode.path,
                     _ => path()?,
                 };
-                wire::write_reply(out, xid, 0, |out| wire::put_bytes(out, path.as_bytes()));
+                responses::write_reply(out, xid, 0, |out| wire::put_bytes(out, path.as_bytes()));
             }
-            op::SET_DATA => wire::write_reply(out, xid, 0, |out| out.extend_from_slice(&STAT)),
+            op::SET_DATA => responses::write_reply(out, xid, 0, |out| out.extend_from_slice(&STAT)),
             // The client only reads whether the first result is a success.
-            op::MULTI => wire::write_reply(out, xid, 0, |out| wire::put_i32(out, op::CREATE)),
-            _ => wire::write_reply(out, xid, 0, |_| ()),
+            op::MULTI => responses::write_reply(out, xid, 0, |out| wire::put_i32(out, op::CREATE)),
+            _ => responses::write_reply(out, xid, 0, |_| ()),
         }
         if kind == op::CLOSE {
             client.state = State::Closed;
@@ -227,7 +229,7 @@ impl Clients {
         if let Some(session) = znode.watcher
             && let Some(client) = output_to(&mut self.slots, &mut self.unflushed, session)
         {
-            wire::notification(&mut client.conn.out, event::DELETED, &znode.path);
+            responses::notification(&mut client.conn.out, event::DELETED, &znode.path);
         }
         true
     }
@@ -266,7 +268,7 @@ impl Znodes {
     fn read(&mut self, session: u64, request: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let (xid, kind, body) = parse(request)?;
         let with_stat = |out: &mut Vec<u8>, data: &[u8]| {
-            wire::write_reply(out, xid, 0, |out| {
+            responses::write_reply(out, xid, 0, |out| {
                 if kind == op::GET_DATA {
                     wire::put_bytes(out, data);
                 }
@@ -283,7 +285,7 @@ impl Znodes {
                         znode.watcher = Some(session);
                         with_stat(out, &[]);
                     }
-                    None => wire::write_reply(out, xid, err::NO_NODE, |_| ()),
+                    None => responses::write_reply(out, xid, err::NO_NODE, |_| ()),
                 }
             }
             op::GET_CHILDREN => {
@@ -292,7 +294,7 @@ impl Znodes {
                     znode.path.rsplit_once('/').map(|(above, _)| above) == Some(parent)
                 };
                 if self.sequential.front().is_some_and(is_parent) {
-                    wire::write_reply(out, xid, 0, |out| {
+                    responses::write_reply(out, xid, 0, |out| {
                         wire::put_i32(out, self.sequential.len() as i32);
                         for znode in &self.sequential {
                             let name = znode.path.as_bytes().get(parent.len() + 1..);
@@ -300,10 +302,10 @@ impl Znodes {
                         }
                     });
                 } else {
-                    wire::write_reply(out, xid, err::NO_NODE, |_| ());
+                    responses::write_reply(out, xid, err::NO_NODE, |_| ());
                 }
             }
-            _ => wire::write_reply(out, xid, 0, |_| ()),
+            _ => responses::write_reply(out, xid, 0, |_| ()),
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ mod clients;
 mod log;
 mod queue;
 mod replica;
+mod responses;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -104,7 +105,7 @@ fn serve(address: SocketAddr, role: Role, directory: Option<&Path>, data: &[u8])
     let links = links.collect::<Result<_>>()?;
     let listener = TcpListener::bind(address).with_context(|| format!("cannot bind {address}"))?;
     listener.set_nonblocking(true)?;
-    epoll.add(&listener, LISTENER, false)?;
+    epoll.add(&listener, LISTENER)?;
     let mut server = Server {
         epoll,
         listener,
@@ -146,7 +147,7 @@ fn join_leader(address: SocketAddr) -> Result<(u8, TcpStream)> {
 fn register(epoll: &Epoll, stream: TcpStream, token: usize) -> Result<Conn> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
-    epoll.add(&stream, token, false)?;
+    epoll.add(&stream, token)?;
     Ok(Conn::new(stream))
 }
 
@@ -155,7 +156,7 @@ impl Server {
         let mut scratch = vec![0; SCRATCH_BYTES];
         let mut ready = Vec::new();
         loop {
-            self.epoll.wait_forever(&mut ready)?;
+            self.epoll.wait(Duration::MAX, &mut ready)?;
             for &(token, _, closed) in &ready {
                 match token {
                     ..LISTENER => {
