@@ -6,7 +6,7 @@ use base::ids::ServerId;
 use base::time::AsMillis;
 use clap::{Args, Subcommand};
 use proto::additions::admin::{AdminCommand, LogLevelRequest, LogLevelResponse};
-use serde_json::{Value, json};
+use serde_json::json;
 use telemetry::logging::level::RAISED_MAX;
 
 use crate::arguments::Environment;
@@ -84,15 +84,29 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
     let results = in_parallel(members, |member| (member, ask(&remote, member, &request)));
     let mut text = String::new();
     let mut failures = Vec::new();
+    let mut members = Vec::new();
     for (member, result) in &results {
         match result {
             Ok(state) => {
-                text += &(escaped(&format!("{}: {}", member.name(), describe(state))) + "\n")
+                let seconds_left = (state.left_ms.max(0) as u64).div_ceil(1000);
+                text += &(escaped(&format!(
+                    "{}: {}",
+                    member.name(),
+                    describe(state, seconds_left)
+                )) + "\n");
+                members.push(json!({
+                    "id": member.id,
+                    "level": state.level,
+                    "configured_level": state.configured,
+                    "seconds_left": seconds_left,
+                }));
             }
-            Err(why) => failures.push(escaped(&format!("{}: {why}", member.name()))),
+            Err(why) => {
+                failures.push(escaped(&format!("{}: {why}", member.name())));
+                members.push(json!({ "id": member.id, "error": why.to_string() }));
+            }
         }
     }
-    let members = Vec::from_iter(results.iter().map(|(member, result)| json(member, result)));
     let written = remote.output.print(text, json!({ "members": members }));
     if !failures.is_empty() {
         return Err(Error::failed(failures.join("\n")));
@@ -124,28 +138,15 @@ fn ask(remote: &Remote, member: &Member, request: &LogLevelRequest) -> Result<Lo
     response.map_err(Error::failed)
 }
 
-fn describe(state: &LogLevelResponse) -> String {
+fn describe(state: &LogLevelResponse, seconds_left: u64) -> String {
     let level = &state.level;
     let configured = &state.configured;
-    if state.left_ms <= 0 || level == configured {
+    if seconds_left == 0 || level == configured {
         return level.clone();
     }
-    let left = match (state.left_ms as u64).div_ceil(1000) {
+    let left = match seconds_left {
         seconds @ ..120 => format!("{seconds} s"),
         seconds => format!("{} min", seconds.div_ceil(60)),
     };
     format!("{level} for {left}, then {configured}")
-}
-
-fn json(member: &Member, result: &Result<LogLevelResponse>) -> Value {
-    let id = member.id;
-    match result {
-        Ok(state) => json!({
-            "id": id,
-            "level": state.level,
-            "configured_level": state.configured,
-            "seconds_left": (state.left_ms.max(0) as u64).div_ceil(1000),
-        }),
-        Err(why) => json!({ "id": id, "error": why.to_string() }),
-    }
 }

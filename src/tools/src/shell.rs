@@ -30,10 +30,11 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
     } else {
         (server.to_owned(), options.without_servers(environment)?)
     };
-    let tls = remote.given_tls;
-    let login = remote.login;
-    let auth = remote.auth;
-    let security = Security { tls, login, auth };
+    let security = Security {
+        tls: remote.given_tls,
+        login: remote.login,
+        auth: remote.auth,
+    };
     if !as_java {
         // If this call fails, Ctrl-C leaves the session to expire.
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT]);

@@ -96,7 +96,8 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
         let path = dir.join(&file.name);
         match fs::remove_file(&path) {
             Ok(()) => {
-                (deleted.files, deleted.bytes) = (deleted.files + 1, deleted.bytes + file.bytes)
+                deleted.files += 1;
+                deleted.bytes += file.bytes;
             }
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             Err(e) => bail!("cannot delete {}: {e}", path.display()),

@@ -1,35 +1,23 @@
 //! Commands for ACLs and credentials.
 
 use datatree::auth::perm;
-use proto::Acl;
 use serde_json::{Value, json};
 
 use super::Call;
-use crate::shell::{Failed, print};
+use crate::shell::Failed;
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
+    let mut entries = Vec::new();
     for entry in &acl {
         // The line break and the quotes match zkCli.sh.
         let scheme = entry.id.scheme.or_empty();
         let id = entry.id.id.or_empty();
         let perms = perm::letters(entry.perms);
         call.out.line(format!("'{scheme},'{id}\n: {perms}"));
+        entries.push(json!({ "scheme": scheme, "id": id, "perms": perms }));
     }
-    call.show_stat(&stat);
-    Ok(json!({
-        "path": call.path(),
-        "acl": acl.iter().map(entry_json).collect::<Vec<_>>(),
-        "stat": print::stat_json(&stat),
-    }))
-}
-
-fn entry_json(entry: &Acl<'_>) -> Value {
-    json!({
-        "scheme": entry.id.scheme.or_empty(),
-        "id": entry.id.id.or_empty(),
-        "perms": perm::letters(entry.perms),
-    })
+    Ok(call.with_stat(json!({ "path": call.path(), "acl": entries }), &stat))
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
@@ -48,8 +36,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
         return Ok(json!({ "failed": failed }));
     }
     let stat = call.client.set_acl(call.path(), &acl, version)?;
-    call.show_stat(&stat);
-    Ok(json!({ "path": call.path(), "stat": print::stat_json(&stat) }))
+    Ok(call.with_stat(json!({ "path": call.path() }), &stat))
 }
 
 pub(super) fn add_auth(call: &Call<'_>) -> Result<Value, Failed> {
@@ -61,10 +48,10 @@ pub(super) fn add_auth(call: &Call<'_>) -> Result<Value, Failed> {
 pub(super) fn who_am_i(call: &Call<'_>) -> Result<Value, Failed> {
     let identities = call.client.who_am_i().map_err(Failed::of_code)?;
     call.out.line("Auth scheme: User");
-    for (scheme, user) in &identities {
+    let mut list = Vec::new();
+    for (scheme, user) in identities {
         call.out.line(format!("{scheme}: {user}"));
+        list.push(json!({ "scheme": scheme, "user": user }));
     }
-    let one = |(scheme, user): (String, String)| json!({ "scheme": scheme, "user": user });
-    let list: Vec<Value> = identities.into_iter().map(one).collect();
     Ok(json!({ "identities": list }))
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Call;
 use crate::reconfig::{Change, is_membership_key, unreachable_voters};
-use crate::shell::{Failed, print};
+use crate::shell::Failed;
 
 pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members \
      serverID=host:port1:port2;port3[,...]*]] | [-add serverId=host:port1:port2;port3[,...]]* \
@@ -31,8 +31,7 @@ pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
         text
     };
     call.out.line(&shown);
-    call.show_stat(&stat);
-    Ok(json!({ "config": shown, "stat": print::stat_json(&stat) }))
+    Ok(call.with_stat(json!({ "config": shown }), &stat))
 }
 
 /// The config version, followed by the client addresses of all members.
@@ -106,8 +105,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
              or undo the change with `ferrokeeper ensemble remove {id}`"
         ));
     }
-    call.show_stat(&stat);
-    Ok(json!({ "config": config, "stat": print::stat_json(&stat) }))
+    Ok(call.with_stat(json!({ "config": config }), &stat))
 }
 
 /// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the message's beginning.

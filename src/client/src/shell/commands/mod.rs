@@ -43,11 +43,13 @@ impl Call<'_> {
         self.given.argument(at).unwrap_or_default()
     }
 
-    /// Prints the stat if `-s` asks for it.
-    fn show_stat(&self, stat: &proto::Stat) {
+    /// Prints the stat if `-s` asks for it, and adds the stat to the command's result.
+    fn with_stat(&self, mut result: Value, stat: &proto::Stat) -> Value {
         if self.given.has("s") {
             self.out.line(super::print::stat_lines(stat));
         }
+        result["stat"] = super::print::stat_json(stat);
+        result
     }
 
     /// Reports a failure after which zkCli.sh exits with 0. Only with JSON is that an error.

@@ -137,9 +137,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
         Some(data) if given.has("b") => json["dataBase64"] = print::base64(data).into(),
         data => print::add_data(&mut json, data),
     }
-    call.show_stat(&stat);
-    json["stat"] = print::stat_json(&stat);
-    Ok(json)
+    Ok(call.with_stat(json, &stat))
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
@@ -155,8 +153,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     }
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;
-    call.show_stat(&stat);
-    Ok(json!({ "path": call.path(), "stat": print::stat_json(&stat) }))
+    Ok(call.with_stat(json!({ "path": call.path() }), &stat))
 }
 
 pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
@@ -188,8 +185,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
         (json!({ "path": path, "children": children }), stat)
     };
     if given.has("s") {
-        call.show_stat(&stat);
-        json["stat"] = print::stat_json(&stat);
+        json = call.with_stat(json, &stat);
     }
     Ok(json)
 }

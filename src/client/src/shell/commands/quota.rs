@@ -121,16 +121,15 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     no_quota_above(client, path)?;
     let open = acl::open();
     let persistent = CreateKind::default();
-    let make = |path: &str| match client.exists(path, false)? {
-        Some(_) => Ok(()),
-        None => match client.create(path, None, &open, persistent) {
-            Err(CallError::Server(ErrorCode::NODE_EXISTS, _)) => Ok(()),
-            made => made.map(drop),
-        },
-    };
     let limits = limits_path(path);
     for (end, _) in limits.match_indices('/').skip(1) {
-        make(&limits[..end])?;
+        let parent = &limits[..end];
+        if client.exists(parent, false)?.is_none()
+            && let Err(error) = client.create(parent, None, &open, persistent)
+            && error.code() != ErrorCode::NODE_EXISTS
+        {
+            return Err(error.into());
+        }
     }
     let stats = stats_path(path);
     if client.exists(&limits, false)?.is_none() {
