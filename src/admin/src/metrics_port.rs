@@ -17,7 +17,7 @@ use net::http::{
     Body, HttpPort, HttpRequest, Response, ResponseFuture, Site, StatusCode, Transport,
 };
 use net::resolve::resolve;
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 use telemetry::alarms::{AlarmKind, Alarms};
 use telemetry::metrics::{Value, Windows};
 use telemetry::prometheus::{CONTENT_TYPE, Exposition, Kind};
@@ -33,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(30);
 
 /// Opens the port, if configured. A failure is fatal, as in Java.
 pub fn open(
-    context: Option<Arc<Context>>,
+    context: Option<Arc<TlsContext>>,
     status: &Arc<Status>,
 ) -> Result<Option<HttpPort>, OpenError> {
     let settings = &status.config.metrics;

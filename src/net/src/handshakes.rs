@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use rustls::pki_types::UnixTime;
-use security::tls::context::{Context, Current};
+use security::tls::context::{Current, TlsContext};
 use security::tls::session::Session;
 
 use crate::fair_semaphore::FairSemaphore;
@@ -32,7 +32,7 @@ fn pool() -> FairSemaphore {
 /// what the handshake used, and `dialled` is `None` for an inbound connection.
 pub async fn check_peer(
     pool: &FairSemaphore,
-    context: &Arc<Context>,
+    context: &Arc<TlsContext>,
     current: Arc<Current>,
     session: Option<&Session>,
     remote: IpAddr,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use rustls::pki_types::ServerName;
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 use tokio::net::TcpStream;
 
 use crate::fair_semaphore::FairSemaphore;
@@ -26,7 +26,7 @@ const PEEK_AGAIN: Duration = Duration::from_millis(10);
 #[derive(Clone, Default)]
 pub struct PeerSecurity {
     /// The certificates, and the pool for checking those of others.
-    tls: Option<(Arc<Context>, Arc<FairSemaphore>)>,
+    tls: Option<(Arc<TlsContext>, Arc<FairSemaphore>)>,
     /// `sslQuorum`: outbound connections use TLS.
     dials: bool,
     /// `portUnification`: inbound connections may use plaintext too.
@@ -34,7 +34,7 @@ pub struct PeerSecurity {
 }
 
 impl PeerSecurity {
-    pub fn new(context: Arc<Context>, dials: bool, unified: bool) -> PeerSecurity {
+    pub fn new(context: Arc<TlsContext>, dials: bool, unified: bool) -> PeerSecurity {
         let checks = Arc::new(FairSemaphore::new(CHECKS_MAX, CHECKS_MAX));
         PeerSecurity {
             tls: Some((context, checks)),

@@ -9,7 +9,7 @@ use config::report::FileProblem;
 use config::{Config, Kerberos, Sasl, Tls, TlsStore};
 use security::kerberos;
 use security::sasl::jaas::{Jaas, Section};
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 use security::tls::store;
 
 use crate::sasl;
@@ -32,7 +32,7 @@ fn tls(settings: &Tls) -> Vec<FileProblem> {
     let mut doubts: Vec<FileProblem> = settings.stores().filter_map(cannot_be_opened).collect();
     if doubts.is_empty() {
         // Check that the key matches its certificate.
-        let wrong = Context::new(settings.clone()).err();
+        let wrong = TlsContext::new(settings.clone()).err();
         doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
     } else if cannot_be_opened(&settings.key_store).is_none() {
         let wrong = store::read_keys(&settings.key_store).err();

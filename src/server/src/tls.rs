@@ -12,7 +12,7 @@ use config::{Config, QuorumTls};
 use net::fair_semaphore::FairSemaphore;
 use net::peer_stream::PeerSecurity;
 use net::slots::ConnectionSlots;
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 
 use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
 use crate::error::ServerError;
@@ -25,16 +25,16 @@ pub(crate) struct TlsContexts {
     pub clients: Option<Arc<ClientSecurity>>,
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
-    pub admin: Option<Arc<Context>>,
+    pub admin: Option<Arc<TlsContext>>,
     /// Verifies the client certificates that identify AdminServer users. `None`: no certificate identifies a user.
-    pub admin_users: Option<Arc<Context>>,
+    pub admin_users: Option<Arc<TlsContext>>,
     /// `None`: the Prometheus port speaks plaintext.
-    pub metrics: Option<Arc<Context>>,
+    pub metrics: Option<Arc<TlsContext>>,
     pub certificates: Arc<Certificates>,
 }
 
 /// The contexts of all ports, each with a name for the log.
-pub(crate) struct Certificates(Vec<(&'static str, Arc<Context>)>);
+pub(crate) struct Certificates(Vec<(&'static str, Arc<TlsContext>)>);
 
 impl Certificates {
     /// Reloads all key and trust stores, changed or not, for SIGHUP. Blocks.
@@ -67,7 +67,7 @@ impl TlsContexts {
     pub(crate) fn new(config: &Config) -> Result<TlsContexts, ServerError> {
         let mut all = Vec::new();
         let mut context = |what, tls: &config::Tls| {
-            let context = Context::new(tls.clone()).map_err(ServerError::config)?;
+            let context = TlsContext::new(tls.clone()).map_err(ServerError::config)?;
             let context = Arc::new(context);
             all.push((what, context.clone()));
             Ok::<_, ServerError>(context)

@@ -30,7 +30,7 @@ use net::resolve::resolve;
 use net::slots::ConnectionSlots;
 use proto::four_letter::NOT_SERVING;
 use response::{HTML, JSON, TEXT, json};
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 use serde_json::json;
 use telemetry::alarms::AlarmKind;
 
@@ -59,7 +59,7 @@ impl AdminServer {
     /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server on which the
     /// AdminServer was enabled explicitly.
     pub fn open(
-        context: Option<Arc<Context>>,
+        context: Option<Arc<TlsContext>>,
         status: &Arc<Status>,
     ) -> Result<Option<HttpPort>, OpenError> {
         let config = &status.config;

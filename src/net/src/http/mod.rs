@@ -23,7 +23,7 @@ use hyper::body::{Body as _, Incoming};
 pub use hyper::{Method, StatusCode};
 use rustls::pki_types::CertificateDer;
 use security::tls::PeerError;
-use security::tls::context::Context;
+use security::tls::context::TlsContext;
 use telemetry::logging::RepeatFilter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
@@ -66,8 +66,8 @@ const STRICT_TRANSPORT: &str = "max-age=86400; includeSubDomains";
 pub enum Transport {
     Plain,
     /// TLS or plaintext, detected from the first byte.
-    Either(Arc<Context>),
-    Tls(Arc<Context>),
+    Either(Arc<TlsContext>),
+    Tls(Arc<TlsContext>),
 }
 
 /// An HTTP request handler.
@@ -136,7 +136,7 @@ impl Response {
 pub struct HttpPort {
     listener: TcpListener,
     transport: Transport,
-    users: Option<Arc<Context>>,
+    users: Option<Arc<TlsContext>>,
     /// Idle timeout of a connection.
     idle: Duration,
     site: Arc<dyn Site>,
@@ -167,7 +167,7 @@ impl HttpPort {
 
     /// Passes client certificates to the site if `users` trusts them. A client with any other certificate is served as
     /// if it had none.
-    pub fn with_users(self, users: Option<Arc<Context>>) -> HttpPort {
+    pub fn with_users(self, users: Option<Arc<TlsContext>>) -> HttpPort {
         HttpPort { users, ..self }
     }
 

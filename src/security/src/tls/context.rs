@@ -25,7 +25,7 @@ use super::x509::Certificate;
 use super::{PeerError, ciphers, names};
 use crate::dns::reverse_lookup;
 
-pub struct Context {
+pub struct TlsContext {
     settings: Tls,
     current: RwLock<Arc<Current>>,
     /// Stamps of the files at the last load, even if that load failed.
@@ -74,11 +74,11 @@ impl Current {
 /// when its owner or mode changes, which may make the file readable.
 type Stamp = Option<(u64, u64, u64, (i64, i64))>;
 
-impl Context {
-    pub fn new(settings: Tls) -> Result<Context, StoreError> {
+impl TlsContext {
+    pub fn new(settings: Tls) -> Result<TlsContext, StoreError> {
         let stamps = stamps(&settings);
         let current = load(&settings)?;
-        Ok(Context {
+        Ok(TlsContext {
             current: RwLock::new(Arc::new(current)),
             stamps: Rank::AboveLeaves.mutex(stamps),
             lists: Arc::default(),
@@ -148,7 +148,7 @@ impl Context {
         }
     }
 
-    /// Whether [`Context::check_peer`] checks anything.
+    /// Whether [`TlsContext::check_peer`] checks anything.
     pub fn checks_peers(&self) -> bool {
         let settings = &self.settings;
         settings.crl || settings.verify_server_host || settings.verify_client_host

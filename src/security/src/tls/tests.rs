@@ -15,7 +15,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::aws_lc::{self, Crl};
-use super::context::{Context, Current};
+use super::context::{Current, TlsContext};
 use super::session::{Handshake, Session};
 use super::trust::Trust;
 use super::{names, pem, store};
@@ -349,8 +349,8 @@ impl Wire {
 }
 
 fn shake_hands(server: &Tls, client: &Tls, room: usize) -> io::Result<(Session, Session, Wire)> {
-    let server = Context::new(server.clone()).unwrap().current();
-    let client = Context::new(client.clone()).unwrap().current();
+    let server = TlsContext::new(server.clone()).unwrap().current();
+    let client = TlsContext::new(client.clone()).unwrap().current();
     meet(&server, client.client.clone().unwrap(), room)
 }
 
@@ -450,8 +450,8 @@ fn resumed_session_needs_an_unexpired_certificate() {
             protocols: TlsProtocols { v1_2: !v1_3, v1_3 },
             ..settings("server.jks", "ca.jks")
         };
-        let server = Context::new(resumes).unwrap().current();
-        let bob = Context::new(settings("bob.pem", "ca.pem")).unwrap();
+        let server = TlsContext::new(resumes).unwrap().current();
+        let bob = TlsContext::new(settings("bob.pem", "ca.pem")).unwrap();
         let mut bob = (*bob.current().client.clone().unwrap()).clone();
         bob.resumption = Resumption::in_memory_sessions(8);
         let bob = Arc::new(bob);
@@ -630,7 +630,7 @@ fn early_data_in_a_handshake_is_bounded() {
         .into();
     let sent = wire.up.bytes.len();
 
-    let context = Context::new(settings("server.pem", "ca.pem")).unwrap();
+    let context = TlsContext::new(settings("server.pem", "ca.pem")).unwrap();
     let server = Session::server(context.current().server.clone()).unwrap();
     let error = server.handshake(&mut wire.server()).unwrap_err();
     assert!(error.to_string().contains("too long"), "{error}");
@@ -657,7 +657,7 @@ fn version_1_certificates_and_p521_keys_work_on_both_sides() {
 
 #[test]
 fn revoked_certificates_are_found_in_their_list() {
-    let context = Context::new(Tls {
+    let context = TlsContext::new(Tls {
         crl: true,
         ..settings("server.pem", "ca.pem")
     })
@@ -685,7 +685,7 @@ fn hosts_are_checked_as_the_settings_say() {
             verify_client_host: client,
             ..settings("server.pem", "ca.pem")
         };
-        let context = Context::new(tls).unwrap();
+        let context = TlsContext::new(tls).unwrap();
         let current = context.current();
         let chain = vec![certificate(name).into()];
         let address = std::net::Ipv4Addr::LOCALHOST.into();
@@ -720,7 +720,7 @@ fn a_store_is_read_again_when_its_mode_changes() {
     std::fs::copy(data("server.pem"), &file).unwrap();
     let mut tls = settings("server.pem", "ca.pem");
     tls.key_store.path = file.path().to_owned();
-    let context = Context::new(tls).unwrap();
+    let context = TlsContext::new(tls).unwrap();
     // Some file systems have one-second timestamps.
     let is_read_again = (0..1000).any(|_| {
         std::thread::sleep(Duration::from_millis(5));
@@ -742,7 +742,7 @@ fn stores_are_read_again_when_they_change() {
     std::os::unix::fs::symlink("data/key.pem", place("key.pem")).unwrap();
     let mut tls = settings("server.pem", "ca.pem");
     tls.key_store.path = place("key.pem");
-    let context = Arc::new(Context::new(tls).unwrap());
+    let context = Arc::new(TlsContext::new(tls).unwrap());
     assert!(context.reload().is_none(), "nothing has changed");
     let before = context.current();
 

@@ -13,7 +13,7 @@ use datatree::auth::Id;
 use net::fair_semaphore::FairSemaphore;
 use net::handshakes::check_peer;
 use net::slots::ConnectionSlots;
-use security::tls::context::Context as TlsContext;
+use security::tls::context::TlsContext;
 use security::tls::names;
 
 use super::socket::Socket;
