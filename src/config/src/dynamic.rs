@@ -116,18 +116,15 @@ impl DynamicFiles {
     }
 
     fn committed_file(&self, version: Zxid) -> PathBuf {
-        beside(&self.base, &format!(".dynamic.{version:x}"))
-    }
-
-    pub(crate) fn proposed_file(&self) -> PathBuf {
-        proposed_file(&self.base)
+        self.base
+            .with_added_extension(format!("dynamic.{version:x}"))
     }
 
     /// Backs up zoo.cfg as the operator wrote it. Call at startup if reconfiguration is enabled and there is no dynamic
     /// file yet.
     pub fn back_up(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
-        atomic_file::replace_as(&beside(&self.base, ".bak"), &text, &self.base)
+        atomic_file::replace_as(&self.base.with_added_extension("bak"), &text, &self.base)
     }
 
     /// Tests whether zoo.cfg can be replaced, by rewriting it unchanged. Fails in a read-only directory, and for a
@@ -139,7 +136,10 @@ impl DynamicFiles {
 
     /// Persists a proposed membership, which may have been committed by the time the server restarts.
     pub fn write_proposed(&self, members: &Membership) -> io::Result<()> {
-        atomic_file::replace(&self.proposed_file(), proposed_text(members).as_bytes())
+        atomic_file::replace(
+            &proposed_file(&self.base),
+            proposed_text(members).as_bytes(),
+        )
     }
 
     /// Persists this server's own line, which is needed to start with a membership that omits this server (not yet
@@ -162,7 +162,7 @@ impl DynamicFiles {
             self.refer_to(&file, members, earlier)?;
         }
         if seen_version <= members.version {
-            atomic_file::remove(&self.proposed_file())?;
+            atomic_file::remove(&proposed_file(&self.base))?;
         }
         Ok(())
     }
@@ -190,17 +190,11 @@ impl DynamicFiles {
 }
 
 pub(super) fn proposed_file(static_file: &Path) -> PathBuf {
-    beside(static_file, ".dynamic.next")
+    static_file.with_added_extension("dynamic.next")
 }
 
 pub(super) fn own_file(static_file: &Path) -> PathBuf {
-    beside(static_file, ".dynamic.own")
-}
-
-fn beside(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
+    static_file.with_added_extension("dynamic.own")
 }
 
 #[cfg(test)]
@@ -283,7 +277,7 @@ mod tests {
     fn written_files_are_loaded_on_restart() {
         let (_dir, files) = directory();
         files.back_up().unwrap();
-        let backup = fs::read_to_string(beside(&files.base, ".bak")).unwrap();
+        let backup = fs::read_to_string(files.base.with_added_extension("bak")).unwrap();
         assert_eq!(backup, fs::read_to_string(&files.base).unwrap());
 
         files.write_proposed(&members(0x2_0000_0005)).unwrap();
@@ -354,7 +348,7 @@ mod tests {
     fn rewrite_and_backup_preserve_file_mode() {
         use std::os::unix::fs::PermissionsExt;
         let (_dir, files) = directory();
-        let backup = beside(&files.base, ".bak");
+        let backup = files.base.with_added_extension("bak");
         let mode = |file: &Path| fs::metadata(file).unwrap().permissions().mode() & 0o777;
         for expected in [0o600, 0o640] {
             let permissions = fs::Permissions::from_mode(expected);
@@ -424,7 +418,7 @@ mod tests {
         let (_dir, files) = directory();
         files.write_proposed(&members(5)).unwrap();
         files.write_committed(&members(6), Zxid(5), None).unwrap();
-        assert!(!files.proposed_file().exists());
+        assert!(!proposed_file(&files.base).exists());
         files.write_committed(&members(7), Zxid(7), None).unwrap();
     }
 }

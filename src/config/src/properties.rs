@@ -113,30 +113,28 @@ fn split_key(line: &str) -> (&str, &str) {
 /// `None` if a `\u` escape is malformed.
 fn unescape(text: &str) -> Option<String> {
     // Java writes characters above U+FFFF as two escapes, so the text is collected in UTF-16.
-    let mut units: Vec<u16> = Vec::with_capacity(text.len());
-    let mut buffer = [0u16; 2];
+    let mut units: Vec<u16> = Vec::new();
     let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            units.extend_from_slice(c.encode_utf16(&mut buffer));
-            continue;
-        }
-        match chars.next() {
-            None => {}
-            Some('t') => units.push(u16::from(b'\t')),
-            Some('n') => units.push(u16::from(b'\n')),
-            Some('r') => units.push(u16::from(b'\r')),
-            Some('f') => units.push(0x0c),
-            Some('u') => {
-                let mut unit = 0u16;
-                for _ in 0..4 {
-                    let digit = chars.next()?.to_digit(16)?;
-                    unit = unit << 4 | digit as u16;
+    while let Some(mut c) = chars.next() {
+        if c == '\\' {
+            c = match chars.next() {
+                None => break,
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\x0c',
+                Some('u') => {
+                    let mut unit = 0u32;
+                    for _ in 0..4 {
+                        unit = unit << 4 | chars.next()?.to_digit(16)?;
+                    }
+                    units.push(unit as u16);
+                    continue;
                 }
-                units.push(unit);
-            }
-            Some(other) => units.extend_from_slice(other.encode_utf16(&mut buffer)),
+                Some(other) => other,
+            };
         }
+        units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
     }
     Some(String::from_utf16_lossy(&units))
 }

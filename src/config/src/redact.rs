@@ -1,8 +1,8 @@
 //! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
 //! to anybody.
 
+use crate::properties;
 use crate::settings::{Setting, Settings};
-use crate::{keys, properties};
 
 const HIDDEN: &str = "<hidden>";
 
@@ -57,12 +57,8 @@ fn line_by_line(text: &str) -> String {
     out
 }
 
-fn is_secret(key: &str) -> bool {
-    keys::find(key).is_some_and(|found| found.key.secret) || looks_secret(key)
-}
-
-/// A name-based heuristic for unknown keys.
-fn looks_secret(key: &str) -> bool {
+/// Whether a key's value must never be printed. The name decides, so that unknown and misspelled keys are covered too.
+pub(super) fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     !key.ends_with("passwordpath")
         && ["password", "secret", "superdigest"]

@@ -8,6 +8,7 @@ use std::path::Path;
 use crate::build::cluster::MY_ID;
 use crate::diagnostics::{ConfigError, Diagnostics, Invalid, Level};
 use crate::keys::Verdict;
+use crate::redact::is_secret;
 use crate::settings::{Setting, Settings};
 use crate::{Config, Loaded, SourceFile, Sources, SystemProperties, build, load};
 
@@ -104,7 +105,7 @@ fn understood(settings: &Settings) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, Setting { key, value, origin }) in settings.by_line() {
         if !matches!(key.verdict, Verdict::OnlyChecked(_)) {
-            let value = if key.secret { "(hidden)" } else { value };
+            let value = if is_secret(name) { "(hidden)" } else { value };
             lines.push(format!("{origin}: {name}={value}"));
         }
     }

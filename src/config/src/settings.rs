@@ -90,9 +90,11 @@ impl Settings {
     }
 
     fn take_line(&mut self, line: RawSetting, diagnostics: &mut Diagnostics) {
-        let spelling = line.key;
-        let value = line.value;
-        let origin = line.origin;
+        let RawSetting {
+            key: spelling,
+            value,
+            origin,
+        } = line;
         // Java ignores such a line, so it must not take effect after a migration to this server.
         let unprefixed = spelling.strip_prefix("zookeeper.").and_then(keys::find);
         if let Some(Found { name, .. }) = unprefixed {
@@ -409,7 +411,7 @@ impl<'a> Reader<'a> {
             self.error(name, message);
         } else {
             let text = format!("{name}: {message}; the default of {default} is used");
-            self.diagnostics.warn(&setting.origin, text);
+            self.warn(name, text);
         }
         default
     }

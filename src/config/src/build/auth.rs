@@ -83,11 +83,11 @@ fn digest_algorithm(r: &mut Reader<'_>) -> String {
     name
 }
 
-pub(super) fn enforced_schemes(has_tls: bool, r: &mut Reader<'_>) -> Vec<String> {
+pub(super) fn enforced_schemes(auth: &Auth, r: &mut Reader<'_>) -> Vec<String> {
     // Shorthand for enforcing only the sasl scheme.
     if r.boolean("sessionRequireClientSASLAuth", false) {
         let schemes = vec!["sasl".to_owned()];
-        check_schemes("sessionRequireClientSASLAuth", &schemes, has_tls, r);
+        check_schemes("sessionRequireClientSASLAuth", &schemes, auth, r);
         return schemes;
     }
     let enabled = r.boolean("enforce.auth.enabled", false);
@@ -100,27 +100,18 @@ pub(super) fn enforced_schemes(has_tls: bool, r: &mut Reader<'_>) -> Vec<String>
         let message = "zookeeper.enforce.auth.enabled is true zookeeper.enforce.auth.schemes must be  configured.";
         r.error("enforce.auth.enabled", message);
     }
-    check_schemes("enforce.auth.schemes", &schemes, has_tls, r);
+    check_schemes("enforce.auth.schemes", &schemes, auth, r);
     schemes
 }
 
 /// Reports an error for each enforced scheme that has no provider, since no client could authenticate with it.
-fn check_schemes(key: &str, schemes: &[String], has_tls: bool, r: &mut Reader<'_>) {
-    let digest_enabled = r.boolean("DigestAuthenticationProvider.enabled", true);
-    let is_registered = |wanted: &str, r: &mut Reader<'_>| {
-        r.family("authProvider.").iter().any(|(_, provider)| {
-            let class = provider.value.strip_prefix(PACKAGE).unwrap_or_default();
-            class.eq_ignore_ascii_case(&format!("{wanted}AuthenticationProvider"))
-        })
-    };
+fn check_schemes(key: &str, schemes: &[String], auth: &Auth, r: &mut Reader<'_>) {
     for scheme in schemes {
-        let is_available = match scheme.as_str() {
-            "ip" => true,
-            "x509" => has_tls || is_registered(scheme, r),
-            "digest" => digest_enabled || is_registered(scheme, r),
-            "sasl" | "ensemble" => is_registered(scheme, r),
-            _ => false,
-        };
+        let wanted = format!("{PACKAGE}{scheme}AuthenticationProvider");
+        let mut classes = auth.provider_classes.iter();
+        let is_available = scheme == "ip"
+            || (scheme == "digest" && auth.digest_enabled)
+            || classes.any(|class| class.eq_ignore_ascii_case(&wanted));
         if !is_available {
             let message = format!("Authentication scheme {scheme} is not available.");
             r.error(key, message);

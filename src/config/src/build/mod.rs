@@ -307,7 +307,8 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
     // A leader validates the ACLs that clients of other members set, so their secure ports count too.
     let has_tls = client_tls.is_some() || membership.has_secure_ports();
-    let enforced_schemes = auth::enforced_schemes(has_tls, r);
+    let auth = auth::auth(has_tls, r);
+    let enforced_schemes = auth::enforced_schemes(&auth, r);
     let sasl_is_enforced = enforced_schemes.iter().any(|scheme| scheme == "sasl");
     let is_member = server_id.is_some() && is_distributed;
     let quorum_tls = tls::quorum(is_member, r);
@@ -355,7 +356,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         close_session_txn_enabled: r.boolean("closeSessionTxn.enabled", true),
         four_letter_whitelist: operation::four_letter_whitelist(read_only_mode, r),
         skip_acl,
-        auth: auth::auth(has_tls, r),
+        auth,
         enforced_schemes,
         sasl: sasl::sasl(sasl_is_enforced, is_member, r),
         enforce_quota: r.boolean("enforceQuota", false),

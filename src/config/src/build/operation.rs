@@ -167,8 +167,8 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         u16::try_from(port).ok()
     });
     let accepts_plaintext = https.is_none() || https == http;
-    if let Some(setting) = r.setting(HTTP_PORT).filter(|_| is_served) {
-        if https.is_none() && values::integer(&setting.value) == Some(-1) {
+    if let Some(given) = r.text(HTTP_PORT).filter(|_| is_served) {
+        if https.is_none() && values::integer(given) == Some(-1) {
             let message =
                 "Either httpPort or httpsPort must be configured for Prometheus exporter.";
             r.error(HTTP_PORT, message);
@@ -177,7 +177,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
                 "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as in ZooKeeper. If both are set to the same \
                  port, that port also accepts HTTP"
             );
-            r.diagnostics.warn(&setting.origin, text);
+            r.warn(HTTP_PORT, text);
         }
     }
     let port = https.or(http).unwrap_or(7000);

@@ -410,10 +410,10 @@ fn cipher_suites(
     is_used: bool,
     r: &mut Reader<'_>,
 ) -> Vec<String> {
-    let Some(setting) = r.setting(key).filter(|_| is_used) else {
+    let Some(given) = r.text(key).filter(|_| is_used) else {
         return Vec::new();
     };
-    let listed = values::list(&setting.value);
+    let listed = values::list(given);
     let (known, unknown): (Vec<&str>, Vec<&str>) = listed
         .iter()
         .partition(|name| CIPHER_SUITES.contains(*name));
@@ -426,7 +426,7 @@ fn cipher_suites(
             "{key}: none of these can be used with the enabled protocols. Peers that support none of {all} cannot \
              connect"
         );
-        r.diagnostics.warn(&setting.origin, text);
+        r.warn(key, text);
         return Vec::new();
     }
     if !unknown.is_empty() {
@@ -434,7 +434,7 @@ fn cipher_suites(
             "{key}: not available and left out: {}. Choose from {all}",
             unknown.join(", ")
         );
-        r.diagnostics.warn(&setting.origin, text);
+        r.warn(key, text);
     }
     known.into_iter().map(str::to_owned).collect()
 }

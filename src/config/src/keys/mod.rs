@@ -48,10 +48,6 @@ pub(crate) struct Key {
     /// Documented spellings that Java does not recognize in zoo.cfg.
     pub aliases: &'static [&'static str],
     pub verdict: Verdict,
-    /// The value is a password or password hash, and is never printed.
-    pub secret: bool,
-    /// The default for the handbook, where the value that `build` passes to the reader would not explain the default.
-    pub default: Option<&'static str>,
 }
 
 impl Key {
@@ -87,14 +83,8 @@ impl Key {
         }
     }
 
-    fn has_property(&self, property: &str) -> bool {
-        match self.property {
-            Property::None => false,
-            Property::Prefixed => property
-                .strip_prefix("zookeeper.")
-                .is_some_and(|name| self.matches(name)),
-            Property::Named(names) => names.contains(&property),
-        }
+    fn has_named_property(&self, property: &str) -> bool {
+        matches!(self.property, Property::Named(names) if names.contains(&property))
     }
 }
 
@@ -113,31 +103,26 @@ fn found(key: &'static Key, name: &str) -> Found {
 
 /// Finds a key by its spelling in zoo.cfg. Exact names win over families.
 pub(crate) fn find(given: &str) -> Option<Found> {
-    let exact = all().find(|key| key.name == given);
-    if let Some(key) = exact.or_else(|| longest_family(given)) {
+    if let Some(key) = by_name(given) {
         return Some(found(key, given));
     }
-    let alias = all().find(|key| {
-        key.aliases.contains(&given)
-            || matches!(key.property, Property::Named(names) if names.contains(&given))
-    })?;
+    let alias = all().find(|key| key.aliases.contains(&given) || key.has_named_property(given))?;
     Some(found(alias, alias.name))
 }
 
 /// Finds a key by the full name of its Java system property.
 pub(crate) fn find_property(property: &str) -> Option<Found> {
-    let named = all().find(|key| key.family().is_none() && key.has_property(property));
-    if let Some(key) = named {
+    if let Some(key) = all().find(|key| key.has_named_property(property)) {
         return Some(found(key, key.name));
     }
     let name = property.strip_prefix("zookeeper.")?;
-    let key = longest_family(name).filter(|key| key.has_property(property))?;
+    let key = by_name(name).filter(|key| key.property == Property::Prefixed)?;
     Some(found(key, name))
 }
 
-fn longest_family(given: &str) -> Option<&'static Key> {
-    let families = all().filter(|key| key.family().is_some() && key.matches(given));
-    families.max_by_key(|key| key.name.len())
+fn by_name(name: &str) -> Option<&'static Key> {
+    let exact = all().find(|key| key.name == name);
+    exact.or_else(|| all().find(|key| key.matches(name)))
 }
 
 /// The known spelling closest to an unknown key, if any is close enough.

@@ -22,6 +22,63 @@ file takes precedence. Settings marked (file) work only in the file, and those m
 prefix `zookeeper.`.
 ";
 
+/// The defaults that the value which `build` passes to the reader would not explain.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("dataLogDir", "dataDir"),
+    ("clientPort", ""),
+    ("clientPortAddress", "all addresses"),
+    (
+        "memory.limit",
+        "the cgroup's limit, or the machine's memory",
+    ),
+    ("forceSync", "yes"),
+    ("maxWriteQueuePollTime", "flushDelay / 3"),
+    ("autopurge.purgeInterval", "until the next snapshot"),
+    ("snapCount", "none"),
+    ("snapSizeLimitInKb", "none"),
+    ("txnLogSizeLimitInKb", "65536"),
+    ("jute.maxbuffer.extrasize", "jute.maxbuffer"),
+    ("minSessionTimeout", "2 x tickTime"),
+    ("maxSessionTimeout", "20 x tickTime"),
+    ("4lw.commands.whitelist", "srvr"),
+    ("weight.*", "1"),
+    ("initLimit", ""),
+    ("syncLimit", ""),
+    ("connectToLearnerMasterLimit", "initLimit"),
+    ("leaderServes", "yes"),
+    ("quorumCnxnTimeoutMs", "syncLimit x tickTime"),
+    ("peerType", "participant"),
+    ("observerMasterPort", ""),
+    ("skipACL", "no"),
+    ("DigestAuthenticationProvider.digestAlg", "SHA1"),
+    ("sasl.serverconfig", "Server"),
+    ("security.auth_to_local", "DEFAULT"),
+    ("kerberos.removeHostFromPrincipal", "false"),
+    ("kerberos.removeRealmFromPrincipal", "false"),
+    ("fips-mode", ""),
+    ("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
+    ("quorum.auth.server.saslLoginContext", "QuorumServer"),
+    (
+        "quorum.auth.kerberos.servicePrincipal",
+        "zkquorum/localhost",
+    ),
+    ("kerberos.canonicalizeHostNames", "false"),
+    ("secureClientPort", ""),
+    ("secureClientPortAddress", "all addresses"),
+    ("ssl.clientAuth", "need"),
+    ("ssl.protocol", "TLSv1.3"),
+    ("ssl.authProvider", "x509"),
+    ("ssl.quorum.clientAuth", "need"),
+    ("ssl.quorum.protocol", "TLSv1.3"),
+    ("admin.serverAddress", "127.0.0.1"),
+    ("admin.commandURL", "/commands"),
+    ("metricsProvider.httpHost", "all addresses"),
+    ("metricsProvider.httpPort", "7000"),
+    ("metricsProvider.exportJvmInfo", "true"),
+    ("metricsProvider.ssl.need.client.auth", "true"),
+    ("metricsProvider.ssl.want.client.auth", "true"),
+];
+
 #[test]
 fn page_matches_the_key_table() {
     let page = generate(&std::fs::read_to_string(PAGE).unwrap());
@@ -62,7 +119,11 @@ fn generate(old_page: &str) -> String {
                 key.name
             );
             let read = defaults.get(key.name).and_then(Option::as_deref);
-            let default = key.default.or(read).unwrap_or_default();
+            let described = DEFAULTS.iter().find(|(name, _)| *name == key.name);
+            let default = described
+                .map(|(_, text)| *text)
+                .or(read)
+                .unwrap_or_default();
             let mark = match key.property {
                 Property::None => " (file)",
                 Property::Named(names) if names.contains(&key.name) => " (-D)",
