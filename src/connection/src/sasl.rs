@@ -119,7 +119,7 @@ impl SaslSettings {
         token: &[u8],
         accounts: &Accounts,
     ) -> Result<Step, Failure> {
-        let verified = server.verify(token, accounts)?.reject_impersonation()?;
+        let verified = server.verify(token, accounts)?;
         let user = verified.user;
         Ok(Step::Proved(Proved {
             answer: Some(verified.answer),

@@ -1,5 +1,6 @@
 //! Reverse DNS, for the host names in certificates and principals. Corresponds to the JDK's `InetAddress`.
 
+use std::ffi::CStr;
 use std::net::{IpAddr, ToSocketAddrs};
 
 /// The name that reverse DNS gives to the address of `host`, like Java's `InetAddress.getCanonicalHostName`. Blocks.
@@ -25,8 +26,7 @@ pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
             libc::NI_NAMEREQD,
         )
     };
-    let end = name.iter().position(|b| *b == 0)?;
-    let name = std::str::from_utf8(&name[..end]).ok()?;
+    let name = CStr::from_bytes_until_nul(&name).ok()?.to_str().ok()?;
     (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
 }
 

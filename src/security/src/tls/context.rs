@@ -50,10 +50,7 @@ impl Current {
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
     /// certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
-        if !session.is_resumed() {
-            return Ok(());
-        }
-        let Some(trust) = &self.trust else {
+        let Some(trust) = self.trust.as_ref().filter(|_| session.is_resumed()) else {
             return Ok(());
         };
         let chain = session.peer_certificates().unwrap_or_default();
@@ -211,7 +208,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     };
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
-    let unusable = |e: rustls::Error| store::error(&settings.key_store, e.to_string());
+    let unusable = |e: rustls::Error| store::error(&settings.key_store, e);
 
     let server = ServerConfig::builder_with_provider(provider(suites))
         .with_protocol_versions(&versions(protocols))
@@ -252,8 +249,7 @@ pub fn for_client(
 ) -> Result<Arc<ClientConfig>, StoreError> {
     let trust = new_trust(trust_store, store::read_trusted(trust_store)?)?;
     let keys = key_store.map(Keys::read).transpose()?;
-    client_of(keys, trust, protocols, cipher_suites)
-        .map_err(|e| store::error(trust_store, e.to_string()))
+    client_of(keys, trust, protocols, cipher_suites).map_err(|e| store::error(trust_store, e))
 }
 
 /// Builds a client configuration for connecting to the server that has these settings. Trusts only the key store's
@@ -267,7 +263,7 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let keys = Keys::read(settings.client_key_store.as_ref().unwrap_or(store))?;
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
-    client_of(Some(keys), trust, protocols, suites).map_err(|e| store::error(store, e.to_string()))
+    client_of(Some(keys), trust, protocols, suites).map_err(|e| store::error(store, e))
 }
 
 fn client_of(

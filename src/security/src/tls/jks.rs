@@ -1,7 +1,7 @@
 //! Reads JKS, Java's own key store format. The file is protected by a digest, and private keys by a key stream, both
 //! derived from the password with SHA-1. Corresponds to Java's `sun.security.provider.JavaKeyStore`.
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest, Sha1};
 
 use super::contents::{Contents, KeyEntry};
@@ -57,7 +57,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
                 }
                 contents.keys.push(KeyEntry {
                     name: alias,
-                    key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
+                    key: PrivateKeyDer::Pkcs8(key.into()),
                     chain,
                 });
             }

@@ -31,7 +31,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
         chain: certificates.clone(),
     };
     Ok(Contents {
-        keys: keys.into_iter().next().map(entry).into_iter().collect(),
+        keys: keys.into_iter().take(1).map(entry).collect(),
         trusted: certificates,
     })
 }
@@ -57,9 +57,8 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
 pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
     let mut found = Vec::new();
     let mut open: Option<(&str, String)> = None;
-    for (number, line) in text.lines().enumerate() {
+    for (place, line) in (1..).zip(text.lines()) {
         let line = line.trim();
-        let place = number + 1;
         if let Some(label) = marker(line, "-----BEGIN ") {
             open = Some((label, String::new()));
         } else if let Some(end) = marker(line, "-----END ") {

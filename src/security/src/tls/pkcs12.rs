@@ -8,7 +8,7 @@ use des::TdesEde3;
 use hmac::{Mac, SimpleHmac};
 use pkcs8::pkcs5::EncryptionScheme;
 use rc2::Rc2;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::digest::block_api::BlockSizeUser;
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
@@ -302,7 +302,7 @@ impl Found {
         let entry = |(attrs, key): (BagAttributes, Vec<u8>)| KeyEntry {
             chain: own(&attrs).map_or_else(Vec::new, |(_, own)| chain(own, &certificates)),
             name: attrs.name,
-            key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
+            key: PrivateKeyDer::Pkcs8(key.into()),
         };
         let keys: Vec<KeyEntry> = keys.into_iter().map(entry).collect();
         // OpenSSL does not mark trusted certificates. In a file that only has certificates, all of them are trusted.

@@ -233,8 +233,9 @@ fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
             return Err("not a regular file".to_owned());
         }
-        let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-        bounded(file).map_err(|e| e.to_string())?
+        std::fs::File::open(path)
+            .and_then(bounded)
+            .map_err(|e| e.to_string())?
     } else if let Some(rest) = place.strip_prefix("http://") {
         http(rest, until)?
     } else {
@@ -324,11 +325,9 @@ fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
         // The receiver may have timed out.
         let _ = tell.send(name.to_socket_addrs().map(Vec::from_iter));
     };
-    std::thread::Builder::new()
-        .name("crl-lookup".to_owned())
-        .spawn(look)?;
+    base::threads::spawn_named("crl-lookup", look)?;
     told.recv_timeout(left_until(until)?)
-        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+        .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 /// Tries the addresses sequentially, splitting the remaining time among them.

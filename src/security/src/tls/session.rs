@@ -303,9 +303,7 @@ impl Framing {
 fn process(connection: &mut Connection, raw: &mut impl Write) -> io::Result<()> {
     let processed = connection.process_new_packets();
     // Send the alert after an error, or a protocol response. Whatever does not fit goes out with the next write.
-    if connection.wants_write() {
-        let _ = send_records(connection, raw);
-    }
+    let _ = send_records(connection, raw);
     processed
         .map(|_| ())
         .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))

@@ -115,10 +115,10 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-pub(super) fn error(store: &TlsStore, reason: impl Into<String>) -> StoreError {
+pub(super) fn error(store: &TlsStore, reason: impl ToString) -> StoreError {
     StoreError {
         key: format!("{}.location", store.key),
         file: store.path.clone(),
-        reason: reason.into(),
+        reason: reason.to_string(),
     }
 }

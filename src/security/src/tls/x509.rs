@@ -108,9 +108,7 @@ impl<'a> Extensions<'a> {
         for extension in list.all()? {
             let mut extension = Reader::new(extension.contents);
             let kind = extension.take(OBJECT_IDENTIFIER)?.contents;
-            if extension.next_is(BOOLEAN) {
-                let _critical = extension.any()?;
-            }
+            let _critical = extension.enter_if(BOOLEAN)?;
             found.add(kind, extension.enter(OCTET_STRING)?)?;
         }
         Some(found)

@@ -91,8 +91,6 @@ pub struct Server {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     pub user: String,
-    /// The requested authorization id, if the client sent one.
-    pub authorization: Option<String>,
     /// The `rspauth` token, which proves to the client that this server knows the password too.
     pub answer: Vec<u8>,
 }
@@ -149,24 +147,16 @@ impl Server {
         if !constant_time_eq(proof, &secret.proof("AUTHENTICATE")) {
             return Err(Refusal::WrongPassword(user.to_owned()));
         }
+        if let Some(other) = authorization.filter(|other| *other != user) {
+            return Err(Refusal::MayNotActAs {
+                user: user.to_owned(),
+                other: other.to_owned(),
+            });
+        }
         Ok(Verified {
             user: user.to_owned(),
-            authorization: authorization.map(str::to_owned),
             answer: format!("rspauth={}", secret.proof("")).into_bytes(),
         })
-    }
-}
-
-impl Verified {
-    /// Fails if the authorization id names a different user.
-    pub fn reject_impersonation(self) -> Result<Verified, Refusal> {
-        match self.authorization {
-            Some(other) if other != self.user => Err(Refusal::MayNotActAs {
-                user: self.user,
-                other,
-            }),
-            _ => Ok(self),
-        }
     }
 }
 
@@ -289,7 +279,7 @@ impl Secret<'_> {
 }
 
 fn narrow(text: &str) -> Vec<u8> {
-    let narrow: Result<Vec<u8>, _> = text.chars().map(|c| u8::try_from(u32::from(c))).collect();
+    let narrow: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
     narrow.unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 

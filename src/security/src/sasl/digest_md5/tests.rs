@@ -90,7 +90,6 @@ fn server_accepts_rfc_response() {
         .verify(response, &accounts("chris", "secret"))
         .unwrap();
     assert_eq!(verified.user, "chris");
-    assert_eq!(verified.authorization, None);
     assert_eq!(verified.answer, b"rspauth=ea40f60335c427b5527b84dbabcdfffd");
     assert_eq!(
         server().verify(response, &accounts("chris", "other")),
@@ -178,14 +177,36 @@ fn response_must_match_challenge() {
 
 #[test]
 fn impersonation_is_rejected() {
-    let as_whom = |authorization: Option<&str>| Verified {
-        user: "bob".to_owned(),
-        authorization: authorization.map(str::to_owned),
-        answer: Vec::new(),
+    let as_whom = |authorization: Option<&'static str>| {
+        let proof = Secret {
+            authorization,
+            ..IMAP
+        }
+        .proof("AUTHENTICATE");
+        let Secret {
+            realm,
+            nonce,
+            cnonce,
+            uri,
+            ..
+        } = IMAP;
+        let authzid = authorization.map_or(String::new(), |id| format!(",authzid={id}"));
+        let response = format!(
+            "username=chris,realm={realm},nonce={nonce},cnonce={cnonce},digest-uri={uri},response={proof}{authzid}"
+        );
+        let imap = Service {
+            protocol: "imap",
+            host: realm,
+        };
+        Server::new(imap, nonce.to_owned())
+            .verify(response.as_bytes(), &accounts("chris", "secret"))
     };
-    assert!(as_whom(None).reject_impersonation().is_ok());
-    assert!(as_whom(Some("bob")).reject_impersonation().is_ok());
-    assert!(as_whom(Some("super")).reject_impersonation().is_err());
+    assert!(as_whom(None).is_ok());
+    assert!(as_whom(Some("chris")).is_ok());
+    assert!(matches!(
+        as_whom(Some("super")),
+        Err(Refusal::MayNotActAs { .. })
+    ));
 }
 
 #[test]
@@ -247,7 +268,7 @@ proptest! {
         let server = Server::new(Service::CLIENTS, "nonce\"\\".to_owned());
         let client = Client::new(Service::CLIENTS, &me, "cnonce".to_owned());
         let (response, reply) = client.respond(&server.challenge()).unwrap();
-        let verified = server.verify(&response, &accounts(&user, &password)).unwrap().reject_impersonation().unwrap();
+        let verified = server.verify(&response, &accounts(&user, &password)).unwrap();
         prop_assert_eq!(&verified.user, &user);
         prop_assert_eq!(reply.check(&verified.answer), Ok(()));
         if other != password {
