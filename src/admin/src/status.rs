@@ -40,7 +40,7 @@ pub struct Status {
     pub large_nodes: LargeNodeScan,
     pub(crate) config: Config,
     /// `None` on a standalone server.
-    pub(crate) member: Option<Arc<QuorumPeer>>,
+    pub member: Option<Arc<QuorumPeer>>,
     pub(crate) log: LogHandle,
     pub(crate) backup: Arc<Backup>,
     pub(crate) pools: Arc<Pools>,

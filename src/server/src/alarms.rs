@@ -52,15 +52,9 @@ impl AlarmMonitor {
     }
 
     /// Raises or clears each polled alarm. Call about once a second.
-    pub(crate) fn poll(
-        &mut self,
-        status: &Status,
-        member: Option<&QuorumPeer>,
-        data_dir: DataDirHealth,
-        now: Instant,
-    ) {
+    pub(crate) fn poll(&mut self, status: &Status, data_dir: DataDirHealth, now: Instant) {
         let alarms = &status.context.alarms;
-        if let Some(member) = member {
+        if let Some(member) = &status.member {
             self.poll_ensemble(alarms, member, now);
             member.poll_connections();
         }

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use net::resolve::Unresolved;
 use quorum::JoinError;
 use storage::StorageError;
 
@@ -39,16 +38,10 @@ impl From<JoinError> for ServerError {
     }
 }
 
-impl From<Unresolved> for ServerError {
-    fn from(error: Unresolved) -> ServerError {
-        ServerError::config(error)
-    }
-}
-
 impl From<admin::OpenError> for ServerError {
     fn from(error: admin::OpenError) -> ServerError {
         match error {
-            admin::OpenError::Unresolved(error) => error.into(),
+            admin::OpenError::Unresolved(error) => ServerError::config(error),
             error => ServerError::Admin(error),
         }
     }

@@ -30,14 +30,15 @@ pub fn check(config: &Config) -> Vec<FileProblem> {
 
 fn tls(settings: &Tls) -> Vec<FileProblem> {
     let mut doubts: Vec<FileProblem> = settings.stores().filter_map(cannot_be_opened).collect();
-    if doubts.is_empty() {
+    let wrong = if doubts.is_empty() {
         // Check that the key matches its certificate.
-        let wrong = TlsContext::new(settings.clone()).err();
-        doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
+        TlsContext::new(settings.clone()).err()
     } else if cannot_be_opened(&settings.key_store).is_none() {
-        let wrong = store::read_keys(&settings.key_store).err();
-        doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
-    }
+        store::read_keys(&settings.key_store).err()
+    } else {
+        None
+    };
+    doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
     doubts
 }
 

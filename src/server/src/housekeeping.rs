@@ -2,16 +2,14 @@
 //! Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use admin::Status;
 use base::hooks;
 use config::Config;
-use context::{Context, Role};
+use context::Role;
 use pipeline::Pipeline;
-use quorum::QuorumPeer;
 use telemetry::logging;
 
 use crate::alarms::AlarmMonitor;
@@ -31,12 +29,14 @@ const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 
 /// Does the periodic work that may block on the disk, until `stop` is set and the thread is unparked.
 pub(crate) fn write_files(
-    context: &Context,
-    member: Option<&Arc<QuorumPeer>>,
+    status: &Status,
     stop: &AtomicBool,
     data_dir: &Path,
     writing_since: &WritingSince,
 ) {
+    let Status {
+        context, member, ..
+    } = status;
     let mut is_last = false;
     let mut positions_due = Instant::now();
     let mut has_warned = false;
@@ -93,12 +93,7 @@ impl Housekeeper {
     }
 
     /// Runs until `stop` is set and the thread is unparked.
-    pub(crate) fn run(
-        mut self,
-        status: &Status,
-        member: Option<&Arc<QuorumPeer>>,
-        stop: &AtomicBool,
-    ) {
+    pub(crate) fn run(mut self, status: &Status, stop: &AtomicBool) {
         let Status {
             pipeline, context, ..
         } = status;
@@ -113,7 +108,7 @@ impl Housekeeper {
             let now = Instant::now();
             if now >= self.next_sweep {
                 self.next_sweep = now + SWEEP;
-                self.sweep(status, member, now);
+                self.sweep(status, now);
             }
             self.containers.act(pipeline, now);
         }
@@ -126,11 +121,12 @@ impl Housekeeper {
         due.max(Duration::from_millis(1))
     }
 
-    fn sweep(&mut self, status: &Status, member: Option<&Arc<QuorumPeer>>, now: Instant) {
+    fn sweep(&mut self, status: &Status, now: Instant) {
         let Status {
             pipeline,
             context,
             connections,
+            member,
             ..
         } = status;
         if !self.settled && !hooks::shares_process() {
@@ -155,8 +151,7 @@ impl Housekeeper {
         logging::level::revert_if_due(now);
         status.memory.check();
         connections.enforce_watch_budget();
-        self.alarms
-            .poll(status, member.map(Arc::as_ref), data_dir, now);
+        self.alarms.poll(status, data_dir, now);
         if !context.disk_space.is_low() {
             self.last_had_space = now;
         }

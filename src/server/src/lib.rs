@@ -102,9 +102,8 @@ fn serve<Stop: Future<Output = ()>>(
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
 
-    let threads = Threads::start(config, &status, member.as_ref(), writers, &tls)?;
-    let listeners =
-        ports::open_for_clients(config, listen, &tls, &threads.loops, &pipeline, &status)?;
+    let threads = Threads::start(config, &status, writers, &tls)?;
+    let listeners = ports::open_for_clients(config, listen, &tls, &threads.loops, &status)?;
     audit_start(config);
     match member.zip(inbox) {
         Some((member, inbox)) => member.begin(inbox, listeners),

@@ -30,8 +30,7 @@ pub fn ask_all(
         .collect();
 
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let ask = |id: &ServerId| {
-        let id = *id;
+    let ask = |&id: &ServerId| {
         let net = net.clone();
         runtime.spawn(async move { timeout(limit, net.ask(id)).await? })
     };

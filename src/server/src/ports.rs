@@ -6,7 +6,6 @@ use std::sync::Arc;
 use admin::{AdminServer, Backup, Status};
 use config::{Config, ListenAddress};
 use net::resolve::resolve;
-use pipeline::Pipeline;
 use quorum::{Listeners, QuorumPeer};
 use storage::LogHandle;
 use telemetry::process;
@@ -42,11 +41,10 @@ pub(crate) fn open_for_clients(
     [plain_at, secure_at]: [Option<Resolved>; 2],
     tls: &TlsContexts,
     loops: &Arc<Loops>,
-    pipeline: &Arc<Pipeline>,
     status: &Arc<Status>,
 ) -> Result<ClientPorts, ServerError> {
     let open = |at: Option<Resolved>, security| {
-        let port = ClientPort::new(config, security, loops, pipeline, status.clone());
+        let port = ClientPort::new(config, security, loops, &status.pipeline, status.clone());
         if let Some((name, address)) = at {
             let opened = port.open(name, address);
             opened.map_err(|error| ServerError::Listen { address, error })?;
@@ -87,7 +85,11 @@ pub(crate) fn client_addresses(config: &Config) -> Result<[Option<Resolved>; 2],
         let why = "a secure port without certificates";
         return Err(ServerError::Config(why.to_owned()));
     }
-    let resolved = |name: &ListenAddress| resolve(name).map(|address| (name.clone(), address));
+    let resolved = |name: &ListenAddress| {
+        resolve(name)
+            .map(|address| (name.clone(), address))
+            .map_err(ServerError::config)
+    };
     let plain = config.client_address.as_ref().map(resolved);
     let secure = config.secure_client_address.as_ref().map(resolved);
     Ok([plain.transpose()?, secure.transpose()?])

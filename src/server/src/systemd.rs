@@ -84,7 +84,7 @@ fn describe(status: &Status) -> String {
         (None, Some(state)) => format!("serving ({})", state.name()),
         (None, None) => "not serving".to_owned(),
     };
-    let alarms = status.pipeline.context().alarms.list();
+    let alarms = status.context.alarms.list();
     let mut names: Vec<_> = alarms.iter().map(|alarm| alarm.kind.name()).collect();
     names.dedup();
     if !names.is_empty() {

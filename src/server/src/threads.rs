@@ -10,8 +10,6 @@ use base::hooks;
 use base::threads::spawn_named;
 use checkpoint::{Checkpointer, Checkpoints, Policy};
 use config::Config;
-use pipeline::Pipeline;
-use quorum::QuorumPeer;
 use storage::fatal;
 
 use crate::alarms::AlarmMonitor;
@@ -21,8 +19,7 @@ use crate::housekeeping::{Housekeeper, write_files};
 use crate::tls::TlsContexts;
 
 pub(crate) struct Threads {
-    pipeline: Arc<Pipeline>,
-    member: Option<Arc<QuorumPeer>>,
+    status: Arc<Status>,
     /// The event loops of the I/O threads, which serve clients.
     pub loops: Arc<Loops>,
     io: Vec<JoinHandle<()>>,
@@ -38,38 +35,33 @@ impl Threads {
     pub(crate) fn start(
         config: &Config,
         status: &Arc<Status>,
-        member: Option<&Arc<QuorumPeer>>,
         writers: Writers,
         tls: &TlsContexts,
     ) -> io::Result<Threads> {
-        let pipeline = &status.pipeline;
         let checkpoints = writers.checkpoints.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
-        let (sync, checkpoint) = start_writers(config, pipeline, member.cloned(), writers)?;
+        let (sync, checkpoint) = start_writers(config, status, writers)?;
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
             let status = status.clone();
-            let member = member.cloned();
             let stop = stop.clone();
-            let run = move || housekeeper.run(&status, member.as_ref(), &stop);
+            let run = move || housekeeper.run(&status, &stop);
             spawn_named("clock", run)?
         };
         let files = {
-            let context = pipeline.context().clone();
-            let member = member.cloned();
+            let status = status.clone();
             let stop = stop.clone();
             let data_dir = config.data_dir.clone();
-            let run = move || write_files(&context, member.as_ref(), &stop, &data_dir, &since);
+            let run = move || write_files(&status, &stop, &data_dir, &since);
             spawn_named("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
         let mut periodic = vec![housekeeping, files];
         periodic.extend(tls.watch(stop.clone())?);
         Ok(Threads {
-            pipeline: pipeline.clone(),
-            member: member.cloned(),
+            status: status.clone(),
             loops,
             io,
             sync,
@@ -82,17 +74,17 @@ impl Threads {
 
     /// Hands leadership over, stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
     pub(crate) fn stop(self) {
-        if let Some(member) = &self.member {
+        if let Some(member) = &self.status.member {
             member.hand_over_before_stop();
         }
         self.loops.stop();
         for thread in self.io {
             let _ = thread.join();
         }
-        if let Some(member) = self.member {
+        if let Some(member) = &self.status.member {
             member.leave();
         }
-        self.pipeline.stop_sync();
+        self.status.pipeline.stop_sync();
         let _ = self.sync.join();
         self.checkpoints.make_last();
         let _ = self.checkpoint.join();
@@ -107,20 +99,20 @@ impl Threads {
 /// Starts the threads that write the log and the checkpoints.
 fn start_writers(
     config: &Config,
-    pipeline: &Arc<Pipeline>,
-    member: Option<Arc<QuorumPeer>>,
+    status: &Status,
     writers: Writers,
 ) -> io::Result<(JoinHandle<()>, JoinHandle<()>)> {
     let log_handle = writers.log.handle();
     let sync = {
-        let pipeline = pipeline.clone();
+        let pipeline = status.pipeline.clone();
         spawn_named("disk", move || match pipeline.run_sync(writers.log) {
             Ok(log) => drop(log),
             Err(e) => fatal(&e),
         })?
     };
     let checkpoint = {
-        let context = pipeline.context().clone();
+        let context = status.context.clone();
+        let member = status.member.clone();
         let policy = Policy {
             log_end_at_start: log_handle.last_zxid(),
             snapshot_txns: config.files.snapshot_txns,

@@ -150,10 +150,11 @@ fn read_failed(error: StorageError) -> io::Error {
     io::Error::other(error.damage().unwrap_or_else(|| error.to_string()))
 }
 
-/// Wraps a stream, and calls `done` after the last chunk is generated.
-struct OnComplete<P, F> {
+/// A stream whose end is reported to the state machine.
+struct Reporting<P, F> {
     chunks: P,
-    done: F,
+    feed: DriverHandle,
+    sent: F,
 }
 
 /// After the last chunk, feeds the input that `sent` returns to the state machine.
@@ -163,15 +164,14 @@ pub(crate) fn reporting<P: Chunks + 'static>(
     sent: impl Fn(&P) -> Input + Send + 'static,
 ) -> Box<dyn Chunks> {
     let feed = feed.clone();
-    let done = move |chunks: &P| feed.input(sent(chunks));
-    Box::new(OnComplete { chunks, done })
+    Box::new(Reporting { chunks, feed, sent })
 }
 
-impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
+impl<P: Chunks, F: Fn(&P) -> Input + Send> Chunks for Reporting<P, F> {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let more = self.chunks.next(out)?;
         if !more {
-            (self.done)(&self.chunks);
+            self.feed.input((self.sent)(&self.chunks));
         }
         Ok(more)
     }

@@ -35,9 +35,7 @@ impl Loops {
             let run = move || {
                 runtime.spawn(flush_outbox(outbox.clone()));
                 runtime.spawn(advance_watermark(outbox));
-                runtime.block_on(async {
-                    let _ = stopped.changed().await;
-                });
+                let _ = runtime.block_on(stopped.changed());
             };
             threads.push(base::threads::spawn_named(&format!("net-{n}"), run)?);
         }
