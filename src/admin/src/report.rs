@@ -38,8 +38,12 @@ pub struct Report {
     #[serde(skip_serializing)]
     pub is_java: bool,
     pub state: ServerState,
-    #[serde(flatten)]
-    pub by_role: RoleReport,
+    /// A member has its role before it serves. `None` while looking, and in read-only mode.
+    pub role: Option<Role>,
+    /// Java does not report the leader's id.
+    pub leader: Option<ServerId>,
+    /// How many znodes have arrived, while a learner receives a snapshot.
+    pub snapshot_nodes: Option<u64>,
     /// The epoch in which the member serves.
     pub epoch: Option<Epoch>,
     #[serde(serialize_with = "text", deserialize_with = "zxid")]
@@ -56,82 +60,6 @@ pub struct Report {
     pub summary: Option<Summary>,
     #[serde(skip)]
     pub received_at: Option<Instant>,
-}
-
-/// A role and its fields. A member has its role before it serves. Java does not report the leader's id.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "RoleFields", into = "RoleFields")]
-pub enum RoleReport {
-    /// Also in read-only mode, and if the server reports no role.
-    #[default]
-    Looking,
-    Standalone,
-    Leader(Option<ServerId>),
-    Learner {
-        is_observer: bool,
-        leader: Option<ServerId>,
-        /// How many znodes of a snapshot have arrived.
-        snapshot_nodes: Option<u64>,
-    },
-}
-
-/// The keys of a [`RoleReport`], which JSON has in every role.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct RoleFields {
-    pub role: Option<Role>,
-    pub leader: Option<ServerId>,
-    pub snapshot_nodes: Option<u64>,
-}
-
-impl From<RoleFields> for RoleReport {
-    fn from(fields: RoleFields) -> RoleReport {
-        match fields.role {
-            None | Some(Role::ReadOnly) => RoleReport::Looking,
-            Some(Role::Standalone) => RoleReport::Standalone,
-            Some(Role::Leader) => RoleReport::Leader(fields.leader),
-            Some(role @ (Role::Follower | Role::Observer)) => RoleReport::Learner {
-                is_observer: role == Role::Observer,
-                leader: fields.leader,
-                snapshot_nodes: fields.snapshot_nodes,
-            },
-        }
-    }
-}
-
-impl From<RoleReport> for RoleFields {
-    fn from(report: RoleReport) -> RoleFields {
-        let (role, leader, snapshot_nodes) = match report {
-            RoleReport::Looking => return RoleFields::default(),
-            RoleReport::Standalone => (Role::Standalone, None, None),
-            RoleReport::Leader(id) => (Role::Leader, id, None),
-            RoleReport::Learner {
-                is_observer,
-                leader,
-                snapshot_nodes,
-            } => {
-                let role = if is_observer {
-                    Role::Observer
-                } else {
-                    Role::Follower
-                };
-                (role, leader, snapshot_nodes)
-            }
-        };
-        RoleFields {
-            role: Some(role),
-            leader,
-            snapshot_nodes,
-        }
-    }
-}
-
-impl From<Option<Role>> for RoleReport {
-    fn from(role: Option<Role>) -> RoleReport {
-        RoleReport::from(RoleFields {
-            role,
-            ..RoleFields::default()
-        })
-    }
 }
 
 /// The condition of the process and its resources. Java does not report these.
@@ -255,9 +183,9 @@ impl Report {
         matches!(self.state, ServerState::Serving | ServerState::Drained)
     }
 
-    /// Never [`Role::ReadOnly`].
-    pub fn role(&self) -> Option<Role> {
-        RoleFields::from(self.by_role).role
+    /// Whether the server says that it leads a quorum.
+    pub(crate) fn leads(&self) -> bool {
+        self.is_in_quorum() && self.role == Some(Role::Leader)
     }
 
     /// Names the role of a server that serves, and otherwise its progress towards one.
@@ -265,7 +193,7 @@ impl Report {
         match self.state {
             ServerState::NotServing | ServerState::ReadOnly => self.state.name(),
             ServerState::Syncing => Mode::Joining.name(),
-            _ => self.role().map_or(Mode::Looking, Mode::Serving).name(),
+            _ => self.role.map_or(Mode::Looking, Mode::Serving).name(),
         }
     }
 
@@ -332,7 +260,7 @@ impl From<Summary> for Report {
             version: version.unwrap_or_default().to_owned(),
             is_java,
             state,
-            by_role: role.into(),
+            role: role.filter(|role| *role != Role::ReadOnly),
             // A Java leader's zxid has the new epoch from the start. A follower's need not.
             epoch: (role == Some(Role::Leader)).then_some(summary.zxid.epoch()),
             zxid: Some(summary.zxid),

@@ -24,7 +24,7 @@ use crate::large_nodes::LargeNodeScan;
 use crate::memory_monitor::MemoryMonitor;
 use crate::pools::Pools;
 use crate::report::{
-    Alarm, Announced, MemberReport, ProcessReport, Report, Role, RoleFields, ServerState, Summary,
+    Alarm, Announced, MemberReport, ProcessReport, Report, Role, ServerState, Summary,
 };
 
 /// The Java server's default trace mask.
@@ -167,12 +167,9 @@ impl Status {
             dashboard: None,
         };
         if let Some((member, position)) = self.member.as_ref().zip(position) {
-            let fields = RoleFields {
-                role: position.role,
-                leader: position.leader,
-                snapshot_nodes: position.snapshot_nodes.map(|nodes| nodes as u64),
-            };
-            report.by_role = fields.into();
+            report.role = position.role;
+            report.leader = position.leader;
+            report.snapshot_nodes = position.snapshot_nodes.map(|nodes| nodes as u64);
             let addresses = member.client_addresses().into_iter();
             let addresses = addresses.map(|(id, at)| Announced {
                 id,

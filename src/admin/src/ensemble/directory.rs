@@ -8,7 +8,7 @@ use proto::additions::identity::ClientAddresses;
 use proto::membership::{ListenAddress, Membership};
 
 use super::Address;
-use crate::report::{Report, Role};
+use crate::report::Report;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {
@@ -40,14 +40,12 @@ impl Directory {
     pub(crate) fn learn(&mut self, reports: &[&Report]) {
         let mut reports = reports.to_vec();
         reports.sort_by_key(|report| {
-            let is_in_quorum = report.is_in_quorum();
-            let leads = is_in_quorum && report.role() == Some(Role::Leader);
             let version = report
                 .member
                 .membership
                 .as_ref()
                 .map(|members| members.version);
-            (is_in_quorum, report.epoch, leads, version)
+            (report.is_in_quorum(), report.epoch, report.leads(), version)
         });
         let mut announcements = Vec::new();
         for report in reports {

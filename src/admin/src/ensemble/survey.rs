@@ -134,7 +134,7 @@ impl Member {
     }
 
     pub fn role(&self) -> Option<Role> {
-        self.reported()?.role()
+        self.reported()?.role
     }
 
     pub fn state(&self) -> Option<ServerState> {
@@ -239,7 +239,7 @@ impl Survey {
                 let report = probe.report(&address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
                     report.member.id.is_none()
-                        && report.role().is_some_and(|role| role != Role::Standalone)
+                        && report.role.is_some_and(|role| role != Role::Standalone)
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)
@@ -291,7 +291,7 @@ impl Survey {
             let why = match report {
                 _ if addresses.any(|known| known == address) => return None,
                 Err(why) => why.to_string(),
-                Ok(report) if report.role() == Some(Role::Standalone) => {
+                Ok(report) if report.role == Some(Role::Standalone) => {
                     "the server is standalone".to_owned()
                 }
                 Ok(report) => {
@@ -326,7 +326,7 @@ impl Survey {
             if let Ok(report) = &member.report
                 && report.is_in_quorum()
             {
-                member.is_stale = report.role() == Some(Role::Leader)
+                member.is_stale = report.role == Some(Role::Leader)
                     || report.epoch.is_some_and(|own| Some(own) != epoch);
                 member.lag = zxid.zip(report.zxid).map(|(leader, own)| lag(leader, own));
             }
@@ -377,7 +377,7 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
         .and_then(|location| responses.get(&location.address))
     {
         None => Err(NoReport::UnknownAddress),
-        Some(Ok(report)) if report.role() == Some(Role::Standalone) => Err(NoReport::Standalone),
+        Some(Ok(report)) if report.role == Some(Role::Standalone) => Err(NoReport::Standalone),
         Some(Ok(report)) => match report.member.id {
             Some(other) if other != id => Err(NoReport::OtherServer(other)),
             _ => Ok(report.clone()),

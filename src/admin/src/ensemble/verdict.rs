@@ -97,7 +97,7 @@ impl Survey {
                 let report = member.reported();
                 (
                     member.id,
-                    report.map(|report| (report.process.instance, report.role(), report.epoch)),
+                    report.map(|report| (report.process.instance, report.role, report.epoch)),
                 )
             }))
         };
@@ -280,12 +280,11 @@ mod tests {
                     'n' => ServerState::NoContact,
                     _ => ServerState::Serving,
                 },
-                by_role: Some(match letter {
+                role: Some(match letter {
                     'L' | 'y' => Role::Leader,
                     'O' => Role::Observer,
                     _ => Role::Follower,
-                })
-                .into(),
+                }),
                 epoch: Some(Epoch(if "xy".contains(letter) { 1 } else { 2 })),
                 zxid: Some(Zxid(if letter == 'b' { 4 } else { 5 })),
                 process: ProcessReport {

@@ -45,6 +45,7 @@ impl QuorumPeer {
             Status::Following(_) => Some(Role::Follower),
             Status::Observing(_) => Some(Role::Observer),
         };
+        let is_receiving = role.is_some() && !peer.has_tree();
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
         Position {
@@ -53,7 +54,7 @@ impl QuorumPeer {
             leader: peer.leader(),
             epoch: peer.serving(),
             contact_age: core.sessions.contact().map(|at| self.clock.now() - at),
-            snapshot_nodes: (!peer.has_tree()).then(|| self.sync.received_nodes()),
+            snapshot_nodes: is_receiving.then(|| self.sync.received_nodes()),
             ensemble: peer.record().confirmed_identity(),
             membership: peer.committed_config().clone(),
             is_reconfig_enabled: self.records.is_reconfig_enabled(),

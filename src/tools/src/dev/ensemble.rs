@@ -203,7 +203,7 @@ impl Ensemble {
         for member in self.running() {
             let report = member.report().await.filter(Report::is_in_quorum)?;
             epochs.insert(report.epoch?);
-            if report.role() == Some(Role::Leader) {
+            if report.role == Some(Role::Leader) {
                 leader = Some(member.id);
             }
         }

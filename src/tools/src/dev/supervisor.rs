@@ -235,7 +235,7 @@ impl Supervisor {
         ensemble.reap().await?;
         for member in &ensemble.members {
             let state = match member.report().await {
-                Some(report) => report.role().map_or(report.state.name(), Role::name),
+                Some(report) => report.role.map_or(report.state.name(), Role::name),
                 None if member.is_frozen => "frozen",
                 None => "down",
             };

@@ -294,7 +294,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     ensemble.retry(|ensemble| {
         let report = ensemble.report(id);
         if ensemble.serves(id)
-            && report.is_some_and(|report| report.role() != Some(report::Role::Observer))
+            && report.is_some_and(|report| report.role != Some(report::Role::Observer))
         {
             Ok(())
         } else {

@@ -39,7 +39,7 @@ impl<'a> Ensemble<'a> {
     pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
         let mut reports = survey.members.iter().flat_map(|member| &member.report);
-        if reports.any(|report| report.role() == Some(Role::Standalone)) {
+        if reports.any(|report| report.role == Some(Role::Standalone)) {
             bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
         }
         if survey.leader().is_none() {

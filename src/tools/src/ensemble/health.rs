@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use admin::ensemble::verdict::{Health, Verdict, latency};
-use admin::report::{ProcessReport, RoleReport};
+use admin::report::ProcessReport;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -166,7 +166,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
 
 fn role(member: &Member, report: &Report) -> Option<Role> {
     let configured = (!member.is_voter).then_some(Role::Observer);
-    report.role().or(configured)
+    report.role.or(configured)
 }
 
 fn state(member: &Member) -> &'static str {
@@ -190,17 +190,9 @@ fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
     let report = member
         .reported()
         .filter(|report| report.state == ServerState::Syncing)?;
-    let RoleReport::Learner {
-        leader,
-        snapshot_nodes,
-        ..
-    } = report.by_role
-    else {
-        return None;
-    };
     // The leader itself is syncing until a quorum has its data.
-    let nodes = survey.member(leader?)?.reported()?.nodes;
-    percent(snapshot_nodes?, nodes?).map(|percent| percent.min(99))
+    let nodes = survey.member(report.leader?)?.reported()?.nodes;
+    percent(report.snapshot_nodes?, nodes?).map(|percent| percent.min(99))
 }
 
 fn memory_percent(process: &ProcessReport) -> Option<u64> {

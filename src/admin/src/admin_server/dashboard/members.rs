@@ -180,7 +180,7 @@ fn presumed_report(view: &MemberView, own: &Report) -> Report {
         } else {
             ServerState::NotServing
         },
-        by_role: view.mode.and_then(Mode::role).into(),
+        role: view.mode.and_then(Mode::role),
         epoch: own.epoch,
         ..Report::default()
     }
@@ -212,9 +212,8 @@ fn absent_for<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Op
             .absences
             .iter()
             .find(|(absent, _)| *absent == id)?;
-        let leads = report.is_in_quorum() && report.role() == Some(Role::Leader);
         Some((
-            !leads,
+            !report.leads(),
             age.0 + report.received_at.map_or(Duration::ZERO, |at| at.elapsed()),
         ))
     });
@@ -263,7 +262,7 @@ async fn word(host: &str, port: u16) -> Option<Report> {
 fn parse(text: &str) -> Option<Report> {
     let mut report = Report::from_json(text).or_else(|| Report::from_srvr(text))?;
     report.received_at = Some(Instant::now());
-    (report.role() != Some(Role::Standalone)).then_some(report)
+    (report.role != Some(Role::Standalone)).then_some(report)
 }
 
 /// Adds the ensemble's status to the overview. `report` is this server's.
