@@ -1,6 +1,6 @@
 //! Works out each member's client address from what the servers report. Knows no network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use base::ids::ServerId;
@@ -16,6 +16,8 @@ pub(super) struct Directory {
     /// A member's own file often has a wildcard in place of the member's host, so hosts come from all memberships.
     hosts: BTreeMap<ServerId, String>,
     announced: BTreeMap<ServerId, ClientAddresses>,
+    /// The given addresses at which a Java member has told its id.
+    pub identified_java: BTreeSet<Address>,
     uses_tls: bool,
     /// The port that the operator gave.
     given_port: u16,
@@ -79,6 +81,7 @@ impl Directory {
     /// For a Java member that the operator named. The address itself may be a load balancer's, behind which another
     /// member would pass for this one. So the host counts only if no other is known.
     pub(crate) fn learn_java(&mut self, id: ServerId, address: &Address) {
+        self.identified_java.insert(address.clone());
         self.hosts.entry(id).or_insert_with(|| address.host.clone());
         let port = Some(ListenAddress::new(None, address.port));
         let known = self.announced.entry(id).or_default();

@@ -94,7 +94,6 @@ pub struct Survey {
     /// Given addresses at which no member has responded, and why.
     pub strays: Vec<(Address, String)>,
     directory: Directory,
-    identified_java: BTreeSet<Address>,
 }
 
 #[derive(Clone, Debug)]
@@ -186,16 +185,15 @@ impl Survey {
         if let Some(membership) = &given.membership {
             directory.set_membership(membership);
         }
-        Survey::round(probe, directory, BTreeSet::new())
+        Survey::round(probe, directory)
     }
 
     /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
     /// then.
     pub fn again(&self, probe: &impl Probe) -> Survey {
-        let reports = self.members.iter().filter_map(Member::reported);
-        let latest = reports.filter_map(|report| report.received_at).max();
+        let latest = self.reports().filter_map(|report| report.received_at).max();
         thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
-        let mut next = Survey::round(probe, self.directory.clone(), self.identified_java.clone());
+        let mut next = Survey::round(probe, self.directory.clone());
         next.compare_with(self);
         next
     }
@@ -204,22 +202,26 @@ impl Survey {
         self.members.iter().find(|member| member.id == Some(id))
     }
 
+    /// Lists the members that are in step with the leader.
+    pub fn serving(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_in_quorum())
+    }
+
+    pub fn serves(&self, id: ServerId) -> bool {
+        self.member(id).is_some_and(Member::is_in_quorum)
+    }
+
+    pub fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.members.iter().filter_map(Member::reported)
+    }
+
     pub fn leader(&self) -> Option<&Member> {
-        let in_quorum = self.members.iter().filter(|member| member.is_in_quorum());
-        in_quorum
+        self.serving()
             .filter(|member| member.role() == Some(Role::Leader))
             .max_by_key(|member| member.reported().map(|report| report.epoch))
     }
 
-    pub fn leader_report(&self) -> Option<&Report> {
-        self.leader()?.reported()
-    }
-
-    fn round(
-        probe: &impl Probe,
-        mut directory: Directory,
-        mut identified_java: BTreeSet<Address>,
-    ) -> Survey {
+    fn round(probe: &impl Probe, mut directory: Directory) -> Survey {
         let given = probe.given().addresses;
         let mut responses = Responses::new();
         for _ in 0..WAVES_MAX {
@@ -243,7 +245,7 @@ impl Survey {
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)
-                    && !identified_java.contains(&address);
+                    && !directory.identified_java.contains(&address);
                 let identity = is_unknown.then(|| probe.identify_java(&address));
                 (address, report, identity.flatten())
             });
@@ -251,7 +253,6 @@ impl Survey {
                 if let Some((id, membership)) = identity {
                     directory.set_membership(&membership);
                     directory.learn_java(id, &address);
-                    identified_java.insert(address.clone());
                 }
                 responses.insert(address, report);
             }
@@ -260,10 +261,7 @@ impl Survey {
             let report = |address| responses.get(address)?.as_ref().ok();
             directory.learn(&Vec::from_iter(others.chain(&given).filter_map(report)));
         }
-        Survey {
-            identified_java,
-            ..Survey::assemble(directory, &responses, &given)
-        }
+        Survey::assemble(directory, &responses, &given)
     }
 
     fn assemble(directory: Directory, responses: &Responses, given: &[Address]) -> Survey {
@@ -336,7 +334,7 @@ impl Survey {
 
     pub fn compare_with(&mut self, earlier: &Survey) {
         const DISK_LAG_MAX: Duration = Duration::from_secs(1);
-        let earlier_zxid = earlier.leader_report().and_then(|report| report.zxid);
+        let earlier_zxid = earlier.leader().and_then(|leader| leader.reported()?.zxid);
         for member in &mut self.members {
             let Ok(now) = &member.report else { continue };
             let behind = earlier_zxid

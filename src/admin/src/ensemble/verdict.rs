@@ -40,11 +40,17 @@ pub struct Verdict {
 impl Survey {
     pub fn verdict(&self) -> Verdict {
         let (mut health, mut summary) = match &self.membership {
+            _ if self.reports().next().is_none() => {
+                (Health::Unavailable, "No server responds.".to_owned())
+            }
             Some(membership) => self.judge_quorum(membership),
             None => self.judge_without_membership(),
         };
-        for member in self.members.iter().filter(|member| member.is_in_quorum()) {
-            if let Some(trouble) = trouble(member).filter(|_| health != Health::Unavailable) {
+        if health == Health::Unavailable {
+            return Verdict { health, summary };
+        }
+        for member in self.serving() {
+            if let Some(trouble) = trouble(member) {
                 health = Health::Degraded;
                 let name = member
                     .id
@@ -52,7 +58,7 @@ impl Survey {
                 summary += &format!(" {name} {trouble}.");
             }
         }
-        if let Some(slowness) = self.slowness().filter(|_| health != Health::Unavailable) {
+        if let Some(slowness) = self.slowness() {
             health = health.max(Health::Slow);
             summary += &slowness;
         }
@@ -61,11 +67,12 @@ impl Survey {
 
     /// Sentences that say where writes are slow, and which member is to blame.
     fn slowness(&self) -> Option<String> {
-        let serving = || self.members.iter().filter(|member| member.is_in_quorum());
-        let slow = serving().filter_map(|member| Some((member.slow_write_us()?, member)));
+        let slow = self
+            .serving()
+            .filter_map(|member| Some((member.slow_write_us()?, member)));
         let (write_us, slowest) = slow.max_by_key(|(write_us, _)| *write_us)?;
         let mut causes = String::new();
-        for member in serving() {
+        for member in self.serving() {
             if let Some(fsync_us) = member.slow_fsync_us() {
                 let name = member.name();
                 causes += &format!(" The disk of {name} takes {}.", latency(fsync_us));
@@ -74,7 +81,8 @@ impl Survey {
         if causes.is_empty() {
             // Every write passes through the leader, so one quick write clears the leader.
             let latest = |member: &Member| member.reported()?.process.write_us.first().copied();
-            let is_any_quick = serving()
+            let is_any_quick = self
+                .serving()
                 .filter_map(latest)
                 .any(|us| us < SLOW_WRITE_US / 2);
             let suspect = self.leader().filter(|_| !is_any_quick).unwrap_or(slowest);
@@ -107,8 +115,7 @@ impl Survey {
 
     /// Whether a member serves although no quorum is seen. The others are out of reach, or have only just crashed.
     pub fn lacks_visible_quorum(&self) -> bool {
-        let serves = |id| self.member(id).is_some_and(Member::is_in_quorum);
-        let lacks_quorum = |membership| !Quorum::new(membership).met(serves);
+        let lacks_quorum = |membership| !Quorum::new(membership).met(|id| self.serves(id));
         self.members.iter().any(Member::is_in_quorum)
             && self.membership.as_ref().is_some_and(lacks_quorum)
     }
@@ -127,7 +134,7 @@ impl Survey {
 
     fn judge_quorum(&self, membership: &Membership) -> (Health, String) {
         let quorum = Quorum::new(membership);
-        let serves = |id: ServerId| self.member(id).is_some_and(Member::is_in_quorum);
+        let serves = |id: ServerId| self.serves(id);
         let is_unreachable =
             |id: ServerId| self.member(id).is_some_and(|member| member.report.is_err());
         let mut counts = format!("{} of {} voters", self.count(true).0, self.count(true).1);
@@ -151,7 +158,7 @@ impl Survey {
             return (health, format!("{counts} serve.{risk}"));
         }
         // A member serves only while it has contact with a quorum, which the tool may be unable to reach.
-        let witness = self.members.iter().find(|member| member.is_in_quorum());
+        let witness = self.serving().next();
         let is_possible = quorum.met(|id| serves(id) || is_unreachable(id))
             && quorum.voters().iter().any(|id| is_unreachable(*id));
         match witness.and_then(|member| member.id).filter(|_| is_possible) {
@@ -161,7 +168,6 @@ impl Survey {
                     "{counts} are seen to serve. Server {id} reports a quorum, which is out of reach from here."
                 ),
             ),
-            None if self.members.iter().all(|member| member.report.is_err()) => nobody_responds(),
             None if quorum.met(serves) => (
                 Health::Unavailable,
                 format!("{counts} serve, but none leads."),
@@ -177,9 +183,6 @@ impl Survey {
         let is_standalone =
             |member: &Member| member.is_in_quorum() && member.role() == Some(Role::Standalone);
         let (health, summary) = match self.count(true) {
-            _ if self.members.iter().all(|member| member.report.is_err()) => {
-                return nobody_responds();
-            }
             (0, _) => (Health::Unavailable, "No server is known to serve."),
             _ if self.members.iter().all(is_standalone) => {
                 (Health::Healthy, "The server is standalone, and serves.")
@@ -219,10 +222,6 @@ pub fn latency(us: u64) -> String {
         10_000..1_000_000 => format!("{} ms", us / 1000),
         _ => format!("{:.1} s", us as f64 / 1e6),
     }
-}
-
-fn nobody_responds() -> (Health, String) {
-    (Health::Unavailable, "No server responds.".to_owned())
 }
 
 /// What is wrong with a member that takes part in the quorum.

@@ -69,7 +69,7 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
     }
     if !membership.is_voter(id) {
         // A member that serves has its settings.
-        if !ensemble.serves(id) {
+        if !ensemble.survey.serves(id) {
             let settings = template.zoo_cfg(id, &membership, remote.digest_credentials());
             let json = json!({ "id": id, "settings": settings });
             remote.output.print(&settings, &json)?;
@@ -232,7 +232,7 @@ fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) ->
         if was_serving && member.is_some_and(has_caught_up) {
             return Ok(());
         }
-        was_serving = ensemble.serves(id);
+        was_serving = ensemble.survey.serves(id);
         let state = match member.map(|member| &member.report) {
             Some(Ok(_)) if was_serving => "is catching up".to_owned(),
             Some(Ok(report)) if report.state == report::ServerState::Syncing => {
@@ -293,7 +293,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     ensemble.refresh();
     ensemble.retry(|ensemble| {
         let report = ensemble.report(id);
-        if ensemble.serves(id)
+        if ensemble.survey.serves(id)
             && report.is_some_and(|report| report.role != Some(report::Role::Observer))
         {
             Ok(())

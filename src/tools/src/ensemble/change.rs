@@ -38,8 +38,10 @@ pub(super) struct Ensemble<'a> {
 impl<'a> Ensemble<'a> {
     pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
-        let mut reports = survey.members.iter().flat_map(|member| &member.report);
-        if reports.any(|report| report.role == Some(Role::Standalone)) {
+        if survey
+            .reports()
+            .any(|report| report.role == Some(Role::Standalone))
+        {
             bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
         }
         if survey.leader().is_none() {
@@ -95,10 +97,6 @@ impl<'a> Ensemble<'a> {
         }
     }
 
-    pub(super) fn serves(&self, id: ServerId) -> bool {
-        self.survey.member(id).is_some_and(Member::is_in_quorum)
-    }
-
     /// Makes lag visible, which takes two surveys. Even an idle ensemble has a recent transaction for that: the session
     /// that [`Ensemble::find`] has opened.
     pub(super) fn measure_lag(&mut self) {
@@ -131,8 +129,7 @@ impl<'a> Ensemble<'a> {
     /// Prefers the members that the operator has named, and then voters: a new member may lack the super user's digest.
     fn addresses(&self, matches: impl Fn(&Member) -> bool) -> Vec<Address> {
         let given = self.remote.addresses();
-        let members = self.survey.members.iter();
-        let members = members.filter(|member| member.is_in_quorum() && matches(member));
+        let members = self.survey.serving().filter(|member| matches(member));
         let ranked = members.filter_map(|member| {
             let address = member.address.clone()?;
             Some(((given.contains(&address), member.is_voter), address))
@@ -189,12 +186,10 @@ impl<'a> Ensemble<'a> {
 
     /// A member without `reconfigEnabled` would ignore a change, and go on counting the old voters.
     pub(super) fn check_reconfig_enabled(&self, except: Option<ServerId>) -> Result<(), Failure> {
-        let is_off = |member: &Member| {
-            let report = member.report.as_ref();
-            member.id != except
-                && report.is_ok_and(|report| report.member.reconfig_enabled == Some(false))
+        let is_off = |report: &Report| {
+            report.member.id != except && report.member.reconfig_enabled == Some(false)
         };
-        if self.survey.members.iter().any(is_off) {
+        if self.survey.reports().any(is_off) {
             return Err(Failure::Final(enable_reconfig::instruct(self)));
         }
         Ok(())

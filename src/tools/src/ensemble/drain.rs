@@ -59,7 +59,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
             "server {id} is a Java server, which cannot be drained: stop it while `ferrokeeper ensemble` says HEALTHY"
         );
     }
-    if !ensemble.serves(id) {
+    if !ensemble.survey.serves(id) {
         bail!("server {id} does not serve clients: `ferrokeeper ensemble` shows why");
     }
     if arguments.undo {
@@ -212,9 +212,12 @@ fn report(
     leader: Option<ServerId>,
     counts: DrainResponse,
 ) -> Result<()> {
-    let closed = counts.closed;
-    let closed_local = counts.closed_local;
-    let returned = counts.returned;
+    let DrainResponse {
+        closed,
+        closed_local,
+        returned,
+        ..
+    } = counts;
     let mut text = leader.map_or_else(String::new, |leader| {
         format!("server {leader} is the leader\n")
     });

@@ -235,8 +235,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         .members
         .iter()
         .any(|member| reconfig_of(member) == Some(true));
-    let is_nobody_known =
-        survey.membership.is_none() && survey.members.iter().all(|member| member.report.is_err());
+    let is_nobody_known = survey.membership.is_none() && survey.reports().next().is_none();
     for member in &survey.members {
         match &member.report {
             Err(why) => add("warning", member.name(), why.to_string()),

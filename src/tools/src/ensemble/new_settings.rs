@@ -42,11 +42,7 @@ impl Template {
     /// Asks a serving member other than the new one, and prefers a Ferrokeeper voter.
     pub(super) fn fetch(ensemble: &Ensemble<'_>, new: ServerId) -> Result<Template, Failure> {
         let (_, membership) = ensemble.configuration()?;
-        let members = ensemble
-            .survey
-            .members
-            .iter()
-            .filter(|member| member.is_in_quorum());
+        let members = ensemble.survey.serving();
         let listed =
             members.filter_map(|member| Some((member, membership.servers.get(&member.id?)?)));
         let best = listed
