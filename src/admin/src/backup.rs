@@ -2,19 +2,20 @@
 //! `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Seek, SeekFrom};
-use std::path::PathBuf;
+use std::io;
+use std::io::{BufWriter, Seek};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use checkpoint::Checkpoints;
+use config::Config;
 use datatree::tree::Tree;
 use net::http::Body;
 use pipeline::Pipeline;
 use storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use storage::{StateStore, StateView, StorageConfig};
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::restore::restore;
 
@@ -28,14 +29,9 @@ pub struct Backup {
     pub checkpoints: Arc<Checkpoints>,
     pub state: Arc<StateStore>,
     pub storage: StorageConfig,
-    /// A member of an ensemble must not replace the tree.
-    pub is_member: bool,
-    /// Holds snapshots during download.
-    pub dir: PathBuf,
-    pub limits: Limits,
-    pub extended_types: bool,
-    pub has_digest: bool,
-    pub is_busy: AtomicBool,
+    pub config: Config,
+    /// Allows only one snapshot or restore at a time.
+    pub busy: Mutex<()>,
 }
 
 pub(crate) struct Taken {
@@ -46,23 +42,11 @@ pub(crate) struct Taken {
     pub file: Option<File>,
 }
 
-/// Guard that allows only one snapshot or restore at a time.
-struct BusyGuard<'a>(&'a AtomicBool);
-
-impl Drop for BusyGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
-    }
-}
-
 impl Backup {
-    fn begin(&self) -> io::Result<BusyGuard<'_>> {
-        if self.is_busy.swap(true, Ordering::AcqRel) {
-            return Err(io::Error::other(
-                "another snapshot or restore is in progress",
-            ));
-        }
-        Ok(BusyGuard(&self.is_busy))
+    fn begin(&self) -> io::Result<MutexGuard<'_, ()>> {
+        self.busy
+            .try_lock()
+            .map_err(|_| io::Error::other("another snapshot or restore is in progress"))
     }
 
     /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in `version-2`. Blocks.
@@ -107,7 +91,8 @@ impl Backup {
         let tables = StateView::file_count(&self.storage);
         net::descriptors::check_for_files(tables)?;
         let path = self
-            .dir
+            .config
+            .data_dir
             .join(format!("snapshot-{}.tmp", std::process::id()));
         let file = OpenOptions::new()
             .read(true)
@@ -124,7 +109,7 @@ impl Backup {
         let (zxid, file) = writer.finish()?;
         let mut file = file.into_inner()?;
         let bytes = file.stream_position()?;
-        file.seek(SeekFrom::Start(0))?;
+        file.rewind()?;
         Ok(Taken {
             zxid,
             nodes,
@@ -135,7 +120,7 @@ impl Backup {
 
     /// The reason why this server cannot restore a snapshot, if any.
     pub fn refuses(&self) -> Option<&'static str> {
-        self.is_member.then_some(
+        self.config.is_distributed().then_some(
             "a snapshot cannot be restored on a single member of an ensemble: stop all members, replace the files \
              in version-2 with the snapshot on each, and start them",
         )
@@ -151,13 +136,14 @@ impl Backup {
         authorized: impl Future<Output = Result<(), Denied>>,
     ) -> io::Result<Result<Zxid, Denied>> {
         let _busy = self.begin()?;
-        let tree = Tree::bare(self.extended_types);
-        let tree = if self.has_digest {
+        let tree = Tree::bare(self.config.extended_types_enabled);
+        let tree = if self.config.tree_digest_enabled {
             tree
         } else {
             tree.without_digest()
         };
-        let mut reader = SnapshotReader::file(tree, self.limits);
+        let field_bytes_max = self.config.field_bytes_max();
+        let mut reader = SnapshotReader::file(tree, Limits { field_bytes_max });
         let account = &self.pipeline.context().settings.memory.tree;
         while let Some(chunk) = body.next().await? {
             reader.push(&chunk).map_err(io::Error::other)?;
@@ -179,9 +165,7 @@ impl Backup {
             restore(&pipeline, snapshot.tree, state).map_err(io::Error::other)?;
             Ok(Ok(zxid))
         };
-        tokio::task::spawn_blocking(put)
-            .await
-            .map_err(io::Error::other)?
+        tokio::task::spawn_blocking(put).await?
     }
 }
 

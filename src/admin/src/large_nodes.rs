@@ -22,12 +22,13 @@ const NAMED_IN_ALARM_MAX: usize = 5;
 /// The counter at which the alarm begins: half of its range, which leaves the operator as much time as the first half took.
 const COUNTER_HIGH: i32 = 1 << 30;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct LargeNode {
     pub path: String,
     /// Approximate size of the response.
     pub bytes: usize,
     /// True if the child list is large, false if the data is.
+    #[serde(rename = "children")]
     pub has_long_list: bool,
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use config::Config;
 use pipeline::testing::Rig;
 use storage::StorageConfig;
-use storage::snapshot::Limits;
 
 use crate::{Backup, Status};
 
@@ -37,14 +36,8 @@ pub(crate) fn status_of(rig: &Rig, dir: &Path, settings: &str) -> Status {
         checkpoints: checkpoint::channel().0,
         state: store.state.into(),
         storage,
-        is_member: true,
-        dir: dir.to_owned(),
-        limits: Limits {
-            field_bytes_max: config.field_bytes_max(),
-        },
-        extended_types: false,
-        has_digest: false,
-        is_busy: false.into(),
+        config: config.clone(),
+        busy: Default::default(),
     };
     Status::new(&config, backup, None, store.log.handle())
 }

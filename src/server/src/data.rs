@@ -1,7 +1,6 @@
 //! Opens the stores, loads the tree from them, and builds the pipeline around that tree.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use admin::Backup;
@@ -112,14 +111,8 @@ pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, writers: &Writer
         state: writers.state.clone(),
         checkpoints: writers.checkpoints.clone(),
         storage: storage_config(config),
-        is_member: config.is_distributed(),
-        dir: config.data_dir.clone(),
-        limits: Limits {
-            field_bytes_max: config.field_bytes_max(),
-        },
-        extended_types: config.extended_types_enabled,
-        has_digest: config.tree_digest_enabled,
-        is_busy: AtomicBool::new(false),
+        config: config.clone(),
+        busy: Default::default(),
     }
 }
 

@@ -118,22 +118,11 @@ impl AdminServer {
 
     async fn route(&self, request: &HttpRequest, body: &mut Body<'_>) -> Response {
         let head = &request.head;
-        let probe = match &*head.path {
-            "/live" => Some((true, "live")),
-            "/ready" => Some(self.readiness()),
-            _ => None,
-        };
-        if let Some((good, word)) = probe {
-            return if head.is_get() {
-                let status = if good {
-                    StatusCode::OK
-                } else {
-                    StatusCode::SERVICE_UNAVAILABLE
-                };
-                Response::new(status, TEXT, format!("{word}\n"))
-            } else {
-                Response::not_allowed("GET, HEAD")
-            };
+        match &*head.path {
+            "/live" | "/ready" if !head.is_get() => return Response::not_allowed("GET, HEAD"),
+            "/live" => return Response::new(StatusCode::OK, TEXT, "live\n"),
+            "/ready" => return self.readiness(),
+            _ => {}
         }
         if !self.hosts.allow(request) {
             let remote = request.remote;
@@ -160,27 +149,18 @@ impl AdminServer {
 
     /// Whether this server should get clients. Alarms do not count: all members may share a full disk or a full
     /// memory, and deletes must still arrive.
-    fn readiness(&self) -> (bool, &'static str) {
-        match self.status.role() {
-            None if self
-                .status
-                .context
-                .alarms
-                .is_raised(AlarmKind::Synchronising) =>
-            {
-                (false, "synchronising")
-            }
-            None => (false, "not serving"),
-            Some(_) if !self.status.context.serves_clients() => {
-                (false, "leads, and serves no clients")
-            }
-            Some(Role::ReadOnly) => (false, "read-only"),
-            Some(_) if self.status.connections.drain.is_on() => (false, "drained"),
-            Some(_) if self.status.context.alarms.is_raised(AlarmKind::NotAMember) => {
-                (false, "not a member")
-            }
-            Some(_) => (true, "ready"),
-        }
+    fn readiness(&self) -> Response {
+        let context = &self.status.context;
+        let why = match self.status.role() {
+            None if context.alarms.is_raised(AlarmKind::Synchronising) => "synchronising",
+            None => "not serving",
+            Some(_) if !context.serves_clients() => "leads, and serves no clients",
+            Some(Role::ReadOnly) => "read-only",
+            Some(_) if self.status.connections.drain.is_on() => "drained",
+            Some(_) if context.alarms.is_raised(AlarmKind::NotAMember) => "not a member",
+            Some(_) => return Response::new(StatusCode::OK, TEXT, "ready\n"),
+        };
+        Response::new(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n"))
     }
 
     async fn command(&self, name: &str, request: &HttpRequest, body: &mut Body<'_>) -> Response {

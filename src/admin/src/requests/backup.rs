@@ -175,9 +175,9 @@ fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
         applied,
         has_digest: digest.is_some(),
         digest: digest.unwrap_or(0) as i64,
-        is_member: data.is_member,
-        extended_types: data.extended_types,
-        field_bytes_max: data.limits.field_bytes_max as i64,
+        is_member: data.config.is_distributed(),
+        extended_types: data.config.extended_types_enabled,
+        field_bytes_max: data.config.field_bytes_max() as i64,
     })
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use connection::Connections;
 use connection::client::{ClientState, Phase};
 use connection::drain::DrainClass;
-use context::Context;
 use pipeline::AdminRequest;
 use proto::additions::admin::AdminError;
 use proto::additions::drain::{DrainRequest, DrainResponse, RebalanceRequest, RebalanceResponse};
@@ -16,39 +15,32 @@ use telemetry::client_log::ConnectionState;
 use telemetry::events::ServerEvent;
 
 use crate::access::who;
+use crate::status::Status;
 
-pub(super) fn execute(
-    context: &Context,
-    connections: &Connections,
-    request: &AdminRequest,
-) -> Result<Vec<u8>, AdminError> {
+pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     let DrainRequest {
         is_drained,
         close_max,
     } = jute::from_slice(&request.body)?;
-    if set_drained(connections, is_drained) {
+    if set_drained(&status.connections, is_drained) {
         let event = if is_drained {
             ServerEvent::Drained
         } else {
             ServerEvent::Undrained
         };
         tracing::info!("this server {event}, on request of {}", who(request));
-        context.events.record(event);
+        status.context.events.record(event);
     }
     let counts = if is_drained {
-        shed_clients(connections, close_max)
+        shed_clients(&status.connections, close_max)
     } else {
         DrainResponse::default()
     };
     Ok(jute::to_vec(&counts)?)
 }
 
-pub(super) fn rebalance(
-    context: &Context,
-    connections: &Connections,
-    request: &AdminRequest,
-) -> Result<Vec<u8>, AdminError> {
-    let counts = close_surplus(context, connections, jute::from_slice(&request.body)?);
+pub(super) fn rebalance(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
+    let counts = close_surplus(status, jute::from_slice(&request.body)?);
     if counts.closed > 0 {
         tracing::info!(
             "rebalancing: disconnected {} clients, on request of {}",
@@ -109,14 +101,10 @@ fn shed_clients(connections: &Connections, close_max: i32) -> DrainResponse {
 ///
 /// Owners of ephemeral nodes go last, and otherwise the newest connections first. So a client that comes from another
 /// full member moves on, and few clients are disturbed.
-fn close_surplus(
-    context: &Context,
-    connections: &Connections,
-    request: RebalanceRequest,
-) -> RebalanceResponse {
+fn close_surplus(status: &Status, request: RebalanceRequest) -> RebalanceResponse {
     let mut counts = RebalanceResponse::default();
     let mut movable = Vec::new();
-    for client in connections.all() {
+    for client in status.connections.all() {
         let state = client.state();
         let is_connected = state.phase == Phase::Established && state.takes_requests();
         let class = state.drain_class;
@@ -126,7 +114,8 @@ fn close_surplus(
         drop(state);
         counts.clients += i32::from(class != DrainClass::Tool);
         counts.returned += i32::from(class == DrainClass::Returned);
-        let is_owner = context
+        let is_owner = status
+            .context
             .tree
             .read()
             .ephemerals_of(session.id)
@@ -141,7 +130,7 @@ fn close_surplus(
         }
     }
     movable.sort_unstable_by_key(|(is_owner, _, client)| (*is_owner, Reverse(client.id)));
-    let until = context.now() + RETURN_TIMEOUT;
+    let until = status.context.now() + RETURN_TIMEOUT;
     for (_, session, client) in movable {
         if counts.clients <= request.clients_max {
             break;
@@ -151,7 +140,7 @@ fn close_surplus(
         let mut state = client.state();
         if state.takes_requests() {
             counts.closed += 1;
-            connections.drain.send_away(session, until);
+            status.connections.drain.send_away(session, until);
             shed(&mut state);
             drop(state);
             client.wake();

@@ -115,8 +115,8 @@ fn execute(
             let response = answer(status, query, &request.ids).map_err(AdminError::Refused)?;
             Ok(response.to_string().into())
         }
-        AdminCommand::REBALANCE => drain::rebalance(&status.context, &status.connections, request),
-        AdminCommand::DRAIN => drain::execute(&status.context, &status.connections, request),
+        AdminCommand::REBALANCE => drain::rebalance(status, request),
+        AdminCommand::DRAIN => drain::execute(status, request),
         AdminCommand::SETTINGS => Ok(status.config.source.redacted_text().into_bytes()),
         AdminCommand::LOG_LEVEL => log_level::execute(request),
         command if KILL_STEPS.contains(&command) => kill::execute(&status.pipeline, request),

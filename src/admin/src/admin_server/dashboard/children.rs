@@ -2,7 +2,6 @@
 //! keeps the smallest names. A write waits for at most one chunk.
 
 use std::io;
-use std::net::IpAddr;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +11,6 @@ use base::time_slice::TimeSlice;
 use context::Context;
 use datatree::tree::first_names::FirstNames;
 use datatree::tree::{Node, NodeId, Tree, path};
-use net::fair_semaphore::FairSemaphore;
 use serde_json::{Value, json};
 
 use super::view_request::ViewRequest;
@@ -48,12 +46,10 @@ impl Search {
 
 /// The first children after the name `after` whose names contain `find`. A long scan releases and reacquires the permit
 /// many times.
-pub(super) async fn children(
-    asked: ViewRequest,
-    pool: &FairSemaphore,
-    remote: IpAddr,
-) -> io::Result<Value> {
+pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
     let asked = Arc::new(asked);
+    let pool = &asked.status.pools.expensive;
+    let remote = asked.viewer.remote;
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
     for _ in 0..LOOKS_MAX {
         let mut search = Search::new(limit);

@@ -7,12 +7,10 @@ use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use base::time::WallTime;
-use connection::Connections;
-use context::Context;
 use serde_json::{Value, json};
 use telemetry::metrics::Recent;
 
-use crate::clients::RecentRequests;
+use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
 /// Ten minutes of history. The oldest sample is evicted.
@@ -47,13 +45,8 @@ struct Ring {
 
 impl History {
     /// Takes samples until the server stops.
-    pub(crate) async fn record(
-        &self,
-        context: &Context,
-        connections: &Connections,
-        lately: &RecentRequests,
-    ) {
-        let stats = &context.stats;
+    pub(crate) async fn record(&self, status: &Status) {
+        let stats = &status.context.stats;
         let stages = [&stats.stages.read, &stats.stages.write, &stats.stages.sync];
         let mut stages = stages.map(|stage| (stage, Recent::default()));
         let counters = || {
@@ -68,10 +61,10 @@ impl History {
             // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
-            lately.beat(connections);
+            status.recent_requests.beat(&status.connections);
             before = now;
-            let outstanding = connections.limits.admission.requests() as i64;
-            let connections = connections.count() as i64;
+            let outstanding = status.connections.limits.admission.requests() as i64;
+            let connections = status.connections.count() as i64;
             let mut sample = vec![
                 WallTime::now().as_millis(),
                 requests,

@@ -99,15 +99,7 @@ impl Dashboard {
             history: Default::default(),
         });
         let own = dashboard.clone();
-        tokio::spawn(async move {
-            own.history
-                .record(
-                    &own.status.context,
-                    &own.status.connections,
-                    &own.status.recent_requests,
-                )
-                .await
-        });
+        tokio::spawn(async move { own.history.record(&own.status).await });
         dashboard
     }
 
@@ -205,8 +197,7 @@ impl Dashboard {
     /// Also serves the AdminServer's `children` command.
     pub(crate) async fn children(&self, request: &HttpRequest) -> Result<Value, auth::Denied> {
         let asked = ViewRequest::new(&self.status, request)?;
-        let pool = &self.status.pools.expensive;
-        let listed = children::children(asked, pool, request.remote.ip()).await;
+        let listed = children::children(asked).await;
         Ok(listed.unwrap_or_else(|_| error("cannot list the children")))
     }
 }
@@ -289,13 +280,6 @@ fn hot(asked: &ViewRequest) -> Value {
     let shown = found.take(HOT_PATHS_MAX);
     let long = asked.status.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));
-    let long = long.map(|one| {
-        json!({
-            "path": one.path,
-            "bytes": one.bytes,
-            "children": one.has_long_list,
-        })
-    });
     json!({
         "shows_paths": true,
         "paths": shown.collect::<Vec<_>>(),
