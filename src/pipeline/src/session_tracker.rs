@@ -1,7 +1,6 @@
 //! Touches and expires sessions, as [`Liveness`] and [`leases`] decide. Corresponds to Java's `SessionTrackerImpl`.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
@@ -238,7 +237,6 @@ impl SessionTracker<'_> {
             session.timeout().as_millis()
         );
         let stats = &self.0.context.stats;
-        stats.expired.fetch_add(1, Ordering::Relaxed);
         stats.metrics.stale_sessions_expired.increment();
     }
 }

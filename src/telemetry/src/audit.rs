@@ -7,11 +7,12 @@ use std::sync::OnceLock;
 /// The name of Java's logger, which log pipelines filter on.
 const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Success,
-    Failure,
-    Invoked,
+base::named_enum! {
+    pub enum Outcome {
+        Success = "success",
+        Failure = "failure",
+        Invoked = "invoked",
+    }
 }
 
 /// One line of the audit log.
@@ -30,11 +31,7 @@ pub fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> AuditRecord 
         text.extend(value.chars().map(|c| if c.is_control() { '?' } else { c }));
         text.push('\t');
     }
-    text.push_str(match outcome {
-        Outcome::Success => "result=success",
-        Outcome::Failure => "result=failure",
-        Outcome::Invoked => "result=invoked",
-    });
+    let _ = write!(text, "result={outcome}");
     AuditRecord { text, outcome }
 }
 

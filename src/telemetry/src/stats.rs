@@ -20,7 +20,6 @@ pub struct Stats {
     pub handshakes: AtomicU64,
     pub non_mtls_local: AtomicU64,
     pub non_mtls_remote: AtomicU64,
-    pub expired: AtomicU64,
     /// Self-repairs of this data directory, including those of earlier processes.
     pub repairs: AtomicU64,
     /// Since this member began to lead.

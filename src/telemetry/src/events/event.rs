@@ -78,28 +78,22 @@ base::named_enum! {
     }
 }
 
-/// A group of events, for filters and for the dashboard's colours.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum EventKind {
-    Start,
-    Pause,
-    DiskStall,
-    NoLeader,
-    /// An epoch has begun. A member that merely loses its leader cannot know whether the others have too.
-    Election,
-    Join,
-    Departure,
-    Reconfiguration,
-    Maintenance,
-    Critical,
-    Warning,
-    Resolved,
-}
-
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
+base::named_enum! {
+    /// A group of events, for filters and for the dashboard's colours.
+    pub enum EventKind {
+        Start = "start",
+        Pause = "pause",
+        DiskStall = "disk_stall",
+        NoLeader = "no_leader",
+        /// An epoch has begun. A member that merely loses its leader cannot know whether the others have too.
+        Election = "election",
+        Join = "join",
+        Departure = "departure",
+        Reconfiguration = "reconfiguration",
+        Maintenance = "maintenance",
+        Critical = "critical",
+        Warning = "warning",
+        Resolved = "resolved",
     }
 }
 

@@ -48,7 +48,10 @@ pub fn begin(level: &str, shape: LogFormat) {
     let wanted = std::env::var("RUST_LOG").ok();
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
     let lines = tracing_subscriber::fmt::layer()
-        .event_format(Lines::new(shape))
+        .event_format(Lines {
+            shape,
+            flood: Default::default(),
+        })
         .with_writer(|| LogOutput);
     let targets = wanted.or_else(|| level.parse().ok()).unwrap_or_default();
     tracing_subscriber::registry()
@@ -150,15 +153,6 @@ const AUDIT_TARGET_PREFIX: &str = "org.apache.";
 struct Lines {
     shape: LogFormat,
     flood: parking_lot::Mutex<CallSiteLimiter<Identifier>>,
-}
-
-impl Lines {
-    fn new(shape: LogFormat) -> Lines {
-        Lines {
-            shape,
-            flood: Default::default(),
-        }
-    }
 }
 
 impl<S, N> FormatEvent<S, N> for Lines

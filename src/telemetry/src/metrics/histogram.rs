@@ -22,7 +22,7 @@ const BUCKETS: usize = EXACT + (BITS_MAX - EXACT_BITS) as usize * PER_POWER;
 /// A summary with percentiles.
 #[derive(Default)]
 pub struct DetailedSummary {
-    summary: Summary,
+    pub(super) summary: Summary,
     // Allocated lazily, because most of a server's summaries are never used.
     buckets: [OnceLock<Box<[AtomicU64]>>; CELLS],
 }
@@ -60,9 +60,7 @@ impl DetailedSummary {
     /// For each fraction, the smallest value that is at least as large as that fraction of the recorded values; 0 if
     /// nothing was recorded.
     pub fn percentiles<const N: usize>(&self, fractions: [f64; N]) -> [i64; N] {
-        let counts = self.counts();
-        let max = self.totals().max;
-        fractions.map(|fraction| percentile(&counts, max, fraction).unwrap_or(0))
+        Recent::default().percentiles(self, fractions)
     }
 
     /// Cumulative counts: for each limit, the number of values at or below it. The limits must be ascending.
@@ -78,11 +76,6 @@ impl DetailedSummary {
                 cell.store(0, Relaxed);
             }
         }
-    }
-
-    /// Writes the summary without percentiles.
-    pub(super) fn dump_plain(&self, name: &str, sink: &mut Sink<'_>) {
-        self.summary.dump(name, sink);
     }
 
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {

@@ -42,68 +42,67 @@ pub enum Value {
 pub type Sink<'a> = dyn FnMut(&str, Value) + 'a;
 
 macro_rules! metrics {
-    (
-        counters { $($counter:ident,)* }
-        summaries { $($summary:ident,)* }
-        detailed_summaries { $($detailed:ident,)* }
-        counter_sets { $($counter_set:ident,)* }
-        summary_sets { $($summary_set:ident,)* }
-        summary_sets_of_learners { $($of_learners:ident,)* }
-        detailed_sets_of_learners { $($detailed_of_learners:ident,)* }
-    ) => {
+    ($($kind:ident: $type:ty { $($name:ident,)* })*) => {
         /// All metrics of a server. Each field is named after its metric.
         #[derive(Default)]
         pub struct Metrics {
-            $(pub $counter: Counter,)*
-            $(pub $summary: DetailedSummary,)*
-            $(pub $detailed: DetailedSummary,)*
-            $(pub $counter_set: CounterSet,)*
-            $(pub $summary_set: SummarySet,)*
-            $(pub $of_learners: SummarySet,)*
-            $(pub $detailed_of_learners: DetailedSummarySet,)*
+            $($(pub $name: $type,)*)*
+        }
+
+        /// One metric. Its kind decides how it is written.
+        enum Metric<'a> {
+            $($kind(&'a $type),)*
         }
 
         impl Metrics {
-            /// Passes every value to `sink`, in the form of `mntr`.
-            pub fn dump(&self, sink: &mut Sink<'_>) {
-                $(sink(stringify!($counter), Value::Int(self.$counter.get() as i64));)*
-                $(self.$counter_set.dump(stringify!($counter_set), sink);)*
-                $(self.$summary.dump_plain(stringify!($summary), sink);)*
-                $(self.$detailed.dump(stringify!($detailed), sink);)*
-                $(self.$summary_set.dump(stringify!($summary_set), sink);)*
-                $(self.$of_learners.dump(stringify!($of_learners), sink);)*
-                $(self.$detailed_of_learners.dump(stringify!($detailed_of_learners), sink);)*
-            }
-
-            /// Appends every metric in Prometheus format. Quantiles cover the time span of `windows`.
-            pub fn expose(&self, windows: &mut Windows, out: &mut Exposition) {
-                $(out.counter(stringify!($counter), self.$counter.get());)*
-                $(self.$counter_set.expose(stringify!($counter_set), out);)*
-                $(windows.expose(stringify!($summary), &self.$summary, &MEDIAN, out);)*
-                $(windows.expose(stringify!($detailed), &self.$detailed, &DETAILED_QUANTILES, out);)*
-                $(self.$summary_set.expose(stringify!($summary_set), Some(SYSTEM_NAMESPACE), out);)*
-                $(self.$of_learners.expose(stringify!($of_learners), None, out);)*
-                $(self.$detailed_of_learners.expose(
-                    stringify!($detailed_of_learners), windows, &DETAILED_QUANTILES, out);)*
+            fn all(&self) -> Vec<(&'static str, Metric<'_>)> {
+                vec![$($((stringify!($name), Metric::$kind(&self.$name)),)*)*]
             }
 
             /// Zeroes all metrics, for `srst`. Values recorded concurrently may be lost.
             pub fn reset(&self) {
-                $(self.$counter.reset();)*
-                $(self.$counter_set.reset();)*
-                $(self.$summary.reset();)*
-                $(self.$detailed.reset();)*
-                $(self.$summary_set.reset();)*
-                $(self.$of_learners.reset();)*
-                $(self.$detailed_of_learners.reset();)*
+                $($(self.$name.reset();)*)*
             }
         }
     };
 }
 
+impl Metrics {
+    /// Passes every value to `sink`, in the form of `mntr`.
+    pub fn dump(&self, sink: &mut Sink<'_>) {
+        for (name, metric) in self.all() {
+            match metric {
+                Metric::Counter(counter) => sink(name, Value::Int(counter.get() as i64)),
+                Metric::CounterSet(set) => set.dump(name, sink),
+                Metric::Plain(plain) => plain.summary.dump(name, sink),
+                Metric::Detailed(summary) => summary.dump(name, sink),
+                Metric::ByNamespace(set) | Metric::ByLearner(set) => set.dump(name, sink),
+                Metric::DetailedByLearner(set) => set.dump(name, sink),
+            }
+        }
+    }
+
+    /// Appends every metric in Prometheus format. Quantiles cover the time span of `windows`.
+    pub fn expose(&self, windows: &mut Windows, out: &mut Exposition) {
+        for (name, metric) in self.all() {
+            match metric {
+                Metric::Counter(counter) => out.counter(name, counter.get()),
+                Metric::CounterSet(set) => set.expose(name, out),
+                Metric::Plain(summary) => windows.expose(name, summary, &MEDIAN, out),
+                Metric::Detailed(summary) => {
+                    windows.expose(name, summary, &DETAILED_QUANTILES, out)
+                }
+                Metric::ByNamespace(set) => set.expose(name, Some(SYSTEM_NAMESPACE), out),
+                Metric::ByLearner(set) => set.expose(name, None, out),
+                Metric::DetailedByLearner(set) => set.expose(name, windows, out),
+            }
+        }
+    }
+}
+
 // Times are in milliseconds.
 metrics! {
-    counters {
+    Counter: Counter {
         add_dead_watcher_stall_time,
         bytes_received_count,
         cnxn_closed_without_zk_server_running,
@@ -186,7 +185,10 @@ metrics! {
         unsuccessful_handshake,
         watch_bytes,
     }
-    summaries {
+    CounterSet: CounterSet {
+        quota_exceeded_error_per_namespace,
+    }
+    Plain: DetailedSummary {
         commit_commit_proc_req_queued,
         commit_process_time,
         concurrent_request_processing_in_commit_processor,
@@ -231,7 +233,7 @@ metrics! {
         write_commit_proc_issued,
         write_commit_proc_req_queued,
     }
-    detailed_summaries {
+    Detailed: DetailedSummary {
         close_session_prep_time,
         commit_propagation_latency,
         dead_watchers_cleaner_latency,
@@ -256,17 +258,14 @@ metrics! {
         write_commitproc_time_ms,
         write_final_proc_time_ms,
     }
-    counter_sets {
-        quota_exceeded_error_per_namespace,
-    }
-    summary_sets {
+    ByNamespace: SummarySet {
         read_per_namespace,
         write_per_namespace,
     }
-    summary_sets_of_learners {
+    ByLearner: SummarySet {
         learner_handler_qp_size,
     }
-    detailed_sets_of_learners {
+    DetailedByLearner: DetailedSummarySet {
         ack_latency,
         learner_handler_qp_time_ms,
     }

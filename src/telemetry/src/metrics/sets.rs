@@ -12,7 +12,7 @@ use super::cells::Summary;
 use super::histogram::DetailedSummary;
 use super::windows::Windows;
 use super::{Sink, Value};
-use crate::prometheus::{Exposition, Kind};
+use crate::prometheus::{DETAILED_QUANTILES, Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
@@ -169,16 +169,10 @@ impl DetailedSummarySet {
         }
     }
 
-    pub(super) fn expose(
-        &self,
-        name: &'static str,
-        windows: &mut Windows,
-        quantiles: &[(&str, f64)],
-        out: &mut Exposition,
-    ) {
+    pub(super) fn expose(&self, name: &'static str, windows: &mut Windows, out: &mut Exposition) {
         out.family(name, Kind::Summary);
         for (key, summary) in self.entries.read().iter() {
-            windows.expose_one((name, Some(key)), summary, quantiles, out);
+            windows.expose_one((name, Some(key)), summary, &DETAILED_QUANTILES, out);
         }
     }
 }
@@ -228,7 +222,7 @@ mod tests {
         let mut text = |sizes: &SummarySet, times: &DetailedSummarySet| {
             let mut out = Exposition::new(Vec::new(), false);
             sizes.expose("size", None, &mut out);
-            times.expose("time", &mut windows, &[("0.5", 0.5)], &mut out);
+            times.expose("time", &mut windows, &mut out);
             out.text()
         };
         assert!(!text(&sizes, &times).contains("key"));
