@@ -1,15 +1,15 @@
 //! The runtime of an I/O thread: how many threads there are, how a task yields, and when an idle thread spins.
 
 use std::cell::Cell;
-use std::future::{Future, poll_fn};
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Context;
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
 use nix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
 
 use crate::park::{ParkPolicy, SPIN_TIME};
 
@@ -27,19 +27,24 @@ pub fn count(min: usize) -> usize {
 /// Builds the single-threaded runtime of one I/O thread.
 pub fn runtime() -> io::Result<Runtime> {
     // Only the thread itself takes the lock.
-    let idle = Arc::new(Mutex::new(IdleState {
-        policy: ParkPolicy::new(Instant::now()),
-        should_spin: false,
-        spin_waker: None,
-    }));
-    let parking = idle.clone();
-    let waking = idle.clone();
+    let policy = Arc::new(Mutex::new(ParkPolicy::new(Instant::now())));
+    let should_spin = Arc::new(Notify::new());
+    let spinner = spin(policy.clone(), should_spin.clone());
+    let parking = policy.clone();
+    let begin_idle = move || {
+        if parking
+            .lock()
+            .begin_idle(Instant::now(), WORK.get(), thread_cpu)
+        {
+            should_spin.notify_one();
+        }
+    };
     let runtime = Builder::new_current_thread()
         .enable_all()
-        .on_thread_park(move || parking.lock().begin_idle())
-        .on_thread_unpark(move || waking.lock().policy.end_idle(Instant::now()))
+        .on_thread_park(begin_idle)
+        .on_thread_unpark(move || policy.lock().end_idle(Instant::now()))
         .build()?;
-    runtime.spawn(spin(idle));
+    runtime.spawn(spinner);
     Ok(runtime)
 }
 
@@ -60,38 +65,10 @@ pub fn worked() {
     WORK.set(WORK.get() + 1);
 }
 
-/// This thread's spin-or-park state.
-struct IdleState {
-    policy: ParkPolicy,
-    /// Tells the `spin` task to spin.
-    should_spin: bool,
-    spin_waker: Option<Waker>,
-}
-
-impl IdleState {
-    fn begin_idle(&mut self) {
-        let now = Instant::now();
-        if self.policy.begin_idle(now, WORK.get(), thread_cpu) {
-            self.should_spin = true;
-            if let Some(waker) = &self.spin_waker {
-                waker.wake_by_ref();
-            }
-        }
-    }
-
-    fn poll_should_spin(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if std::mem::take(&mut self.should_spin) {
-            return Poll::Ready(());
-        }
-        self.spin_waker.get_or_insert_with(|| cx.waker().clone());
-        Poll::Pending
-    }
-}
-
 /// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
-async fn spin(idle: Arc<Mutex<IdleState>>) {
+async fn spin(policy: Arc<Mutex<ParkPolicy>>, should_spin: Arc<Notify>) {
     loop {
-        poll_fn(|cx| idle.lock().poll_should_spin(cx)).await;
+        should_spin.notified().await;
         let began = Instant::now();
         let before = WORK.get();
         let in_vain = loop {
@@ -107,7 +84,7 @@ async fn spin(idle: Arc<Mutex<IdleState>>) {
             std::thread::yield_now();
         };
         let took = began.elapsed();
-        idle.lock().policy.record_spin(took, WORK.get(), in_vain);
+        policy.lock().record_spin(took, WORK.get(), in_vain);
     }
 }
 
@@ -120,7 +97,9 @@ fn thread_cpu() -> Duration {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use std::future::poll_fn;
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Poll;
 
     use super::*;
 

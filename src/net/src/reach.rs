@@ -65,10 +65,9 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Iterates over the addresses, trying each once.
 pub(crate) struct Tries<'a, A> {
-    addresses: &'a [A],
     connect_timeout: Duration,
-    answered: Option<(usize, TcpStream)>,
-    left: std::vec::IntoIter<usize>,
+    answered: Option<(&'a A, TcpStream)>,
+    left: std::vec::IntoIter<&'a A>,
 }
 
 impl<'a, A: Address> Tries<'a, A> {
@@ -83,11 +82,9 @@ impl<'a, A: Address> Tries<'a, A> {
             Some(limit) => first_to_answer(addresses, limit).await,
             None => None,
         };
-        let first = answered.as_ref().map(|(place, _)| *place);
-        let others = (0..addresses.len()).filter(|place| Some(*place) != first);
-        let left: Vec<usize> = first.into_iter().chain(others).collect();
+        let mut left = Vec::from_iter(addresses);
+        let answered = answered.map(|(place, tcp)| (left.remove(place), tcp));
         Tries {
-            addresses,
             connect_timeout,
             answered,
             left: left.into_iter(),
@@ -96,10 +93,10 @@ impl<'a, A: Address> Tries<'a, A> {
 
     /// Returns the next address and the result of connecting to it. Call until a connection works.
     pub(crate) async fn next(&mut self) -> Option<(&'a A, io::Result<TcpStream>)> {
-        let address = self.addresses.get(self.left.next()?)?;
-        if let Some((_, tcp)) = self.answered.take() {
+        if let Some((address, tcp)) = self.answered.take() {
             return Some((address, Ok(tcp)));
         }
+        let address = self.left.next()?;
         let connected = within(self.connect_timeout, address.connect()).await;
         Some((address, connected))
     }

@@ -11,7 +11,6 @@ use proto::membership::PeerAddress;
 use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
 
 use super::peers::Tie;
 use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial};
@@ -83,14 +82,11 @@ pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
     });
 }
 
-/// Accepts connections until `stop`.
-pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<Notify>) {
+/// Accepts connections until the task is aborted.
+pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
     let mut trouble = RepeatFilter::default();
     loop {
-        let (stream, remote) = tokio::select! {
-            accepted = listener::accept(&listener, "election", &mut trouble) => accepted,
-            () = stop.notified() => return,
-        };
+        let (stream, remote) = listener::accept(&listener, "election", &mut trouble).await;
         let Some(slot) = shared.handshakes.enter(remote.ip()) else {
             continue;
         };

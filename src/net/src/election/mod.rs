@@ -30,7 +30,7 @@ use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
 use telemetry::logging::RepeatFilter;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use crate::fair_semaphore::FairSemaphore;
 use crate::peer_auth::PeerAuth;
@@ -105,8 +105,8 @@ struct Shared {
     peers: Mutex<Peers>,
     inbox: Arc<inbox::SharedInbox>,
     handshakes: Arc<ConnectionSlots>,
-    /// Stop signals for the current listeners.
-    listening: Mutex<Vec<Arc<Notify>>>,
+    /// The tasks of the current listeners.
+    listening: Mutex<JoinSet<()>>,
     about: OnceLock<Arc<About>>,
     /// Limits concurrent calls of `about`.
     answering: FairSemaphore,
@@ -218,14 +218,10 @@ impl Shared {
     /// Replaces the previous listeners.
     fn accept_on(self: &Arc<Self>, listeners: Vec<tokio::net::TcpListener>) {
         let mut listening = self.listening.lock();
-        for old in listening.drain(..) {
-            old.notify_one();
-        }
+        // Dropping the previous set aborts its tasks.
+        *listening = JoinSet::new();
         for listener in listeners {
-            let stop = Arc::new(Notify::new());
-            listening.push(stop.clone());
-            self.runtime
-                .spawn(listen::run(self.clone(), listener, stop));
+            listening.spawn_on(listen::run(self.clone(), listener), &self.runtime);
         }
     }
 
