@@ -2,8 +2,7 @@
 //! `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::io::{BufWriter, Seek};
+use std::io::{self, BufWriter, Seek};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -233,10 +233,6 @@ impl Summary {
 }
 
 impl ProcessReport {
-    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
-        self.disk_free_bytes.zip(self.disk_total_bytes)
-    }
-
     pub(crate) fn alarm_kinds(&self) -> impl Iterator<Item = AlarmKind> {
         let kinds = AlarmKind::ALL.iter().copied();
         kinds.filter(|kind| self.alarms.iter().any(|alarm| alarm.name == kind.name()))

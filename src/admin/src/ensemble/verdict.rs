@@ -182,15 +182,15 @@ impl Survey {
     fn judge_without_membership(&self) -> (Health, String) {
         let is_standalone =
             |member: &Member| member.is_in_quorum() && member.role() == Some(Role::Standalone);
-        let (health, summary) = match self.count(true) {
-            (0, _) => (Health::Unavailable, "No server is known to serve."),
-            _ if self.members.iter().all(is_standalone) => {
-                (Health::Healthy, "The server is standalone, and serves.")
-            }
-            _ => (
+        let (health, summary) = if self.serving().next().is_none() {
+            (Health::Unavailable, "No server is known to serve.")
+        } else if self.members.iter().all(is_standalone) {
+            (Health::Healthy, "The server is standalone, and serves.")
+        } else {
+            (
                 Health::Degraded,
                 "A server serves, but does not tell who the members are: give --server a member's zoo.cfg.",
-            ),
+            )
         };
         (health, summary.to_owned())
     }

@@ -122,7 +122,7 @@ impl RemoteBackups {
         let reader = status.context.user(&request.ids);
         let BackupRequest { part, from, to } = jute::from_slice(&request.body)?;
         match part {
-            Part::POSITION => Ok(jute::to_vec(&position(&status.backup, &status.log)?)?),
+            Part::POSITION => Ok(jute::to_vec(&position(status)?)?),
             Part::LOG => log_chunk(&status.log, reader, Zxid(from), Zxid(to).min(applied)),
             Part::SNAPSHOT => snapshot_chunk(self.download_of(status, request, from)?, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
@@ -161,23 +161,24 @@ impl RemoteBackups {
     }
 }
 
-fn position(data: &Backup, log: &LogHandle) -> Result<Position, AdminError> {
-    let identity = data_identity(&data.storage).map_err(refused)?;
-    let tree = data.pipeline.context().tree.read();
+fn position(status: &Status) -> Result<Position, AdminError> {
+    let identity = data_identity(&status.backup.storage).map_err(refused)?;
+    let tree = status.context.tree.read();
     let applied = tree.applied_zxid();
     let digest = tree.digest_sum();
     drop(tree);
     // A member's tree may be ahead of its log.
-    crate::backup::wait_for(|| (log.last_zxid() >= applied).then_some(())).map_err(refused)?;
+    crate::backup::wait_for(|| (status.log.last_zxid() >= applied).then_some(()))
+        .map_err(refused)?;
     Ok(Position {
         identity: identity.map_or(0, |id| id.0 as i64),
-        purged: log.purged_zxid(),
+        purged: status.log.purged_zxid(),
         applied,
         has_digest: digest.is_some(),
         digest: digest.unwrap_or(0) as i64,
-        is_member: data.config.is_distributed(),
-        extended_types: data.config.extended_types_enabled,
-        field_bytes_max: data.config.field_bytes_max() as i64,
+        is_member: status.config.is_distributed(),
+        extended_types: status.config.extended_types_enabled,
+        field_bytes_max: status.config.field_bytes_max() as i64,
     })
 }
 

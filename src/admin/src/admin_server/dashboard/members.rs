@@ -265,8 +265,9 @@ fn parse(text: &str) -> Option<Report> {
     (report.role != Some(Role::Standalone)).then_some(report)
 }
 
-/// Adds the ensemble's status to the overview. `report` is this server's.
+/// Adds the disk space and the ensemble's status to the overview. `report` is this server's.
 pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value) {
+    show_disk_space(&report, out);
     let Some(member) = &status.member else {
         return;
     };
@@ -309,16 +310,20 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
         one["alarms"] = kinds
             .map(|kind| json!({ "name": kind, "severity": kind.severity() }))
             .collect();
-        if let Some((free, total)) = report.process.disk_space() {
-            one["disk_free"] = json!(free);
-            one["disk_total"] = json!(total);
-        }
+        show_disk_space(report, &mut one);
         if let Some(url) = report.process.dashboard.as_ref().filter(|_| !view.is_self) {
             one["dashboard"] = json!(link(&view.host, url));
         }
         one
     });
     out["members"] = shown.collect();
+}
+
+fn show_disk_space(report: &Report, out: &mut Value) {
+    if let Some(free) = report.process.disk_free_bytes {
+        out["disk_free"] = json!(free);
+        out["disk_total"] = json!(report.process.disk_total_bytes);
+    }
 }
 
 fn named_version(report: &Report) -> Option<String> {
@@ -361,7 +366,13 @@ mod tests {
         );
         let report = parse(own).expect("it is an answer");
         assert_eq!(
-            (report.is_java, report.process.disk_space()),
+            (
+                report.is_java,
+                report
+                    .process
+                    .disk_free_bytes
+                    .zip(report.process.disk_total_bytes)
+            ),
             (false, Some((5, 10)))
         );
         let url = report.process.dashboard.expect("it has one");

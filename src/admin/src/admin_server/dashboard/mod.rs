@@ -243,10 +243,6 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
     }
     out["alarms"] = json!(alarms(asked));
-    if let Some((free, total)) = report.process.disk_space() {
-        out["disk_free"] = json!(free);
-        out["disk_total"] = json!(total);
-    }
     members::show(status, report, poll, &mut out);
     out
 }
