@@ -32,7 +32,6 @@ use base::locks::Mutex;
 use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
-use datatree::tree::acl::{self, AclList};
 use datatree::tree::changes::Image;
 pub use snapshots::Policy;
 use snapshots::Snapshots;
@@ -347,7 +346,7 @@ impl Checkpointer<'_> {
         }
         for (id, list) in &image.acls {
             match list {
-                Some(list) => writer.batch.put_acl(*id, &acl_bytes(list)),
+                Some(list) => writer.batch.put_acl(*id, &encoded(&&**list)),
                 None => writer.batch.delete_acl(*id),
             }
         }
@@ -564,8 +563,4 @@ impl Writer<'_> {
         }
         self.checkpoint.finish()
     }
-}
-
-fn acl_bytes(list: &AclList) -> Vec<u8> {
-    encoded(&Vec::from_iter(list.iter().map(acl::to_wire)))
 }

@@ -52,13 +52,6 @@ impl Change<'_> {
     }
 }
 
-pub fn is_membership_key(key: &str) -> bool {
-    matches!(
-        key.split_once('.'),
-        Some(("server" | "group" | "weight", _))
-    )
-}
-
 /// The voters in a request's list whose client port accepts no connection from here, each with the error.
 pub(crate) fn unreachable_voters(list: &str) -> Vec<(ServerId, io::Error)> {
     let named = Membership::part(&list.replace(',', "\n")).unwrap_or_default();

@@ -31,6 +31,7 @@ use std::time::Duration;
 use base::ids::ServerId;
 pub use diagnostics::{ConfigError, Invalid, Level, Notice};
 pub use load::{SourceFile, Sources};
+pub use membership::is_membership_key;
 use proto::four_letter::Command;
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};

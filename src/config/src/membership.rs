@@ -12,7 +12,8 @@ use crate::diagnostics::{Diagnostics, Level};
 use crate::settings::Reader;
 use crate::values;
 
-pub(crate) fn is_membership(key: &str) -> bool {
+/// Whether the key of a setting describes the members: `server.N`, `group.N` or `weight.N`.
+pub fn is_membership_key(key: &str) -> bool {
     let family = key.split_once('.').map(|(family, _)| family);
     matches!(family, Some("server" | "group" | "weight"))
 }
@@ -44,7 +45,7 @@ pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
     }
     check_groups(&membership, r);
     // Further checks would only produce misleading errors.
-    if !r.diagnostics.has_error_in(is_membership) {
+    if !r.diagnostics.has_error_in(is_membership_key) {
         check(&membership, standalone_enabled, r.diagnostics);
     }
     membership

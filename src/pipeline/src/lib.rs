@@ -92,9 +92,7 @@ use context::{Context, Settings};
 use datatree::ops::{Rules, Write, encoded};
 use datatree::tree::Tree;
 use proto::additions::admin::{AdminError, put_response};
-use storage::Log;
-use storage::LogHandle;
-use storage::StorageError;
+use storage::{Log, LogHandle, StorageError};
 
 use crate::ensemble::{Forward, Leadership, Quorum};
 pub use crate::forward::ServingPeriod;

@@ -60,58 +60,6 @@ pub struct CreateTxn<'a> {
     pub parent_c_version: i32,
 }
 
-/// A [`CreateTxn`] in logs written before 3.4. The fallback when a record does not decode in the newer format.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateTxnV0<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub data: Buffer<'a>,
-    #[serde(borrow)]
-    pub acl: Option<Vec<Acl<'a>>>,
-    pub ephemeral: bool,
-}
-
-impl<'a> From<CreateTxnV0<'a>> for CreateTxn<'a> {
-    fn from(txn: CreateTxnV0<'a>) -> Self {
-        CreateTxn {
-            path: txn.path,
-            data: txn.data,
-            acl: txn.acl,
-            ephemeral: txn.ephemeral,
-            parent_c_version: CreateTxnV0::PARENT_C_VERSION,
-        }
-    }
-}
-
-impl CreateTxnV0<'_> {
-    /// Means "increment the parent's cversion".
-    pub const PARENT_C_VERSION: i32 = -1;
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateTtlTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub data: Buffer<'a>,
-    #[serde(borrow)]
-    pub acl: Option<Vec<Acl<'a>>>,
-    pub parent_c_version: i32,
-    pub ttl: i64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateContainerTxn<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub data: Buffer<'a>,
-    #[serde(borrow)]
-    pub acl: Option<Vec<Acl<'a>>>,
-    pub parent_c_version: i32,
-}
-
 pub type DeleteTxn<'a> = PathRecord<'a>;
 
 /// `version` is the new version, not the expected one.

@@ -12,6 +12,8 @@ use base::time::WallTime;
 use clap::Args;
 use config::Config;
 use datatree::auth::acl_without_hashes;
+use datatree::ops;
+use datatree::tree::Kind;
 use jute::{Text, from_slice};
 use proto::OpCode;
 use proto::txn::*;
@@ -350,27 +352,22 @@ fn plain(op: &'static str, path: Option<&str>, detail: String) -> Change {
     }
 }
 
-fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
+fn change(op: OpCode, mut body: &[u8]) -> Result<Change, jute::Error> {
     let with_data = |op, path: Text<'_>, kind: &str, data: jute::Buffer<'_>| {
         let detail = format!("{kind}{} bytes", data.or_empty().len());
         plain(op, Some(path.or_empty()), detail)
     };
     let told = |op, path: Text<'_>, detail| plain(op, Some(path.or_empty()), detail);
     Ok(match op {
-        OpCode::CREATE | OpCode::CREATE2 => {
-            let txn = from_slice::<CreateTxn<'_>>(body)
-                .or_else(|_| from_slice::<CreateTxnV0<'_>>(body).map(Into::into))?;
-            let kind = if txn.ephemeral { "ephemeral, " } else { "" };
+        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
+            let txn = ops::create::read(op, SessionId::NONE, &mut body)?;
+            let kind = match txn.kind {
+                Kind::Persistent => "",
+                Kind::Ephemeral(_) => "ephemeral, ",
+                Kind::Container => "container, ",
+                Kind::Ttl(ttl) => &format!("ttl {} ms, ", ttl.as_millis()),
+            };
             with_data("create", txn.path, kind, txn.data)
-        }
-        OpCode::CREATE_TTL => {
-            let txn: CreateTtlTxn<'_> = from_slice(body)?;
-            let kind = format!("ttl {} ms, ", txn.ttl);
-            with_data("create", txn.path, &kind, txn.data)
-        }
-        OpCode::CREATE_CONTAINER => {
-            let txn: CreateContainerTxn<'_> = from_slice(body)?;
-            with_data("create", txn.path, "container, ", txn.data)
         }
         OpCode::DELETE => told("delete", from_slice(body)?, String::new()),
         OpCode::DELETE_CONTAINER => told("delete", from_slice(body)?, "by the server".to_owned()),

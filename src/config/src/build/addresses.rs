@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::time::millis;
 
 use crate::diagnostics::Level;
-use crate::membership::is_membership;
+use crate::membership::is_membership_key;
 use crate::settings::{INT, MILLISECONDS, POSITIVE, Reader};
 use crate::{ListenAddress, ServerLine, values};
 
@@ -105,7 +105,7 @@ pub(super) fn for_clients(
     let secure = read("secureClientPort", "secure client address", |line| {
         line.secure_client.as_ref()
     });
-    let gives_port = |key: &str| key.starts_with("clientPort") || is_membership(key);
+    let gives_port = |key: &str| key.starts_with("clientPort") || is_membership_key(key);
     let failed_port = r.diagnostics.has_error_in(gives_port);
     if plain.is_none() && secure.is_none() && !failed_port {
         let text = "clientPort is not set, and no server line gives a client port: no client can connect. \

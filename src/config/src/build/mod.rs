@@ -22,7 +22,7 @@ use proto::membership::MembershipError;
 
 use crate::diagnostics::{Diagnostics, Invalid, Level, Origin};
 use crate::load::{self, SourceFile, Sources};
-use crate::membership::{self, is_membership};
+use crate::membership::{self, is_membership_key};
 use crate::settings::{
     BYTES, COUNT, INT, NATURAL, NATURAL_LONG, POSITIVE, RawSetting, Reader, Settings,
 };
@@ -191,7 +191,7 @@ fn normalize_group_or_weight(key: &str) -> Option<String> {
 }
 
 fn forbid_static_membership(given: &[RawSetting], diagnostics: &mut Diagnostics) {
-    for RawSetting { key, origin, .. } in given.iter().filter(|line| is_membership(&line.key)) {
+    for RawSetting { key, origin, .. } in given.iter().filter(|line| is_membership_key(&line.key)) {
         let message = format!("parameter: {key} must be in a separate dynamic config file");
         diagnostics.error(origin, key, message);
     }
@@ -225,7 +225,7 @@ fn drop_superseded(
 
 fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {
     let mut lines = lines_of(file, diagnostics);
-    for line in lines.extract_if(.., |line| !is_membership(&line.key)) {
+    for line in lines.extract_if(.., |line| !is_membership_key(&line.key)) {
         let message = match line.key.as_str() {
             "version" => {
                 "dynamic file shouldn't have version inside; the version is the suffix of the file name"

@@ -4,7 +4,6 @@ use base::ids::SessionId;
 use base::time::{AsMillis, millis};
 use jute::{Buffer, Text};
 use proto::client::CreateRequest;
-use proto::txn::CreateTxnV0;
 use proto::{Acl, ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
@@ -20,6 +19,8 @@ pub(super) const FLAG_CONTAINER: i32 = 4;
 /// The TTL of a request that has none.
 pub(super) const NO_TTL: i64 = -1;
 
+/// The parent cversion of a transaction that has none. Applying increments the parent's cversion then.
+const NO_CVERSION: i32 = -1;
 /// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests meanwhile. A Java
 /// ensemble fails earlier: the transaction lists every path, and exceeds the size that the members accept.
 const EPHEMERALS_MAX: usize = 200_000;
@@ -159,26 +160,26 @@ fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
 }
 
 /// All create transactions as one type.
-pub(super) struct New<'a> {
-    path: Text<'a>,
-    data: Buffer<'a>,
+pub struct AnyCreateTxn<'a> {
+    pub path: Text<'a>,
+    pub data: Buffer<'a>,
     acl: Option<Vec<Acl<'a>>>,
-    kind: Kind,
+    pub kind: Kind,
     parent_cversion: i32,
 }
 
 /// Reads any create transaction of this session.
-pub(super) fn read<'a>(
+pub fn read<'a>(
     op: OpCode,
     session: SessionId,
     body: &mut &'a [u8],
-) -> Result<New<'a>, jute::Error> {
+) -> Result<AnyCreateTxn<'a>, jute::Error> {
     let (path, data, acl) = jute::read(body)?;
     let has_flag = matches!(op, OpCode::CREATE | OpCode::CREATE2);
     let is_ephemeral = has_flag && jute::read::<bool>(body)?;
     let parent_cversion = match jute::read(body) {
         // Logs from before 3.4 lack the trailing parent cversion.
-        Err(_) if op == OpCode::CREATE => CreateTxnV0::PARENT_C_VERSION,
+        Err(_) if op == OpCode::CREATE => NO_CVERSION,
         cversion => cversion?,
     };
     let kind = match op {
@@ -187,7 +188,7 @@ pub(super) fn read<'a>(
         _ if is_ephemeral => Kind::Ephemeral(session),
         _ => Kind::Persistent,
     };
-    Ok(New {
+    Ok(AnyCreateTxn {
         path,
         data,
         acl,

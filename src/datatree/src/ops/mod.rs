@@ -11,7 +11,7 @@ mod apply;
 mod apply_context;
 mod check_version;
 mod close_session;
-mod create;
+pub mod create;
 mod create_session;
 mod delete;
 mod early;

@@ -13,7 +13,10 @@ pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
 /// Records that are in the schema, but have no type here: they are unused, or written field by field.
-const UNUSED: [&str; 14] = [
+const UNUSED: [&str; 17] = [
+    "CreateTxnV0",
+    "CreateTTLTxn",
+    "CreateContainerTxn",
     "SetSASLRequest",
     "Create2Response",
     "SetDataResponse",

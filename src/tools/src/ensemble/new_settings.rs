@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::ServerId;
-use client::reconfig::is_membership_key;
-use config::properties;
+use config::{is_membership_key, properties};
 use datatree::auth::digest::{self, Algorithm};
 use proto::ErrorCode;
 use proto::additions::admin::{AdminCommand, AdminError};

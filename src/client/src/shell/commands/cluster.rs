@@ -1,11 +1,12 @@
 //! The `config`, `reconfig` and `version` commands.
 
 use base::ids::Zxid;
+use config::is_membership_key;
 use proto::ErrorCode;
 use serde_json::{Value, json};
 
 use super::Call;
-use crate::reconfig::{Change, is_membership_key, unreachable_voters};
+use crate::reconfig::{Change, unreachable_voters};
 use crate::shell::Failed;
 
 pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members \
