@@ -132,6 +132,17 @@ def test_names_of_zookeepers_recipes(start_server, ask, tool):
     assert lines[1].startswith("holds") and "0x" not in lines[1] and "lock-0000000000" in lines[1]
 
 
+def test_a_query_has_room_for_a_long_path_and_all_listed_sessions(start_server, ask, tool):
+    server = start_server({"maxClientCnxns": 0}, "ferrokeeper")
+    path = "/" + "a" * 4095
+    clients = [calls.Caller(server.port) for _ in range(200)]
+    clients[0].create(path)
+    for client in clients:
+        client.create(f"{path}/lock-", flags=EPHEMERAL | SEQUENTIAL)
+    assert column(ask(server, "lock", path), "session") == [hex(client.session.id) for client in clients]
+    assert tool(lambda done: "too long" in done.stderr, server, "lock", path + "a").returncode == 1
+
+
 def test_plain_ephemeral_and_its_watchers(start_server, ask, tool):
     server = start_server(kind="ferrokeeper")
     owner, rival, cache = (calls.Caller(server.port) for _ in range(3))

@@ -51,6 +51,10 @@ pub fn serve(status: &Arc<Status>) {
         let response = move || {
             let status = status.upgrade()?;
             let mut report = status.report();
+            // The texts name paths, and the asker may be unable to use the client port.
+            for alarm in &mut report.process.alarms {
+                alarm.text.clear();
+            }
             report.process.dashboard = status.dashboard.get().cloned();
             report.member.history = Some(status.member.as_ref()?.history_report());
             serde_json::to_string(&report).ok()

@@ -25,6 +25,8 @@ const SEARCH_WORK_MAX: usize = 50_000;
 /// Limits on the size of a report.
 const LOCKS_BELOW_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
+/// The longest path that can be asked for. Looking up all its ancestors takes quadratic time under the tree's lock.
+const QUERIED_PATH_BYTES_MAX: usize = 4 << 10;
 const LISTED_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 128;
 const SEQUENCE_DIGITS: usize = 10;
@@ -153,6 +155,9 @@ pub(crate) fn report(
     mut sessions: Vec<SessionId>,
     ids: &[Id],
 ) -> Result<LockReport, String> {
+    if path.len() > QUERIED_PATH_BYTES_MAX {
+        return Err("the path is too long".to_owned());
+    }
     if !path::is_valid(path) {
         return Err(format!("{path} is not a valid path"));
     }

@@ -25,9 +25,6 @@ use crate::query::Query;
 use crate::status::Status;
 use crate::{clients, lock, sessions, slow};
 
-/// Limit on a query, which is parsed before its sender is authorized.
-const QUERY_BYTES_MAX: usize = 64 << 10;
-
 const KILL_STEPS: [AdminCommand; 3] = [
     AdminCommand::REVOKE_SESSION,
     AdminCommand::DISCONNECT_SESSION,
@@ -61,7 +58,7 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
     let Some(status) = status.upgrade() else {
         return;
     };
-    let is_query = request.command == AdminCommand::QUERY && request.body.len() <= QUERY_BYTES_MAX;
+    let is_query = request.command == AdminCommand::QUERY;
     let query = is_query
         .then(|| serde_json::from_slice(&request.body).ok())
         .flatten();

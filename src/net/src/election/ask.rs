@@ -24,6 +24,9 @@ const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 /// snapshots and histories to learners.
 pub(super) const ANSWERING_MAX: usize = 1;
 
+/// Limit on the relayed responses in memory. A response can have megabytes, and its reader may never read.
+pub(super) const RELAYING_MAX: usize = 4;
+
 /// Generates this server's status text. May block.
 pub type About = dyn Fn() -> String + Send + Sync;
 
@@ -112,6 +115,7 @@ pub(super) async fn answer(
     if let Some(auth) = &shared.config.auth {
         read = auth.ask(&mut stream, read, remote).await?;
     }
+    let _permit;
     let response = match (shared.about.get().cloned(), shared.executor.get()) {
         (Some(about), _) if !is_relayed => {
             shared.answering.run(remote.ip(), move || about()).await?
@@ -120,6 +124,7 @@ pub(super) async fn answer(
             let input = (&read[..]).chain(&mut stream).take(REQUEST_BYTES_MAX);
             let mut request = String::new();
             BufReader::new(input).read_line(&mut request).await?;
+            _permit = shared.relaying.acquire().await;
             execute(request).await
         }
         _ => String::new(),

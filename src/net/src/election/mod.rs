@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 pub use ask::{About, Executor};
 use base::ids::ServerId;
@@ -110,6 +111,8 @@ struct Shared {
     about: OnceLock<Arc<About>>,
     /// Limits concurrent calls of `about`.
     answering: FairSemaphore,
+    /// Limits the relayed requests that are executed, or whose responses are unsent.
+    relaying: Semaphore,
     executor: OnceLock<Arc<Executor>>,
     /// Limits concurrent DNS lookups of host names from greetings.
     lookups: Arc<FairSemaphore>,
@@ -161,6 +164,7 @@ impl ElectionNet {
             listening: Mutex::default(),
             about: OnceLock::new(),
             answering: FairSemaphore::new(ask::ANSWERING_MAX, 0),
+            relaying: Semaphore::new(ask::RELAYING_MAX),
             executor: OnceLock::new(),
             lookups: Arc::new(FairSemaphore::new(dial::LOOKUPS_MAX, dial::LOOKUPS_MAX)),
             runtime: Handle::current(),

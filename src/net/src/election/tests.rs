@@ -393,6 +393,29 @@ async fn relayed_request_is_executed_by_the_other_member() {
 }
 
 #[tokio::test]
+async fn only_a_few_relayed_requests_are_executed_at_once() {
+    let (net, _inbox) = start(1, &membership(&ports::<1>())).await;
+    let (executed, executions) = std::sync::mpsc::channel();
+    net.execute_relayed_with(Arc::new(move |_| {
+        executed.send(()).unwrap();
+        Box::pin(std::future::pending())
+    }));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut waiting = Vec::new();
+    for _ in 0..20 {
+        let other_end = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (tcp, remote) = listener.accept().await.unwrap();
+        let stream = net.shared.config.security.accepted(tcp).await.unwrap();
+        let read = BytesMut::from_iter(proto::election::RELAY.iter().chain(b"query\n"));
+        let mut answer = Box::pin(ask::answer(&net.shared, stream, read, remote));
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(answer.as_mut().poll(&mut cx).is_pending());
+        waiting.push((other_end, answer));
+    }
+    assert_eq!(executions.try_iter().count(), ask::RELAYING_MAX);
+}
+
+#[tokio::test]
 async fn abandoned_status_queries_leave_no_work_queued() {
     let (net, _inbox) = start(1, &membership(&ports::<1>())).await;
     let answers = Arc::new(tokio::sync::Mutex::new(0));

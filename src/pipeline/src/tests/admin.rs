@@ -79,7 +79,7 @@ fn malformed_and_large_requests_are_not_submitted() {
     let (rig, bodies) = administered();
     let peer = rig.connected();
     rig.send(&peer, &bare(1, OpCode::ADMIN));
-    rig.send(&peer, &admin(2, &[0; 5000]));
+    rig.send(&peer, &admin(2, &[0; 11_000]));
     let malformed = ErrorCode::MARSHALLING_ERROR;
     let large = ErrorCode::BAD_ARGUMENTS;
     assert_eq!(rig.answers(&peer), [(1, malformed.0), (2, large.0)]);
