@@ -67,6 +67,7 @@ impl DiskSpace {
         }
     }
 
+    #[inline]
     pub(crate) fn left(&self) -> i64 {
         self.left.load(Ordering::Relaxed)
     }

@@ -41,6 +41,7 @@ impl Stats {
     }
 
     /// Records `count` responses, the slowest of which took `latency_ms`.
+    #[inline]
     pub fn answered(&self, count: u64, latency_ms: i64) {
         self.sent.add(count);
         let sum = latency_ms * count as i64;
@@ -78,6 +79,7 @@ impl Stats {
     }
 
     /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper operation.
+    #[inline]
     pub fn count_requests(&self, op: OpCode, count: u64) {
         let metrics = &self.metrics;
         let counter = match op {

@@ -147,6 +147,7 @@ pub struct Permit {
 }
 
 impl Drop for Permit {
+    #[inline]
     fn drop(&mut self) {
         let admission = &*self.admission;
         let requests = admission
