@@ -67,7 +67,6 @@ impl Meter {
             done: 0,
             latencies: Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3)?,
             errors: BTreeMap::new(),
-
             progress,
             counters: counters.collect::<Result<_>>()?,
             before: Usage::default(),
@@ -91,6 +90,9 @@ impl Meter {
 
     pub(crate) fn start(&mut self) -> Result<()> {
         self.before = self.usage()?;
+        // Sampling a JVM's many threads takes CPU time, which must not count.
+        self.before.servers = process::sum(&self.pids)?;
+        self.before.own = process::sum(&[std::process::id()])?;
         self.started_at = uptime();
         self.progress.start(self.started_at);
         self.measuring = true;

@@ -135,9 +135,9 @@ impl Numbered {
     pub(crate) fn delete(limits: &Limits, root: &str, ops: u64, data: &[u8]) -> Result<Numbered> {
         let share = ops.div_ceil(limits.connections as u64);
         let work = Numbered::prepare(limits, root, share, |o, path| wire::delete(o, 0, path))?;
-        for conn in 0..limits.connections {
-            create_all(limits, &numbered_paths(&parent(root, conn), share), data)?;
-        }
+        let paths =
+            (0..limits.connections).flat_map(|conn| numbered_paths(&parent(root, conn), share));
+        create_all(limits, &Vec::from_iter(paths), data)?;
         Ok(work)
     }
 
