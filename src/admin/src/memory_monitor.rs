@@ -30,7 +30,8 @@ impl MemoryMonitor {
         }
     }
 
-    /// Returns the memory budget, with all accounts up to date. This also charges a tree that has replaced the previous one.
+    /// Returns the memory budget, with all accounts up to date. This also charges a tree that has replaced the previous
+    /// one.
     pub(crate) fn sample(&self) -> &MemoryBudget {
         let context = self.pipeline.context();
         let budget = &context.settings.memory;

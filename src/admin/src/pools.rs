@@ -2,9 +2,9 @@
 //! Prometheus scrapes. Most of these need no authentication, so anybody can ask for any amount of such work.
 //!
 //! The work runs on blocking threads, never on a thread that serves clients or members. Requests wait for a permit, one
-//! request per connection, and waiting addresses are served round-robin. There are several pools so that monitoring keeps
-//! working while a listing is built, a disk hangs or a member is frozen. Probes bypass all: `/live`, `/ready`, and the four-letter
-//! commands that take constant time.
+//! request per connection, and waiting addresses are served round-robin. There are several pools so that monitoring
+//! keeps working while a listing is built, a disk hangs or a member is frozen. Probes bypass all: `/live`, `/ready`,
+//! and the four-letter commands that take constant time.
 //!
 //! Clients determine the size of a listing, and its reader may be slow. Large listings are therefore charged to the
 //! memory budget for output, and refused if there is no space.

@@ -28,8 +28,8 @@ use telemetry::alarms::AlarmKind;
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 
-/// What a server says about itself. A field that the server does not report is `None` or empty.
-/// In JSON, the nested records are flattened.
+/// What a server says about itself. A field that the server does not report is `None` or empty. In JSON, the nested
+/// records are flattened.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {

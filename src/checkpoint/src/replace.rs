@@ -28,9 +28,8 @@ pub fn install(
     Ok(())
 }
 
-/// Frees the tree to make space for a snapshot, and leaves a placeholder. The stores keep everything up to
-/// `committed`. Runs on the log writer, and is followed by [`install`] or
-/// [`reload_tree`].
+/// Frees the tree to make space for a snapshot, and leaves a placeholder. The stores keep everything up to `committed`.
+/// Runs on the log writer, and is followed by [`install`] or [`reload_tree`].
 pub fn release_tree(context: &Context, state: &StateStore, committed: Zxid) {
     let old = {
         let _no_delivery = context.applying.lock();
@@ -44,8 +43,8 @@ pub fn release_tree(context: &Context, state: &StateStore, committed: Zxid) {
     release_memory();
 }
 
-/// Undoes [`release_tree`] by loading the state and replaying the log, as a restart would.
-/// `is_fuzzy`: see [`storage::Epochs::is_fuzzy_at`]. After an error the process must stop.
+/// Undoes [`release_tree`] by loading the state and replaying the log, as a restart would. `is_fuzzy`: see
+/// [`storage::Epochs::is_fuzzy_at`]. After an error the process must stop.
 pub fn reload_tree(
     context: &Context,
     state: &StateStore,

@@ -409,8 +409,8 @@ impl Client {
         self.state.lock().phase
     }
 
-    /// Sends pending output, unless another thread is sending or the member's lease has run out.
-    /// Wakes the connection's task if output remains.
+    /// Sends pending output, unless another thread is sending or the member's lease has run out. Wakes the connection's
+    /// task if output remains.
     pub fn flush(&self) {
         let mut state = self.state.lock();
         if !state.output.begin_flush() && !state.is_closed() {
@@ -504,7 +504,7 @@ impl ClientState {
     /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
     /// Sets `has_sent_zxid`.
     #[inline]
-    pub fn zxid_to_tell(&mut self, tree: &Tree) -> Zxid {
+    pub fn response_zxid(&mut self, tree: &Tree) -> Zxid {
         self.has_sent_zxid = true;
         tree.applied_zxid().max(self.zxid_seen)
     }
@@ -602,7 +602,8 @@ impl ClientState {
         }
     }
 
-    /// Drops the queued requests. The writes among them still take effect, and the session's next connection waits for them.
+    /// Drops the queued requests. The writes among them still take effect, and the session's next connection waits for
+    /// them.
     fn drop_queue(&mut self) {
         if let Some(session) = &self.session
             && self.queue.has_writes()

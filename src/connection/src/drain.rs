@@ -1,5 +1,5 @@
-//! Keeps clients away from a member that an operator has drained for maintenance. The member still votes.
-//! Java has no counterpart, apart from closing a share of the connections once.
+//! Keeps clients away from a member that an operator has drained for maintenance. The member still votes. Java has no
+//! counterpart, apart from closing a share of the connections once.
 //!
 //! A drain must not expire a session. Clients try every other address before they try one again, so a session that
 //! comes back after a refusal has found no other server, and is let in.

@@ -71,8 +71,7 @@ pub enum Waiting {
         held: HeldPermits,
         synced: bool,
     },
-    /// A fence, which is ordered after the writes of the session's previous connection. Has
-    /// no response.
+    /// A fence, which is ordered after the writes of the session's previous connection. Has no response.
     Fence { number: i32 },
     /// A [job](crate::job). Always the head of the queue, and no request is taken behind it.
     Job { xid: i32, _job: Job },

@@ -131,10 +131,9 @@ impl<'a> WaitRecorder<'a> {
         self.queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 
-    /// Records the wait of a write or a sync in the request queue, if that was slow.
-    /// A local disk that stalled for half of the time is a
-    /// sufficient explanation, even on a member: no quorum of other disks was faster. `disk_busy`: the age of a log write
-    /// that has not ended.
+    /// Records the wait of a write or a sync in the request queue, if that was slow. A local disk that stalled for half
+    /// of the time is a sufficient explanation, even on a member: no quorum of other disks was faster. `disk_busy`: the
+    /// age of a log write that has not ended.
     pub fn queued(&self, since: Instant, request: RequestSummary<'_>, disk_busy: Duration) {
         if !self.is_slow(since) {
             return;

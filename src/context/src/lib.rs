@@ -1,8 +1,7 @@
 //! The state that all parts of one server share: the tree, the sessions, the role, the settings and the telemetry.
 //! Corresponds to the fields of Java's `ZooKeeperServer`.
 //!
-//! This crate knows no connection and no stage. So code that only looks at the server takes a [`Context`], and cannot
-//! submit a request.
+//! This crate knows no connection and no stage. So code that holds only a [`Context`] cannot submit a request.
 
 #![forbid(unsafe_code)]
 
@@ -126,7 +125,7 @@ impl Context {
         self.now() - SessionTime::ZERO
     }
 
-    /// Whoever has these identities, for a check of administrative rights.
+    /// Returns the user with these identities, for a check of administrative rights.
     pub fn user<'a>(&'a self, ids: &'a [Id]) -> User<'a> {
         let providers = &self.rules.providers;
         User { providers, ids }

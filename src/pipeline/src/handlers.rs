@@ -10,7 +10,7 @@ use proto::additions::admin::AdminCommand;
 
 use crate::ensemble::Leadership;
 
-/// Each handler is set at most once, before the client ports open.
+/// The handlers of admin, SASL and hand-over requests. Each is set at most once, before the client ports open.
 #[derive(Default)]
 pub(crate) struct Handlers {
     pub administration: OnceLock<Box<dyn Administration>>,

@@ -18,8 +18,9 @@
 //! | `forward` | sends a learner's writes to the leader | `FollowerRequestProcessor` |
 //!
 //! `stages.rs` wires them, and `roles` sets them up for each role. Unlike in Java, a stage is a function call and not a
-//! thread, except for sync. A **group** is the transactions that are proposed, logged or applied together.
-//! `prep::Queue` is the log's queue in every role, even on a learner, which prepares nothing.
+//! thread, except for sync and a standalone server's apply thread. A **group** is the transactions that are proposed,
+//! logged or applied together. `prep::Queue` is the log's queue in every role, even on a learner, which prepares
+//! nothing.
 //!
 //! The client port calls [`Pipeline`]. The quorum peer (crate `quorum`) calls [`Replica`], and is called through the
 //! traits of [`ensemble`]. This crate knows neither sockets nor ZAB, nor how the tree gets to disk.
@@ -123,7 +124,7 @@ impl Pipeline {
     pub fn join(&self, quorum: Arc<dyn Quorum>, forward: Arc<dyn Forward>, log: LogHandle) {
         self.stages.commit.join(quorum, log);
         self.stages.forwarder.join(forward);
-        self.stages.take_up(NewRole::Looking(Clients::Close));
+        self.stages.change_role(NewRole::Looking(Clients::Close));
     }
 
     /// Lets clients ask for a hand-over of leadership. Call once, on a member.
@@ -160,7 +161,7 @@ impl Pipeline {
         &self.stages.connections
     }
 
-    /// The interface that changes the role and the log: for the quorum peer, and for a restore.
+    /// The interface that changes the role and the log: mainly for the quorum peer, and also for a restore.
     pub fn replica(&self) -> Arc<dyn Replica> {
         self.stages.clone()
     }
@@ -189,7 +190,7 @@ impl Pipeline {
         self.stages
             .finalize
             .complete_job(client, |state, tree, xid| {
-                let zxid = state.zxid_to_tell(tree);
+                let zxid = state.response_zxid(tree);
                 put_reply(state.out(), xid, zxid, |out| put_response(out, result));
             });
     }
@@ -231,7 +232,7 @@ impl Pipeline {
 
     /// How long the current write to the log has taken so far.
     pub fn log_busy_for(&self) -> Duration {
-        self.stages.sync.is_busy_for()
+        self.stages.sync.busy_for()
     }
 
     /// The size of the prepared transactions that the sync stage has not taken yet.

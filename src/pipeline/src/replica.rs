@@ -22,7 +22,8 @@ use crate::session_tracker::SessionTracker;
 use crate::stages::Stages;
 use crate::sync::Proposal;
 
-/// All that the quorum peer can make the pipeline do. The implementation below describes each method.
+/// The stages as the quorum peer calls them. The implementation below describes each method. Besides, the peer shares
+/// the server's `Context`, and sets the gate and the admission window of its `Connections`.
 pub trait Replica: Send + Sync {
     // Roles and sessions.
     fn set_role(&self, role: NewRole);
@@ -35,7 +36,6 @@ pub trait Replica: Send + Sync {
     fn deliver(&self, up_to: Zxid) -> Result<(), StorageError>;
     fn backlog(&self) -> LogBacklog;
     fn log_job(&self, job: LogJob);
-    fn schedule_flush(&self, wake: Wake);
     fn truncate_after(&self, zxid: Zxid);
     fn reset_to(&self, zxid: Zxid);
 
@@ -60,14 +60,17 @@ pub trait Replica: Send + Sync {
 
     // A learner gets the leader's responses, for its own clients or for an observer.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId>;
-    fn sync_answered(&self) -> Option<LinkId>;
-    fn synced(&self);
-    fn relay(
+    fn record_sync_response(&self) -> Option<LinkId>;
+    fn complete_sync(&self);
+    fn forward_for_observer(
         &self,
         observer: LinkId,
         packet: &QuorumPacket,
         send: &dyn Fn(),
     ) -> Result<(), PacketError>;
+
+    // Only for an injected bug.
+    fn schedule_flush(&self, wake: Wake);
 }
 
 /// The proposals that this member's disk has yet to write.
@@ -92,7 +95,7 @@ const CONFIG_VERSION: i32 = -1;
 impl Replica for Stages {
     /// Ends the current role, or begins the next.
     fn set_role(&self, role: NewRole) {
-        self.take_up(role);
+        self.change_role(role);
     }
 
     /// Says under which leader this member is about to serve, which decides whether requests can be resent.
@@ -261,14 +264,14 @@ impl Replica for Stages {
         }
     }
 
-    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise `synced`
-    /// must follow.
-    fn sync_answered(&self) -> Option<LinkId> {
-        self.forwarder.sync_answered()
+    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
+    /// `complete_sync` must follow.
+    fn record_sync_response(&self) -> Option<LinkId> {
+        self.forwarder.record_sync_response()
     }
 
     /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
-    fn synced(&self) {
+    fn complete_sync(&self) {
         match self.forwarder.next_synced() {
             Some(Synced::Respond(client)) => self.finalize.complete_sync(&client),
             Some(Synced::Resend) => resend::resend_all(self),
@@ -277,7 +280,7 @@ impl Replica for Stages {
     }
 
     /// Notes that an observer waits for the response to this packet, and calls `send` to pass the packet to the leader.
-    fn relay(
+    fn forward_for_observer(
         &self,
         observer: LinkId,
         packet: &QuorumPacket,

@@ -73,8 +73,8 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Shortens the full timeouts that a new term began with.
-    /// Call on a leader that has learned from a quorum when each client was last heard.
+    /// Shortens the full timeouts that a new term began with. Call on a leader that has learned from a quorum when each
+    /// client was last heard.
     pub fn continue_timeouts(self) {
         let context = &self.0.context;
         for session in context.sessions.global() {

@@ -28,7 +28,7 @@ pub(crate) struct Stages {
     pub finalize: Arc<FinalProcessor>,
     pub forwarder: Arc<Forwarder>,
     pub handlers: Handlers,
-    /// `None` while the member serves, and before it first has.
+    /// The cost of the current election. `None` while the member serves, and before it first has.
     pub election_cost: Mutex<Option<ElectionCost>>,
 }
 

@@ -416,8 +416,8 @@ pub trait Shorthand {
 
     /// Completes the oldest sync of a leader's own client.
     fn synced_here(&self) {
-        assert_eq!(self.pipeline().stages.sync_answered(), None);
-        self.pipeline().stages.synced();
+        assert_eq!(self.pipeline().stages.record_sync_response(), None);
+        self.pipeline().stages.complete_sync();
     }
 
     /// Takes the sessions that are queued for the next ping, with their timeouts.

@@ -28,7 +28,7 @@
 //! | a leader has a group | `leader/broadcast.rs` | `Send` of PROPOSAL, and `Persist` | `append_own` |
 //! | PROPOSAL | `follower.rs` | `Persist` | `append` |
 //! | a follower's fsync | `follower.rs` | `Send` of ACK | |
-//! | ACK, or a leader's fsync | `advance_commit` in `leader/broadcast.rs` | `Send` of COMMIT, and `Deliver`, deferred | `deliver` |
+//! | ACK, or a leader's fsync | `leader/broadcast.rs` | `Send` of COMMIT, and `Deliver`, deferred | `deliver` |
 //! | COMMIT | `follower.rs` | `Deliver`, deferred | `deliver` |
 //!
 //! **The tree holds only committed transactions.** A proposal stays in the log until a leader commits it, even across a

@@ -31,11 +31,11 @@
 //!
 //! # A running server
 //!
-//! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power failure, unless syncs are
-//! turned off. After a failed write the log takes no more, and the process must restart. Each file's header names the zxid
-//! that the file continues, in a field that Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound on what was
-//! acknowledged: a bad entry after the mark is a torn tail, and one before the mark is damage. A log that simply ends before
-//! the mark was restored.
+//! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power failure, unless syncs
+//! are turned off. After a failed write the log takes no more, and the process must restart. Each file's header names
+//! the zxid that the file continues, in a field that Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound
+//! on what was acknowledged: a bad entry after the mark is a torn tail, and one before the mark is damage. A log that
+//! simply ends before the mark was restored.
 //!
 //! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a remote backup needs an
 //! exact snapshot, and reads the state (`snapshot/state.rs`).
@@ -46,11 +46,11 @@
 //!
 //! # Damage
 //!
-//! **Self-repair** (`start/repair.rs`). A member that cannot start from its files leaves them in place, and runs on an empty
-//! interim log as a member that lost its data. Nothing but the accepted epoch is written until a leader's snapshot is
-//! installed. Later damage that memory cannot repair restarts the process ([`restart_after_damage`]). There is at most one
-//! repair an hour, unless `version-2` was deleted, and none without another voter. The install keeps the old files in the
-//! **quarantine** (`disk/quarantine.rs`), where only the operator deletes them.
+//! **Self-repair** (`start/repair.rs`). A member that cannot start from its files leaves them in place, and runs on an
+//! empty interim log as a member that lost its data. Nothing but the accepted epoch is written until a leader's
+//! snapshot is installed. Later damage that memory cannot repair restarts the process ([`restart_after_damage`]). There
+//! is at most one repair an hour, unless `version-2` was deleted, and none without another voter. The install keeps the
+//! old files in the **quarantine** (`disk/quarantine.rs`), where only the operator deletes them.
 //!
 //! **Salvage** (`start/salvage.rs`) is how `recover` and the other tools read files that the server refuses: the state or a
 //! snapshot, and the log up to the first gap, whichever reaches furthest.

@@ -23,7 +23,8 @@ base::named_enum! {
     pub enum Health {
         /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm.
         Healthy = "healthy",
-        /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not enough.
+        /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not
+        /// enough.
         Slow = "slow",
         Degraded = "degraded",
         /// No quorum serves, or nobody responds.

@@ -96,9 +96,8 @@ impl Gate {
         leases::timeout_min(self.contact_age.load(Ordering::Relaxed))
     }
 
-    /// Holds the connections for longer than usual.
-    /// Call when a role ends because the other members are silent. Nothing suggests that one of them serves, and a Java
-    /// server would keep its clients for `sync_limit`.
+    /// Holds the connections for longer than usual. Call when a role ends because the other members are silent. Nothing
+    /// suggests that one of them serves, and a Java server would keep its clients for `sync_limit`.
     pub fn extend_hold(&self, sync_limit: Duration) {
         self.silence_hold.store(sync_limit, Ordering::Release);
     }

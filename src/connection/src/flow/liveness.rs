@@ -156,8 +156,8 @@ impl Liveness {
         });
     }
 
-    /// Records a pause if the previous call was long ago.
-    /// Call before each check of the sessions, and at least every second. A check that was blocked counts as a pause too.
+    /// Records a pause if the previous call was long ago. Call before each check of the sessions, and at least every
+    /// second. A check that was blocked counts as a pause too.
     pub fn detect_process_pause(&self, now: SessionTime) {
         let before = self.checked_at.swap(now.max(EARLIEST), Ordering::Relaxed);
         if before != SessionTime::ZERO && now - before >= PROCESS_PAUSE {

@@ -99,8 +99,8 @@ impl RequestThrottle {
         }
     }
 
-    /// Whether nobody waits for the response any more.
-    /// A closeSession is never stale: it must take effect even if the client is gone.
+    /// Whether nobody waits for the response any more. A closeSession is never stale: it must take effect even if the
+    /// client is gone.
     fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
         let settings = &self.settings;
         op != OpCode::CLOSE_SESSION
@@ -108,8 +108,8 @@ impl RequestThrottle {
                 || settings.stale_latency_check && age > timeout)
     }
 
-    /// Whether the request has waited for longer than `throttled_op_wait_time`.
-    /// Exempts requests that open, keep alive or close a session, and setWatches, which clients assume to succeed.
+    /// Whether the request has waited for longer than `throttled_op_wait_time`. Exempts requests that open, keep alive
+    /// or close a session, and setWatches, which clients assume to succeed.
     fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
         self.settings.op_wait.is_some_and(|max| waited > max)
             && !matches!(

@@ -1,8 +1,8 @@
 //! The output of one connection: the unsent responses and watch events, and the state of the socket's sending side.
 //!
 //! Any thread may append and flush. The buffer lives under the connection's lock, but the system call does not: a flush
-//! takes the output with [`SendBuffer::start_send`], sends without the lock, and returns the remainder with
-//! [`SendBuffer::finish_send`].
+//! takes the output with `SendBuffer::start_send`, sends without the lock, and returns the remainder with
+//! `SendBuffer::finish_send`.
 //!
 //! Output is charged to the memory budget only once a socket or the gate has refused some of it, so a client that keeps
 //! up costs no atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.

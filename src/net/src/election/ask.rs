@@ -115,7 +115,7 @@ pub(super) async fn answer(
     if let Some(auth) = &shared.config.auth {
         read = auth.ask(&mut stream, read, remote).await?;
     }
-    let _permit;
+    let mut permit = None;
     let response = match (shared.about.get().cloned(), shared.executor.get()) {
         (Some(about), _) if !is_relayed => {
             shared.answering.run(remote.ip(), move || about()).await?
@@ -124,12 +124,13 @@ pub(super) async fn answer(
             let input = (&read[..]).chain(&mut stream).take(REQUEST_BYTES_MAX);
             let mut request = String::new();
             BufReader::new(input).read_line(&mut request).await?;
-            _permit = shared.relaying.acquire().await;
+            permit = shared.relaying.acquire().await.ok();
             execute(request).await
         }
         _ => String::new(),
     };
     stream.write_all(response.as_bytes()).await?;
+    drop((response, permit));
     stream.hang_up(shared.config.handshake_timeout).await;
     Ok(())
 }

@@ -197,8 +197,8 @@ impl CommitProcessor {
         }
     }
 
-    /// Records how old transactions are when they commit.
-    /// Only for transactions that are still in memory: those read from the log may be old.
+    /// Records how old transactions are when they commit. Only for transactions that are still in memory: those read
+    /// from the log may be old.
     fn measure_commit(&self, group: &Group) {
         let metrics = &self.context.stats.metrics;
         let txns = group.txns.len() as u64;

@@ -42,7 +42,7 @@ pub(crate) fn execute(
     let zxid = if sets_watches && !state.has_sent_zxid {
         state.zxid_seen
     } else {
-        state.zxid_to_tell(tree)
+        state.response_zxid(tree)
     };
     let out = state.out();
     let start = out.len();

@@ -141,8 +141,8 @@ impl FinalProcessor {
         count
     }
 
-    /// Responds to one queued request that needs no transaction.
-    /// Returns the request's arrival time if the response counts in the metrics.
+    /// Responds to one queued request that needs no transaction. Returns the request's arrival time if the response
+    /// counts in the metrics.
     fn respond(
         &self,
         client: &Client,
@@ -199,12 +199,12 @@ impl FinalProcessor {
                 held,
             } => {
                 drop(held);
-                let zxid = state.zxid_to_tell(tree);
+                let zxid = state.response_zxid(tree);
                 put_reply(state.out(), xid, zxid, |_| Err(err));
                 return Some(since);
             }
             Waiting::CloseLocal { xid, since } => {
-                let zxid = state.zxid_to_tell(tree);
+                let zxid = state.response_zxid(tree);
                 put_reply(state.out(), xid, zxid, |_| Ok(()));
                 state.finish();
                 if let Some(session) = &state.session {

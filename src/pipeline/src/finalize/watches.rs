@@ -63,8 +63,8 @@ struct Readers<'a> {
 }
 
 impl Readers<'_> {
-    /// Whether the ACL lets everybody read.
-    /// Closing a session may repeat this check on the same parent for each ephemeral.
+    /// Whether the ACL lets everybody read. Closing a session may repeat this check on the same parent for each
+    /// ephemeral.
     fn all_may_read(&mut self, acl: &AclList) -> bool {
         let check = || self.providers.check(acl, perm::READ, &[]);
         if acl.len() <= FEW_ENTRIES {
@@ -250,8 +250,8 @@ impl<'a> WatchDispatcher<'a> {
         client.state()
     }
 
-    /// Hands out the batched events.
-    /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
+    /// Hands out the batched events. Call before unlocking the tree, so that no connection can read a change before its
+    /// event is queued.
     pub(crate) fn end(&mut self) {
         self.distribute();
     }

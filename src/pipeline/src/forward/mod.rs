@@ -346,8 +346,8 @@ impl Forwarder {
         self.waiting.lock().resuming.len()
     }
 
-    /// Fails the session's pending revalidations, because its closeSession is applied.
-    /// The close may overtake the leader's response that the session is valid.
+    /// Fails the session's pending revalidations, because its closeSession is applied. The close may overtake the
+    /// leader's response that the session is valid.
     pub(crate) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
         for revalidation in waiting.resuming.get_mut(&id).into_iter().flatten() {
@@ -409,8 +409,8 @@ impl Forwarder {
     }
 
     /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a
-    /// client, [`Replica::synced`](crate::Replica::synced) follows.
-    pub(crate) fn sync_answered(&self) -> Option<LinkId> {
+    /// client, [`Replica::complete_sync`](crate::Replica::complete_sync) follows.
+    pub(crate) fn record_sync_response(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
             Syncer::Here(then) => waiting.synced.push_back(then),

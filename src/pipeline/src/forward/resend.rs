@@ -82,8 +82,8 @@ impl Forwarder {
         periods.previous = std::mem::replace(&mut periods.current, period);
     }
 
-    /// Records how far this member is when it joins a leader. Call before the next role begins.
-    /// A held connection's fence is among the `applied` transactions.
+    /// Records how far this member is when it joins a leader. Call before the next role begins. A held connection's
+    /// fence is among the `applied` transactions.
     pub(crate) fn set_joined_at(&self, applied: Zxid) {
         let zxid = if self.fences() { applied } else { Zxid::NONE };
         self.joined_at.store(zxid, Ordering::Relaxed);
@@ -124,8 +124,8 @@ impl Forwarder {
         self.flush();
     }
 
-    /// Suspends a connection's queue. Call under the tree's write lock, when the role `ended` is over.
-    /// Returns false if the connection must be closed.
+    /// Suspends a connection's queue. Call under the tree's write lock, when the role `ended` is over. Returns false if
+    /// the connection must be closed.
     pub(crate) fn suspend(&self, ended: Role, state: &mut ClientState) -> bool {
         state.queue.suspend();
         self.has_suspended
@@ -134,8 +134,8 @@ impl Forwarder {
     }
 
     /// Checks whether a held connection can go on. Call under the tree's write lock, before the next role begins.
-    /// Returns false if the connection must be closed.
-    /// Otherwise takes back what the undecided writes have done to the session, because they may never be resent.
+    /// Returns false if the connection must be closed. Otherwise takes back what the undecided writes have done to the
+    /// session, because they may never be resent.
     pub(crate) fn prepare_resend(
         &self,
         state: &ClientState,

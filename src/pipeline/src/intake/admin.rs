@@ -11,8 +11,8 @@ use proto::ErrorCode;
 
 use crate::handlers::{AdminRequest, Handlers};
 
-/// The longest body, which suffices for a long path and 200 session ids.
-/// The limit is low, because a pending body is not charged to the memory budget.
+/// The longest body, which suffices for a long path and 200 session ids. The limit is low, because a pending body is
+/// not charged to the memory budget.
 const BODY_BYTES_MAX: usize = 10 << 10;
 
 /// Submits a request of a connection that has no other request outstanding.

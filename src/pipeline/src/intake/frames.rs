@@ -55,7 +55,7 @@ impl<'b> Frames<'b> {
             return self.rest[HEADER_LEN..].split_at_checked(xid64::HANDSHAKE_BYTES - HEADER_LEN);
         }
         let settings = &router.context.settings;
-        let limits = &router.batch.stages.connections.limits;
+
         let rest = self.rest;
         let split = jute::frame::split(rest, settings.frame_bytes_max)
             .or_else(|_| jute::frame::split(rest, self.oversized_limit(router)));
@@ -64,8 +64,7 @@ impl<'b> Frames<'b> {
             Ok(None) => jute::frame::length(rest, settings.frame_bytes_max).ok()?,
             Err(error) => return self.reject_frame(router, &error),
         };
-        if !limits.large_requests.has_space(announced?) {
-            router.reject_large();
+        if !router.admit_length(announced?) {
             return None;
         }
         let (frame, after) = split.ok()??;

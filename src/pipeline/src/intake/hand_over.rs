@@ -18,7 +18,7 @@ use crate::stages::Stages;
 #[cold]
 pub(crate) fn serve(stages: &Stages, state: &mut ClientState, tree: &Tree, xid: i32, body: &[u8]) {
     let response = execute(stages, state, tree, body);
-    let zxid = state.zxid_to_tell(tree);
+    let zxid = state.response_zxid(tree);
     put_reply(state.out(), xid, zxid, |out| {
         response.map(|response| put(out, &response))
     });

@@ -173,8 +173,8 @@ fn log_success(state: &ClientState, proved: &Proved) {
 /// them, and a learner forwards them with every write.
 const IDS_BYTES_MAX: usize = 16 << 10;
 
-/// Adds identities to the connection. Returns false if the connection would exceed the limit.
-/// Most calls add no new identity, or a single one.
+/// Adds identities to the connection. Returns false if the connection would exceed the limit. Most calls add no new
+/// identity, or a single one.
 fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: &[Id]) -> bool {
     let has = |id: &&Id| state.ids.contains(id);
     if proved.iter().all(|id| has(&id)) {

@@ -31,8 +31,8 @@ const RESENDS_MAX: u8 = 8;
 /// The same for the connection with the longest request. That one is the likely cause, and so fails first and alone.
 const LONGEST_RESENDS_MAX: u8 = 2;
 
-/// Resends now, or after a sync. Call once the new role has begun, with no lock held.
-/// Returns the number of undecided writes.
+/// Resends now, or after a sync. Call once the new role has begun, with no lock held. Returns the number of undecided
+/// writes.
 pub(crate) fn start(stages: &Stages) -> u64 {
     let forwarder = &stages.forwarder;
     let writes_of = |client: &Arc<Client>| {

@@ -230,9 +230,8 @@ impl<'a, 'b> Router<'a, 'b> {
         Ok(())
     }
 
-    /// Begins a client's sync on a member.
-    /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
-    /// become leader.
+    /// Begins a client's sync on a member. A sync waits on the leader too: other servers may have applied more than
+    /// this one, and another server may have become leader.
     fn sync(&mut self, Incoming { xid, body, large }: Incoming<'_>) {
         let Some(session) = &self.state.session else {
             return;
@@ -387,7 +386,7 @@ impl<'a, 'b> Router<'a, 'b> {
     #[cold]
     pub(crate) fn refuse(&mut self, xid: i32, err: ErrorCode) {
         if self.state.queue.is_empty() {
-            let zxid = self.state.zxid_to_tell(&self.batch.tree);
+            let zxid = self.state.response_zxid(&self.batch.tree);
             self.state.respond_in_order(&header_frame(xid, zxid, err));
             self.batch.answered += 1;
         } else {
@@ -406,8 +405,19 @@ impl<'a, 'b> Router<'a, 'b> {
         self.state.close_in_order();
     }
 
+    /// Closes the connection, and returns false, if too many large requests are in flight for one of this length.
+    #[inline]
+    pub(crate) fn admit_length(&mut self, length: usize) -> bool {
+        let limits = &self.batch.stages.connections.limits;
+        let has_space = limits.large_requests.has_space(length);
+        if !has_space {
+            self.reject_large();
+        }
+        has_space
+    }
+
     #[cold]
-    pub(crate) fn reject_large(&mut self) {
+    fn reject_large(&mut self) {
         self.context.stats.metrics.large_requests_rejected.add(1);
         tracing::warn!(remote = %self.client.remote, "closing a connection: too many bytes of large requests in flight");
         self.state.close_in_order();

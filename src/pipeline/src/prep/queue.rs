@@ -32,7 +32,8 @@ pub(crate) struct Queue {
     proposed: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
-    /// True while the log writer handles an item, and so may block on the disk. Other threads must then propose prep's group.
+    /// True while the log writer handles an item, and so may block on the disk. Other threads must then propose prep's
+    /// group.
     pub is_writer_busy: bool,
     proposed_at: Option<Instant>,
     pub(super) single_writer: SingleWriterDetector,

@@ -35,8 +35,8 @@ pub enum Clients {
 }
 
 impl Stages {
-    /// Shuts the gate, and holds or closes each connection.
-    /// Call under the tree's write lock, when the role `ended` is over or another attempt to find a leader begins.
+    /// Shuts the gate, and holds or closes each connection. Call under the tree's write lock, when the role `ended` is
+    /// over or another attempt to find a leader begins.
     pub(crate) fn begin_hold(&self, ended: Role, clients: Clients) {
         let now = self.context.now();
         if matches!(ended, Role::Leading | Role::Learner) {

@@ -29,7 +29,7 @@ pub enum NewRole {
 impl Stages {
     /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member logs and applies a
     /// leader's history before it serves.
-    pub(crate) fn take_up(&self, new: NewRole) {
+    pub(crate) fn change_role(&self, new: NewRole) {
         let mut tree = self.context.tree.write();
         if tree.is_placeholder() {
             match new {
@@ -85,8 +85,8 @@ impl Stages {
         self.end_hold();
     }
 
-    /// Prepares the tree and the sessions for a role that serves.
-    /// Each session gets a full timeout, until a quorum has told the new leader which clients are silent.
+    /// Prepares the tree and the sessions for a role that serves. Each session gets a full timeout, until a quorum has
+    /// told the new leader which clients are silent.
     fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);

@@ -139,14 +139,14 @@ impl SyncProcessor {
     }
 
     /// How long the current write has taken so far.
-    pub(crate) fn is_busy_for(&self) -> Duration {
+    pub(crate) fn busy_for(&self) -> Duration {
         let elapsed = |since| self.context.started_at().elapsed().saturating_sub(since);
         self.disk.writing_since().map_or(Duration::ZERO, elapsed)
     }
 
     /// How long the current inline write has kept its thread from reading client sockets. Zero below `PAUSE_MIN`.
     pub(crate) fn keeps_from_clients_for(&self) -> Duration {
-        let busy = self.disk.is_inline().then(|| self.is_busy_for());
+        let busy = self.disk.is_inline().then(|| self.busy_for());
         busy.filter(|busy| *busy >= PAUSE_MIN).unwrap_or_default()
     }
 
@@ -305,8 +305,8 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Appends a group to the log. The group is durable when this returns.
-    /// The log asserts that the group's zxids follow its own.
+    /// Appends a group to the log. The group is durable when this returns. The log asserts that the group's zxids
+    /// follow its own.
     fn append_group(&self, log: &mut Log, group: &Group) -> Result<(), StorageError> {
         let disk_space = &self.context.disk_space;
         // Prep rejects writes when the disk is nearly full, but transactions from a leader cannot be rejected.

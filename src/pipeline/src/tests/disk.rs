@@ -244,7 +244,7 @@ fn a_member_waits_for_space_before_it_gives_up() {
         let pipeline = server.rig.pipeline.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                wait_until(|| !pipeline.stages.sync.is_busy_for().is_zero());
+                wait_until(|| !pipeline.stages.sync.busy_for().is_zero());
                 disk.leave_all();
             });
             server.write();

@@ -93,8 +93,11 @@ fn syncs_complete_in_order_after_earlier_writes() {
         .lock()
         .retain(|r| r.2 != OpCode::SYNC);
     let answer = |learner: &Server| {
-        assert_eq!(learner.pipeline().stages.forwarder.sync_answered(), None);
-        learner.pipeline().stages.synced();
+        assert_eq!(
+            learner.pipeline().stages.forwarder.record_sync_response(),
+            None
+        );
+        learner.pipeline().stages.complete_sync();
     };
     answer(&learner);
     assert!(learner.rig.answers(&peer).is_empty());

@@ -189,8 +189,8 @@ fn large_syncs_trigger_backpressure() {
     let under_way = || pipeline.outstanding_bytes();
     assert!(under_way() > 1_200_000);
     for _ in 0..3 {
-        pipeline.stages.forwarder.sync_answered();
-        pipeline.stages.synced();
+        pipeline.stages.forwarder.record_sync_response();
+        pipeline.stages.complete_sync();
     }
     assert_eq!(learner.rig.answers(&peer), [(1, OK); 3]);
     assert_eq!(under_way(), 0);
@@ -538,7 +538,7 @@ fn forwarded_syncs_stay_charged_after_disconnect() {
     learner.rig.send(&peer, &super::member::sync(1));
     learner.pipeline().disconnect(&peer.client);
     assert_ne!(learner.pipeline().outstanding_bytes(), 0);
-    learner.pipeline().stages.forwarder.sync_answered();
+    learner.pipeline().stages.forwarder.record_sync_response();
     assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }
 

@@ -106,10 +106,14 @@ impl Members {
 
     fn answer_sync(&self) {
         assert_eq!(
-            self.learner.pipeline().stages.forwarder.sync_answered(),
+            self.learner
+                .pipeline()
+                .stages
+                .forwarder
+                .record_sync_response(),
             None
         );
-        self.learner.pipeline().stages.synced();
+        self.learner.pipeline().stages.complete_sync();
     }
 
     /// Resumes the session at the learner. The fence is forwarded, and the leader has not read the fence yet.

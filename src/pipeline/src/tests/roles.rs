@@ -158,10 +158,10 @@ fn sync_response_is_routed_to_its_requester() {
     learner.rig.send(&peer, &member::sync(1));
     pipeline.stages.forwarder.sync_for_observer(observer, || {});
     // The leader's responses arrive before anything is delivered.
-    let answers = [(); 4].map(|()| pipeline.stages.forwarder.sync_answered());
+    let answers = [(); 4].map(|()| pipeline.stages.forwarder.record_sync_response());
     assert_eq!(answers, [Some(observer), None, Some(observer), None]);
     assert!(learner.rig.answers(&peer).is_empty());
-    pipeline.stages.synced();
+    pipeline.stages.complete_sync();
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 }
 

@@ -210,8 +210,8 @@ fn responses_queued_behind_syncs_are_bounded() {
         rig.pipeline.receive_unpaced(client, &burst);
     }
     for _ in &clients {
-        rig.pipeline.stages.forwarder.sync_answered();
-        rig.pipeline.stages.synced();
+        rig.pipeline.stages.forwarder.record_sync_response();
+        rig.pipeline.stages.complete_sync();
     }
     assert!((1..3_000_000).contains(&kept_bytes(&clients)));
 }

@@ -389,8 +389,8 @@ impl QuorumPeer {
             Deferred::DropBacklog(link) => self.forwarding.drop_backlog(link),
             Deferred::ContinueTimeouts => self.replica.session_tracker().continue_timeouts(),
             Deferred::SyncedHere => {
-                if self.replica.sync_answered().is_none() {
-                    self.replica.synced();
+                if self.replica.record_sync_response().is_none() {
+                    self.replica.complete_sync();
                 }
             }
             Deferred::ServingPeriod(period) => self.replica.set_period(period),

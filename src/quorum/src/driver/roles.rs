@@ -81,7 +81,8 @@ impl QuorumPeer {
         self.context.rules.tree_limit.set_lowest_of_voters(None);
     }
 
-    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve them from its current tree.
+    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve them from its current
+    /// tree.
     fn hold_clients(&self) {
         let core = self.core.lock();
         let peer = &core.peer;

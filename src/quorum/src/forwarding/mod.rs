@@ -153,9 +153,9 @@ impl Forwarding {
         };
         let upstream = self.upstream();
         let upstream = upstream.as_deref();
-        // `window` is the byte limit of admission, and `share` is what one learner may have in flight.
-        // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
-        // this load, requests bypass the backlog.
+        // `window` is the byte limit of admission, and `share` is what one learner may have in flight. No learner's
+        // window is larger, so a learner within its window never waits for its share on a leader. Below this load,
+        // requests bypass the backlog.
         let window = self.connections.limits.admission.bytes_max();
         let (load, share) = match upstream {
             None => (
@@ -205,7 +205,7 @@ impl Forwarding {
             Some(upstream) if upstream.id != link.id => {
                 let pass_on = |packet: &QuorumPacket| {
                     let send = || upstream.ask(|out| packet.encode(out));
-                    self.replica.relay(link.id, packet, &send)
+                    self.replica.forward_for_observer(link.id, packet, &send)
                 };
                 let passed = packets.iter().try_for_each(pass_on);
                 upstream.flush();
@@ -285,7 +285,7 @@ impl Forwarding {
                     self.feed.input(Input::Sync(link.id, last));
                 }
             }
-            PacketKind::SYNC => self.replica.synced(),
+            PacketKind::SYNC => self.replica.complete_sync(),
             _ => {}
         }
         Ok(())
@@ -320,7 +320,7 @@ impl Forwarding {
         if let Input::Packet(link, packet) = &input
             && packet.kind == PacketKind::SYNC
             && self.upstream_id() == Some(*link)
-            && let Some(observer) = self.replica.sync_answered()
+            && let Some(observer) = self.replica.record_sync_response()
         {
             return Input::Synced(observer);
         }

@@ -151,7 +151,7 @@ fn read_failed(error: StorageError) -> io::Error {
 }
 
 /// A stream whose end is reported to the state machine.
-struct Reporting<P, F> {
+struct OnComplete<P, F> {
     chunks: P,
     feed: DriverHandle,
     sent: F,
@@ -164,10 +164,10 @@ pub(crate) fn reporting<P: Chunks + 'static>(
     sent: impl Fn(&P) -> Input + Send + 'static,
 ) -> Box<dyn Chunks> {
     let feed = feed.clone();
-    Box::new(Reporting { chunks, feed, sent })
+    Box::new(OnComplete { chunks, feed, sent })
 }
 
-impl<P: Chunks, F: Fn(&P) -> Input + Send> Chunks for Reporting<P, F> {
+impl<P: Chunks, F: Fn(&P) -> Input + Send> Chunks for OnComplete<P, F> {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let more = self.chunks.next(out)?;
         if !more {

@@ -43,7 +43,7 @@ pub struct Opened {
     pub replayed: u64,
     pub took: Duration,
     /// The server previously stopped because the leader sent more than the disk could hold. See
-    /// [`LogHandle::check_space`].
+    /// [`crate::LogHandle::check_space`].
     pub ran_out_of_space: bool,
     /// See [`View::rolled_back_from`].
     pub rolled_back_from: Option<Zxid>,

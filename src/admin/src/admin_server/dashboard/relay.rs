@@ -9,8 +9,8 @@
 //! with a write. Each member applies its own rules to those identities alone, and a [`Query`] changes no data.
 //!
 //! **Whom the relay trusts.** A member believes the identities of any peer that its election port admits. If the port
-//! requires a certificate or SASL, those are the members. Otherwise it is anybody who reaches the members' ports, and
-//! who could as well join as an observer and receive the whole tree.
+//! requires a certificate or SASL, those are the members. Otherwise it is anybody who reaches the members' ports. Such
+//! a peer could as well join as an observer and receive the whole tree.
 //!
 //! A relayed query is never relayed again, and does not run in the pool that waits for other members. So members that
 //! ask each other cannot deadlock, and a frozen member occupies no thread that monitoring needs.
