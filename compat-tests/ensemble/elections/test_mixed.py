@@ -21,6 +21,11 @@ def test_frozen_leader_stays_and_an_election_closes_connections(start_ensemble, 
     observer.settings["election.seamless"] = "false"
     ensemble.start()
     frozen, followers = ensemble.leader(), ensemble.followers()
+    # A follower keeps its lease until a quorum is known to have heard of the observer, which takes three heartbeats.
+    # An expiry proves that a quorum has answered those of a whole session timeout.
+    silent = Connection(frozen.port, PATIENCE, timeout_ms=2000).create("/silent", flags=EPHEMERAL)
+    witness = frozen.session()
+    eventually("a silent session to expire", lambda: not witness.exists(silent), interval=0.2)
     holders = [Connection(member.port, PATIENCE, timeout_ms=SESSION_S * 1000) for member in (observer, *followers)]
     locks = [holder.create(f"/lock-{holder.session.id}", flags=EPHEMERAL) for holder in holders]
 
