@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 pub use ask::{About, Executor};
 use base::ids::ServerId;
@@ -31,6 +30,7 @@ use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
 use telemetry::logging::RepeatFilter;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::fair_semaphore::FairSemaphore;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use base::hooks;
 use base::ids::Zxid;
 use datatree::tree::Tree;
-use proto::additions::identity::MemberRecord;
+use proto::additions::identity::{Identity, MemberRecord};
 use view::View;
 
 use crate::disk::budget::DiskBudget;
@@ -184,7 +184,17 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
     let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
     if may_lack_writes || !view.epochs.has_record() {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
+        // A cut does not change whose files these are. If all voters drew a new identity, their observers would be foreign.
+        let own = view
+            .epochs
+            .record()
+            .identity
+            .filter(|_| view.rolled_back_from.is_none());
         view.epochs.set_record(MemberRecord {
+            identity: own.map(|own| Identity {
+                is_confirmed: false,
+                ..own
+            }),
             is_imported: has_had_data && view.config.replay == Replay::None,
             ..MemberRecord::default()
         })?;

@@ -83,6 +83,21 @@ fn sectors_of_an_unsynced_group_may_reach_the_disk_in_any_order() {
     }
 }
 
+/// Otherwise the only voter would draw a new identity, and its observers would stay out as foreign.
+#[test]
+fn member_that_cuts_its_log_without_the_ack_mark_keeps_its_identity() {
+    let mut server = with_unsynced_group(500, 400);
+    server.config.replay = Replay::None;
+    server.open().join_epoch(1);
+    let before = server.open().epochs.record().identity.unwrap();
+    delete(&server.own(""));
+    overwrite(&server.file("log.1"), SECTOR, &[0; SECTOR as usize]);
+    let storage = server.open();
+    assert!(storage.opened.may_have_cut_writes);
+    assert!(storage.epochs.record().is_imported);
+    assert_eq!(storage.epochs.record().identity.unwrap().id, before.id);
+}
+
 #[test]
 fn without_the_ack_mark_a_zeroed_sector_ends_the_log_and_the_file_is_kept() {
     // Every entry begins with four zeros.
