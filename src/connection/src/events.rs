@@ -182,7 +182,7 @@ pub struct EventCursor {
 
 impl EventCursor {
     /// The length of the remaining events.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.selection.bytes
     }
 

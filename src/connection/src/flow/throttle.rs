@@ -213,6 +213,10 @@ pub struct Large {
     all: Arc<AtomicUsize>,
 }
 
+/// A large request does not fit into the budget.
+#[derive(Debug)]
+pub struct OverBudget;
+
 impl Drop for Large {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -235,9 +239,9 @@ impl LargeRequests {
             || self.bytes.load(Ordering::Acquire).saturating_add(len) <= self.bytes_max
     }
 
-    /// Returns `Err` if the request does not fit in the budget.
+    /// Takes a request's share of the budget, if the request is large.
     #[inline]
-    pub fn enter(&self, len: usize) -> Result<Option<Large>, ()> {
+    pub fn enter(&self, len: usize) -> Result<Option<Large>, OverBudget> {
         if len <= self.threshold {
             return Ok(None);
         }
@@ -245,14 +249,14 @@ impl LargeRequests {
     }
 
     #[cold]
-    fn enter_large(&self, len: usize) -> Result<Option<Large>, ()> {
+    fn enter_large(&self, len: usize) -> Result<Option<Large>, OverBudget> {
         let large = Large {
             bytes: len,
             all: self.bytes.clone(),
         };
         let before = self.bytes.fetch_add(len, Ordering::AcqRel);
         if before.saturating_add(len) > self.bytes_max {
-            return Err(());
+            return Err(OverBudget);
         }
         Ok(Some(large))
     }
