@@ -47,6 +47,8 @@ NEEDS = {
     "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],
     "curl": [program("curl", "curl")],
+    "strace": [program("strace", "strace")],
+    "tcpdump": [program("tcpdump", "tcpdump"), ROOT],
     "shellcheck": [program("shellcheck", "shellcheck")],
     "go": [program("go", "golang-go")],
     "node": [program("node", "nodejs"), program("npm", "npm")],

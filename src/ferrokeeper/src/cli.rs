@@ -83,6 +83,8 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Tool(Tool),
+    /// Check beside a running ZooKeeper whether Ferrokeeper would have given the same responses. Changes nothing
+    Trial(trial::TrialArgs),
     /// Commands for configuration files
     #[command(subcommand)]
     Config(ConfigCommand),

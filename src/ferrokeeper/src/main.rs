@@ -103,6 +103,7 @@ fn execute() -> Result<ExitCode, Stop> {
             let client = client_properties(&definitions, None).map_err(Stop::invalid)?;
             tools::run(&tool, &properties, &client)
         }
+        Command::Trial(arguments) => tools::exit(trial::run(&arguments, &properties)),
         Command::Cli { words } => run_shell(cli::shell_arguments(&words)?, false),
         Command::Completions { shell } => {
             let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;

@@ -96,6 +96,7 @@ use proto::additions::admin::{AdminError, put_response};
 use storage::{Log, LogHandle, StorageError};
 
 use crate::ensemble::{Forward, Leadership, Quorum};
+pub use crate::finalize::responses::put_applied;
 pub use crate::forward::ServingPeriod;
 use crate::handlers::SaslHandler;
 pub use crate::handlers::{AdminRequest, Administration};

@@ -40,12 +40,12 @@ impl Error {
         Error::Exit { text, exit_code }
     }
 
-    pub(crate) fn failed(text: impl Display) -> Error {
+    pub fn failed(text: impl Display) -> Error {
         Error::exit(FAILED, text)
     }
 
     /// For wrong arguments.
-    pub(crate) fn wrong(text: impl Display) -> Error {
+    pub fn wrong(text: impl Display) -> Error {
         Error::exit(WRONG, text)
     }
 

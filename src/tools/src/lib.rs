@@ -35,11 +35,12 @@ mod error;
 mod export;
 mod history;
 mod install;
+pub mod java_command_line;
 mod kill;
 mod leader;
 mod log_level;
-mod output;
-mod progress;
+pub mod output;
+pub mod progress;
 pub mod recover;
 mod remote;
 pub mod shell;
@@ -47,8 +48,8 @@ mod staging;
 mod status;
 #[cfg(test)]
 mod testing;
-mod text;
-mod time;
+pub mod text;
+pub mod time;
 mod top;
 mod tree;
 mod znodes;
@@ -61,6 +62,7 @@ use backup::restore;
 use clap::Subcommand;
 use client::tls::Properties;
 use config::SystemProperties;
+pub use error::Error;
 use error::Result;
 use net::descriptors;
 
@@ -120,7 +122,12 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
     }
-    let Err(error) = dispatch(tool, &Environment { server, client }) else {
+    exit(dispatch(tool, &Environment { server, client }))
+}
+
+/// Prints the error of a command, if any, and returns the exit code.
+pub fn exit(result: Result<()>) -> ExitCode {
+    let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
     let text = error.to_string();

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::text::escaped;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
-pub(crate) struct Output {
+pub struct Output {
     /// The format of the output
     #[arg(long = "output", value_enum, default_value_t)]
     format: Format,
@@ -28,7 +28,7 @@ impl Output {
     }
 
     /// Prints one of the two forms of a result. The lines of the text are escaped.
-    pub(crate) fn print(self, text: impl Display, json: impl Display) -> Result<()> {
+    pub fn print(self, text: impl Display, json: impl Display) -> Result<()> {
         if self.is_json() {
             return print_line(json);
         }

@@ -32,10 +32,10 @@ struct Screen {
 }
 
 /// One phase of a tool's work, which ends when this is dropped. Drop it before printing or prompting.
-pub(crate) struct Progress(Option<ProgressBar>);
+pub struct Progress(Option<ProgressBar>);
 
 /// Starts the thread that reports. Call once, when the tool begins.
-pub(crate) fn enable() {
+pub fn enable() {
     *SCREEN.lock() = Some(Screen {
         bars: MultiProgress::with_draw_target(ProgressDrawTarget::hidden()),
         phases: Vec::new(),
@@ -56,11 +56,11 @@ pub(crate) fn note(line: impl ToString) {
 
 impl Progress {
     /// `total` is zero if unknown.
-    pub(crate) fn new(label: impl AsRef<str>, total: u64) -> Progress {
+    pub fn new(label: impl AsRef<str>, total: u64) -> Progress {
         Progress::begin(label.as_ref(), ITEMS, total)
     }
 
-    pub(crate) fn bytes(label: impl AsRef<str>, total: u64) -> Progress {
+    pub fn bytes(label: impl AsRef<str>, total: u64) -> Progress {
         Progress::begin(label.as_ref(), BYTES, total)
     }
 
@@ -84,11 +84,11 @@ impl Progress {
         }))
     }
 
-    pub(crate) fn at(&self, done: u64) {
+    pub fn at(&self, done: u64) {
         self.0.iter().for_each(|bar| bar.set_position(done));
     }
 
-    pub(crate) fn add(&self, done: u64) {
+    pub fn add(&self, done: u64) {
         self.0.iter().for_each(|bar| bar.inc(done));
     }
 

@@ -5,12 +5,12 @@ use std::fmt;
 pub(crate) use client::shell::print::escaped;
 
 /// `1 znode`, `2 znodes`.
-pub(crate) fn count(number: u64, noun: &str) -> String {
+pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// `512 B`, `1.5 KiB`, `68 GiB`.
-pub(crate) fn bytes(count: u64) -> String {
+pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let power = count.checked_ilog(1024).unwrap_or(0);
     let value = count as f64 / 1024f64.powi(power as i32);

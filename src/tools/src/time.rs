@@ -47,7 +47,7 @@ fn parse_at(text: &str, now: WallTime) -> Option<WallTime> {
 }
 
 /// Parses `500ms`, `90s`, `5m`, `2h`, `7d`, `2w` or `0`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (count, unit) = text.split_at(digits);
     let unit_ms = match unit {

@@ -3,7 +3,6 @@
 //! ZooKeeper's main classes map to this program's commands, and run in the process that the script started, so that pid
 //! files and searches in `ps` stay right. Everything else goes to a real JVM.
 
-mod command_line;
 mod purge;
 
 use std::io::{self, Write};
@@ -15,8 +14,8 @@ use std::{env, fs};
 
 use client::shell::arguments::Arguments;
 use client::tls::ClientTls;
-use command_line::CommandLine;
 use config::{Config, ConfigError, SystemProperties};
+use tools::java_command_line::CommandLine;
 
 use crate::cli::{self, Start};
 use crate::{UNEXPECTED, VERSION};
@@ -32,7 +31,10 @@ pub(crate) fn is_called() -> bool {
 
 pub(crate) fn main() -> ExitCode {
     let words = env::args_os().skip(1);
-    let line = CommandLine::parse(words.map(|word| word.to_string_lossy().into_owned()));
+    let line = CommandLine::parse(
+        words.map(|word| word.to_string_lossy().into_owned()),
+        crate::variable,
+    );
     line.and_then(|line| run(&line)).unwrap_or_else(|why| {
         eprintln!("Error: {why}");
         ExitCode::from(UNEXPECTED)

@@ -6,7 +6,7 @@
 
 mod audit;
 pub(crate) mod read;
-mod responses;
+pub(crate) mod responses;
 mod watches;
 
 use std::sync::Arc;

@@ -352,7 +352,7 @@ impl ResponseMetrics<'_> {
 }
 
 /// Encodes the body of a write's response.
-fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode> {
+pub fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode> {
     match applied {
         Applied::Nothing => {}
         Applied::Error(code) => return Err(*code),

@@ -49,7 +49,7 @@ pub(super) fn numbers(version: &str) -> Vec<u32> {
     parts.filter_map(|part| part.parse().ok()).take(3).collect()
 }
 
-fn is_too_old(version: &str) -> bool {
+pub fn is_too_old(version: &str) -> bool {
     matches!(
         numbers(version)[..],
         [3, 0..=7, ..] | [3, 8, 0..=4, ..] | [3, 9, 0..=2, ..]

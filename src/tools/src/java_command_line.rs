@@ -31,7 +31,7 @@ const ACTIONS: [&str; 6] = [
 ];
 
 #[derive(Debug, Default)]
-pub(crate) struct CommandLine {
+pub struct CommandLine {
     /// From all sources. Later flags win.
     pub flags: Vec<String>,
     /// The main class, or one of [`ACTIONS`]. Empty if there is neither.
@@ -40,8 +40,12 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    pub(crate) fn parse(words: impl Iterator<Item = String>) -> Result<CommandLine, String> {
-        let flags_in = |name| split_flags(name, &crate::variable(name));
+    /// `variable` looks into the environment of the JVM.
+    pub fn parse(
+        words: impl Iterator<Item = String>,
+        variable: impl Fn(&str) -> String,
+    ) -> Result<CommandLine, String> {
+        let flags_in = |name| split_flags(name, &variable(name));
         let mut line = CommandLine::default();
         let mut given = flags_in("JDK_JAVA_OPTIONS").into_iter().chain(words);
         // Words in which `@` is not special.
@@ -77,7 +81,7 @@ impl CommandLine {
     }
 
     /// The `key=value` of every `-D`.
-    pub(crate) fn definitions(&self) -> Vec<String> {
+    pub fn definitions(&self) -> Vec<String> {
         let definitions = self.flags.iter().filter_map(|flag| flag.strip_prefix("-D"));
         definitions.map(str::to_owned).collect()
     }

@@ -1,0 +1,50 @@
+"""Records traffic with tcpdump, and runs `ferrokeeper trial`."""
+
+import contextlib
+import json
+import signal
+import socket
+import uuid
+
+from harness.project import FERROKEEPER
+from harness.waiting import eventually
+
+
+@contextlib.contextmanager
+def tcpdump(sandbox, servers, interface="any"):
+    """Captures the client ports during the block, and yields the file."""
+    file = sandbox.directory("capture") / "zk.pcap"
+    ports = [server.port for server in servers]
+    wanted = " or ".join(f"port {port}" for port in ports)
+    process = sandbox.spawn(["tcpdump", "-i", interface, "-Z", "root", "-B", 65536, "-U", "-w", file, wanted])
+
+    def catch_up():
+        mark = uuid.uuid4().bytes
+
+        def is_captured():
+            with socket.socket(type=socket.SOCK_DGRAM) as udp:
+                udp.sendto(mark, ("127.0.0.1", ports[0]))
+            return file.exists() and mark in file.read_bytes()
+
+        eventually("a mark in the capture", is_captured, interval=0.5)
+
+    catch_up()
+    yield file
+    catch_up()
+    process.send_signal(signal.SIGINT)
+    process.wait()
+
+
+def trial(sandbox, config, *captures):
+    """The report as JSON."""
+    options = ["--capture", *captures] if captures else []
+    done = sandbox.run([FERROKEEPER, "trial", config, "--output", "json", *options], check=False)
+    assert done.stdout, done.stderr
+    report = json.loads(done.stdout)
+    assert done.returncode == (report["verdict"] == "differs")
+    return report
+
+
+def share_compared(tally):
+    compared = tally["equal"] + tally["different"] + tally["deliberate"]
+    return compared / (compared + sum(tally["unchecked"].values()))

@@ -1,0 +1,155 @@
+//! Finds the TCP segments in a pcap or pcapng file.
+
+use std::io::Read;
+use std::net::{IpAddr, SocketAddr};
+
+use etherparse::{EtherType, LaxNetSlice, LaxSlicedPacket, TransportSlice};
+use pcap_parser::traits::PcapReaderIterator;
+use pcap_parser::{Block, Linktype, PcapBlockOwned, PcapError};
+
+/// Several times the largest packet that tcpdump writes.
+const BUFFER_BYTES: usize = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum CaptureError {
+    #[error(
+        "this is not a pcap or pcapng file. Write one with `tcpdump -w`, and do not compress it"
+    )]
+    Format,
+    #[error("the capture is damaged at byte {0}")]
+    Damaged(usize),
+    #[error("the link type {0} is not supported. Capture with `tcpdump -i any`")]
+    LinkType(i32),
+}
+
+pub struct Segment {
+    /// The two halves of the timestamp, whose unit depends on the file.
+    pub time: (u32, u32),
+    pub from: SocketAddr,
+    pub to: SocketAddr,
+    pub sequence: u32,
+    pub acknowledged: Option<u32>,
+    pub is_syn: bool,
+    pub is_fin: bool,
+    pub is_reset: bool,
+    /// As much as was captured.
+    pub payload: Vec<u8>,
+}
+
+pub struct Packets<'r> {
+    reader: Box<dyn PcapReaderIterator + Send + 'r>,
+    interfaces: Vec<Linktype>,
+}
+
+impl<'r> Packets<'r> {
+    pub fn new(file: impl Read + Send + 'r) -> Result<Self, CaptureError> {
+        let reader =
+            pcap_parser::create_reader(BUFFER_BYTES, file).map_err(|_| CaptureError::Format)?;
+        Ok(Packets {
+            reader,
+            interfaces: Vec::new(),
+        })
+    }
+
+    pub fn position(&self) -> u64 {
+        self.reader.consumed() as u64
+    }
+
+    /// A file may end within a packet, because tcpdump is still running or was killed.
+    pub fn next_segment(&mut self) -> Result<Option<Segment>, CaptureError> {
+        loop {
+            let position = self.reader.consumed();
+            let is_full = self.reader.data().len() >= BUFFER_BYTES;
+            match self.reader.next() {
+                Ok((len, block)) => {
+                    let segment = read_block(block, &mut self.interfaces, position)?;
+                    self.reader.consume_noshift(len);
+                    if segment.is_some() {
+                        return Ok(segment);
+                    }
+                }
+                Err(PcapError::Eof | PcapError::UnexpectedEof) => return Ok(None),
+                Err(PcapError::Incomplete(_)) if !is_full => {
+                    self.reader
+                        .refill()
+                        .map_err(|_| CaptureError::Damaged(position))?;
+                }
+                Err(_) => return Err(CaptureError::Damaged(position)),
+            }
+        }
+    }
+}
+
+fn read_block(
+    block: PcapBlockOwned<'_>,
+    interfaces: &mut Vec<Linktype>,
+    position: usize,
+) -> Result<Option<Segment>, CaptureError> {
+    let read = |interface: u32, time, frame| {
+        let link = interfaces
+            .get(interface as usize)
+            .ok_or(CaptureError::Damaged(position))?;
+        Ok(slice(*link, frame)?.and_then(|packet| segment(time, packet)))
+    };
+    match block {
+        PcapBlockOwned::Legacy(packet) => {
+            return read(0, (packet.ts_sec, packet.ts_usec), packet.data);
+        }
+        PcapBlockOwned::NG(Block::EnhancedPacket(packet)) => {
+            let unpadded = packet
+                .data
+                .get(..packet.caplen as usize)
+                .unwrap_or_default();
+            return read(packet.if_id, (packet.ts_high, packet.ts_low), unpadded);
+        }
+        PcapBlockOwned::LegacyHeader(header) => interfaces.push(header.network),
+        PcapBlockOwned::NG(Block::SectionHeader(_)) => interfaces.clear(),
+        PcapBlockOwned::NG(Block::InterfaceDescription(interface)) => {
+            interfaces.push(interface.linktype)
+        }
+        PcapBlockOwned::NG(_) => {}
+    }
+    Ok(None)
+}
+
+fn slice(link: Linktype, frame: &[u8]) -> Result<Option<LaxSlicedPacket<'_>>, CaptureError> {
+    let (type_at, header_bytes) = match link {
+        Linktype::ETHERNET => (12, 14),
+        Linktype::LINUX_SLL => (14, 16),
+        Linktype::LINUX_SLL2 => (0, 20),
+        Linktype::RAW => return Ok(LaxSlicedPacket::from_ip(frame).ok()),
+        Linktype(other) => return Err(CaptureError::LinkType(other)),
+    };
+    Ok(frame.split_at_checked(header_bytes).map(|(header, rest)| {
+        let ether_type = u16::from_be_bytes([header[type_at], header[type_at + 1]]);
+        LaxSlicedPacket::from_ether_type(EtherType(ether_type), rest)
+    }))
+}
+
+fn segment(time: (u32, u32), packet: LaxSlicedPacket<'_>) -> Option<Segment> {
+    let (from, to): (IpAddr, IpAddr) = match packet.net? {
+        LaxNetSlice::Ipv4(ip) => (
+            ip.header().source().into(),
+            ip.header().destination().into(),
+        ),
+        LaxNetSlice::Ipv6(ip) => (
+            ip.header().source().into(),
+            ip.header().destination().into(),
+        ),
+        LaxNetSlice::Arp(_) => return None,
+    };
+    let TransportSlice::Tcp(tcp) = packet.transport? else {
+        return None;
+    };
+    Some(Segment {
+        time,
+        from: SocketAddr::new(from, tcp.source_port()),
+        to: SocketAddr::new(to, tcp.destination_port()),
+        sequence: tcp.sequence_number(),
+        acknowledged: tcp.ack().then(|| tcp.acknowledgment_number()),
+        is_syn: tcp.syn(),
+        is_fin: tcp.fin(),
+        is_reset: tcp.rst(),
+        payload: tcp.payload().to_vec(),
+    })
+}

@@ -1,0 +1,184 @@
+//! What a trial has found so far, and the verdict that follows.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use base::ids::Zxid;
+use base::named_enum;
+use serde::{Serialize, Serializer};
+
+/// Further differences are only counted.
+const DIFFERENCES_MAX: usize = 50;
+/// The same for each kind of deliberate difference.
+const EXAMPLES_MAX: usize = 5;
+
+named_enum! {
+    pub(crate) enum Verdict {
+        Ready = "ready",
+        ReadyAfterSteps = "ready after these steps",
+        Differs = "differs",
+    }
+}
+
+named_enum! {
+    /// What is compared.
+    pub(crate) enum Subject {
+        Installation = "installation",
+        Digests = "digests",
+        Snapshots = "snapshots",
+        Connections = "connections",
+        Responses = "responses",
+        Events = "events",
+    }
+}
+
+named_enum! {
+    /// Why something was not compared.
+    pub enum Unchecked {
+        NoJvm = "the flags of a JVM that is not running, or not visible to this user",
+        SilentMember = "a member that does not report its version on a plain port",
+        NoDigest = "Java logged no digest",
+        Fuzzy = "written during the snapshot that the replay began with",
+        LogGap = "continued from, because the log does not lead there",
+        Tls = "TLS",
+        LostPackets = "packets are missing from the capture",
+        Unanswered = "the connection or the capture ended first",
+        OutsideFiles = "the files do not have the tree at that zxid",
+        Late = "captured long after responses with later zxids",
+        Identity = "depends on SASL, or on an identity from outside the capture",
+        EarlierState = "depends on a watch or a handshake from outside the capture",
+        ServerState = "depends on the server's sessions, load or membership",
+    }
+}
+
+named_enum! {
+    /// A difference that the handbook lists, named by what the operator should do.
+    pub(crate) enum Deliberate {
+        NeedsRead = "grant READ to the clients that use exists or watches without that permission",
+        MultiReadLimit = "raise multiRead.maxOps or multiRead.maxResponseBytes",
+        EphemeralLimit = "keep the ephemerals of a session within `ferrokeeper help limits`",
+        Extensions = "set clickhouse.extensions=false, unless ClickHouse should use Keeper's extensions",
+    }
+}
+
+/// The result of one comparison.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Outcome {
+    Equal,
+    /// Names the part that differs.
+    Differs(String),
+    Deliberate(Deliberate),
+    Unchecked(Unchecked),
+}
+
+/// Where a difference occurred.
+#[derive(Default, Serialize)]
+pub(crate) struct Location {
+    #[serde(serialize_with = "hexadecimal")]
+    pub zxid: Zxid,
+    pub operation: String,
+    pub path: String,
+    pub client: Option<SocketAddr>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Difference {
+    #[serde(flatten)]
+    pub location: Location,
+    pub what: String,
+}
+
+/// The outcomes for one subject.
+#[derive(Default, Serialize)]
+pub(crate) struct Tally {
+    pub equal: u64,
+    pub different: u64,
+    pub deliberate: u64,
+    pub unchecked: BTreeMap<Unchecked, u64>,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Findings {
+    pub counts: BTreeMap<Subject, Tally>,
+    pub differences: Vec<Difference>,
+    pub deliberate: BTreeMap<Deliberate, Vec<Location>>,
+    /// What the operator should do before the switch.
+    pub steps: Vec<String>,
+    /// The number of requests from each host.
+    pub clients: BTreeMap<IpAddr, u64>,
+}
+
+impl Findings {
+    pub(crate) fn record(
+        &mut self,
+        subject: Subject,
+        outcome: Outcome,
+        locate: impl FnOnce() -> Location,
+    ) {
+        let tally = self.tally(subject);
+        match outcome {
+            Outcome::Equal => tally.equal += 1,
+            Outcome::Unchecked(why) => self.skip(subject, why, 1),
+            Outcome::Differs(what) => {
+                tally.different += 1;
+                if self.differences.len() < DIFFERENCES_MAX {
+                    let location = locate();
+                    self.differences.push(Difference { location, what });
+                }
+            }
+            Outcome::Deliberate(kind) => {
+                tally.deliberate += 1;
+                let examples = self.deliberate.entry(kind).or_default();
+                if examples.len() < EXAMPLES_MAX {
+                    examples.push(locate());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn skip(&mut self, subject: Subject, why: Unchecked, count: usize) {
+        if count > 0 {
+            *self.tally(subject).unchecked.entry(why).or_default() += count as u64;
+        }
+    }
+
+    pub(crate) fn tally(&mut self, subject: Subject) -> &mut Tally {
+        self.counts.entry(subject).or_default()
+    }
+
+    pub(crate) fn has_compared(&self, subject: Subject) -> bool {
+        self.counts
+            .get(&subject)
+            .is_some_and(|tally| tally.equal + tally.different > 0)
+    }
+
+    pub(crate) fn step(&mut self, text: impl Into<String>) {
+        self.steps.push(text.into());
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        if !self.differences.is_empty() {
+            Verdict::Differs
+        } else if self.steps.is_empty() && self.deliberate.is_empty() {
+            Verdict::Ready
+        } else {
+            Verdict::ReadyAfterSteps
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "zxid {}, {}", self.zxid, self.operation)?;
+        if !self.path.is_empty() {
+            write!(f, " {}", self.path.escape_debug())?;
+        }
+        self.client
+            .map_or(Ok(()), |client| write!(f, ", client {client}"))
+    }
+}
+
+fn hexadecimal<S: Serializer>(zxid: &Zxid, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(zxid)
+}

@@ -1,0 +1,54 @@
+//! Estimates the memory and the disk space that Ferrokeeper needs here, by the rules of the handbook's page on sizing.
+
+use serde::Serialize;
+use tools::text::bytes;
+
+use crate::findings::Findings;
+use crate::history::History;
+use crate::installation::Installation;
+
+const GIB: u64 = 1 << 30;
+/// A watch on a path of 60 bytes that no other session watches.
+const WATCH_BYTES: u64 = 200;
+
+#[derive(Serialize)]
+pub(crate) struct Fit {
+    pub znodes: u64,
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
+}
+
+impl Fit {
+    /// Also adds a step for whatever this machine lacks.
+    pub(crate) fn estimate(
+        installation: &Installation,
+        history: &History,
+        findings: &mut Findings,
+    ) -> Fit {
+        let Installation { config, members } = installation;
+        // After a failure, one member may get the watches of all.
+        let watches: u64 = members
+            .iter()
+            .filter_map(|member| member.watches)
+            .map(u64::from)
+            .sum();
+        let fit = Fit {
+            znodes: history.tree().node_count() as u64,
+            memory_bytes: GIB.max(4 * (history.peak_bytes() + watches * WATCH_BYTES)),
+            disk_bytes: 6 * history.peak_bytes() + 5 * GIB,
+        };
+        let memory = config
+            .memory_limit_bytes
+            .or_else(base::memory::available_bytes);
+        if memory.is_some_and(|memory| memory < fit.memory_bytes) {
+            findings.step(format!(
+                "give the server {} of memory",
+                bytes(fit.memory_bytes)
+            ));
+        }
+        if storage::disk_space(&config.data_dir).is_some_and(|(free, _)| free < fit.disk_bytes) {
+            findings.step(format!("have {} free in dataDir, or copy the old snapshots and logs that you need: a tight disk is purged", bytes(fit.disk_bytes)));
+        }
+        fit
+    }
+}

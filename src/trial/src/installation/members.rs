@@ -1,0 +1,61 @@
+//! Asks the members about themselves. The survey of `ferrokeeper ensemble` does not fit, because it may open a session.
+
+use client::four_letter;
+use config::{Config, ListenAddress, ServerLine};
+use proto::four_letter::Command;
+use serde::Serialize;
+
+use crate::findings::{Findings, Subject, Unchecked};
+
+#[derive(Serialize)]
+pub(crate) struct Member {
+    pub address: String,
+    pub version: String,
+    pub mode: String,
+    /// `None` unless the member allows `mntr`.
+    pub watches: Option<u32>,
+}
+
+pub(super) fn ask_all(config: &Config, findings: &mut Findings) -> Vec<Member> {
+    let own = config.client_address.as_ref();
+    let ask_member = |line: &ServerLine| {
+        let host = &line.addresses.first()?.host;
+        match &line.client {
+            Some(client) => ask_listener(client, host),
+            None => ask(host, own?.port),
+        }
+    };
+    let asked: Vec<_> = if config.is_distributed() {
+        config.membership.servers.values().map(ask_member).collect()
+    } else {
+        vec![own.and_then(|own| ask_listener(own, "localhost"))]
+    };
+    let silent = asked.iter().filter(|member| member.is_none()).count();
+    findings.skip(Subject::Installation, Unchecked::SilentMember, silent);
+    asked.into_iter().flatten().collect()
+}
+
+fn ask_listener(listener: &ListenAddress, machine: &str) -> Option<Member> {
+    let host = listener.host.as_deref().filter(|_| !listener.is_wildcard());
+    ask(host.unwrap_or(machine), listener.port)
+}
+
+fn ask(host: &str, port: u16) -> Option<Member> {
+    let send = |command| four_letter::ask((host, port), None, command).ok();
+    let srvr = send(Command::Srvr)?;
+    Some(Member {
+        address: format!("{host}:{port}"),
+        version: field(&srvr, "Zookeeper version:")?
+            .split('-')
+            .next()?
+            .to_owned(),
+        mode: field(&srvr, "Mode:")?.to_owned(),
+        watches: send(Command::Mntr).and_then(|mntr| field(&mntr, "zk_watch_count")?.parse().ok()),
+    })
+}
+
+fn field<'a>(response: &'a str, name: &str) -> Option<&'a str> {
+    response
+        .lines()
+        .find_map(|line| Some(line.strip_prefix(name)?.trim()))
+}

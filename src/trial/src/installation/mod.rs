@@ -1,0 +1,147 @@
+//! Checks the configuration as the running JVM sees it, and plans the switch. Follows the handbook's page on migration.
+
+mod jvm;
+mod members;
+
+use std::path::Path;
+
+use config::report::FileProblem;
+use config::{Config, Level, SystemProperties};
+pub(crate) use members::Member;
+use security::tls::{names, store};
+use tools::Error;
+use tools::ensemble::java_members;
+
+use crate::findings::{Findings, Subject, Unchecked};
+
+pub(crate) struct Installation {
+    pub config: Config,
+    /// The members that have responded.
+    pub members: Vec<Member>,
+}
+
+impl Installation {
+    /// `own` are the trial's properties, which win over the JVM's.
+    pub(crate) fn check(
+        file: &Path,
+        own: &SystemProperties,
+        findings: &mut Findings,
+    ) -> Result<Installation, Error> {
+        let mut flags = jvm::flags(file).unwrap_or_else(|| {
+            findings.skip(Subject::Installation, Unchecked::NoJvm, 1);
+            Vec::new()
+        });
+        flags.extend(own.iter().map(|(name, value)| format!("-D{name}={value}")));
+        let (config, notices) = Config::load(file, &SystemProperties::of_jvm(&flags))?;
+        for notice in notices
+            .into_iter()
+            .filter(|notice| notice.level > Level::Info)
+        {
+            findings.step(notice.text);
+        }
+        for FileProblem::Warning(text) | FileProblem::Error(text) in server::files::check(&config) {
+            findings.step(text);
+        }
+        check_defaults(&config, &flags, findings);
+        findings.steps.extend(check_member_certificate(&config));
+        let members = members::ask_all(&config, findings);
+        let installation = Installation { config, members };
+        if installation.config.is_distributed() {
+            installation.check_rolling_switch(findings);
+        }
+        Ok(installation)
+    }
+
+    fn check_rolling_switch(&self, findings: &mut Findings) {
+        if self.has_old_member() {
+            return findings.step("plan a stop of all members, or upgrade them to 3.9.3 or later for a rolling switch");
+        }
+        if !setting(&self.config, "snapshotSizeFactor")
+            .is_some_and(|factor| factor.starts_with('-'))
+        {
+            findings
+                .step("set snapshotSizeFactor=-1 on all members, and restart them one at a time");
+        }
+        if self.config.reconfig_enabled {
+            findings.step("set reconfigEnabled=false until all members have switched");
+        }
+    }
+
+    fn has_old_member(&self) -> bool {
+        self.members
+            .iter()
+            .any(|member| java_members::is_too_old(&member.version))
+    }
+
+    /// The steps of the switch itself.
+    pub(crate) fn switch(&self) -> Vec<String> {
+        let change = "make the start script use /usr/lib/ferrokeeper/bin/java";
+        let file = self
+            .config
+            .source
+            .path
+            .as_deref()
+            .unwrap_or(Path::new("zoo.cfg"))
+            .display();
+        let wait = format!("run `ferrokeeper ensemble --server {file} --wait 10m`");
+        if !self.config.is_distributed() {
+            vec![format!("stop the server, {change}, and start the server")]
+        } else if self.has_old_member() {
+            vec![format!("stop all members, {change}, and start them"), wait]
+        } else {
+            let repeat = "repeat with each other member, and with the leader last".to_owned();
+            vec![
+                format!("stop one follower, {change}, and start that member"),
+                wait,
+                repeat,
+            ]
+        }
+    }
+}
+
+/// Asks for a decision wherever the installation relies on a default that is different here.
+fn check_defaults(config: &Config, flags: &[String], findings: &mut Findings) {
+    let has_flag = |prefix| flags.iter().any(|flag| flag.starts_with(prefix));
+    if config.admin.enabled && !config.admin.is_address_explicit {
+        findings.step("set admin.serverAddress: 0.0.0.0 if other hosts use the AdminServer, and otherwise 127.0.0.1");
+    }
+    if setting(config, "autopurge.purgeInterval").is_none() {
+        findings.step(
+            "set autopurge.purgeInterval: the hours of snapshots and logs to keep, or 0 for all",
+        );
+    }
+    if has_flag("-Xmx") && config.memory_limit_bytes.is_none() {
+        findings.step("set memory.limit if the machine is shared: -Xmx will have no effect");
+    }
+    if has_flag("-Dcom.sun.net.ssl.checkRevocation=true") && setting(config, "ssl.crl").is_none() {
+        findings.step("set ssl.crl=false and ssl.quorum.crl=false, unless all certificates have a reachable CRL");
+    }
+}
+
+/// Returns a step if the other members would refuse this member's certificate for its host name.
+fn check_member_certificate(config: &Config) -> Option<String> {
+    let tls = &config.quorum_tls.as_ref()?.tls;
+    let keys = store::read_keys(&tls.key_store).ok()?;
+    let is_named = |host| {
+        let mut certificates = keys.iter().filter_map(|key| key.chain.first());
+        certificates.any(|certificate| names::check_host(certificate, host).is_ok())
+    };
+    let mut hosts = config
+        .own_line()?
+        .addresses
+        .iter()
+        .map(|address| &*address.host);
+    let host = hosts.find(|host| tls.verify_server_host && !is_named(host))?;
+    Some(format!(
+        "issue a member certificate that names {host}, or set ssl.quorum.hostnameVerification=false"
+    ))
+}
+
+/// The text of a setting that the operator has written, in the file or as a flag.
+fn setting(config: &Config, key: &str) -> Option<String> {
+    let entries = config::properties::parse(config.source.text.as_bytes()).ok()?;
+    let in_file = entries.into_iter().map(|entry| (entry.key, entry.value));
+    let mut all = config.source.properties.iter().cloned().chain(in_file);
+    let (_, value) = all.rfind(|(name, _)| name.trim_start_matches("zookeeper.") == key)?;
+    Some(value)
+}

@@ -1,0 +1,122 @@
+//! The result of a trial, as text and as JSON.
+
+use std::cmp::Reverse;
+use std::fmt::{self, Display, Formatter};
+
+use serde::Serialize;
+use tools::text::{bytes, count};
+
+use crate::findings::{Difference, Findings, Subject, Tally, Verdict};
+use crate::fit::Fit;
+use crate::installation::Member;
+
+/// The text names only the busiest hosts.
+const CLIENTS_MAX: usize = 5;
+
+#[derive(Serialize)]
+pub(crate) struct Report {
+    pub verdict: Verdict,
+    pub members: Vec<Member>,
+    #[serde(flatten)]
+    pub findings: Findings,
+    pub fit: Fit,
+    pub switch: Vec<String>,
+}
+
+impl Display for Report {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.write_facts(f)?;
+        writeln!(f, "\nVerdict: {}", self.verdict)?;
+        for Difference { location, what } in &self.findings.differences {
+            writeln!(f, "  {location}: {what}")?;
+        }
+        for step in &self.findings.steps {
+            writeln!(f, "  - {step}")?;
+        }
+        for (step, examples) in &self.findings.deliberate {
+            writeln!(f, "  - {step}. This difference is deliberate:")?;
+            examples
+                .iter()
+                .try_for_each(|example| writeln!(f, "      {example}"))?;
+        }
+        if self.verdict != Verdict::Differs {
+            writeln!(f, "To switch (`ferrokeeper help migration`):")?;
+            for (number, step) in (1..).zip(&self.switch) {
+                writeln!(f, "  {number}. {step}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Report {
+    fn write_facts(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for Member {
+            address,
+            version,
+            mode,
+            ..
+        } in &self.members
+        {
+            row(f, "server", format!("{address}, {version}, {mode}"))?;
+        }
+        let mut clients = Vec::from_iter(&self.findings.clients);
+        clients.sort_by_key(|(_, requests)| Reverse(**requests));
+        for (host, requests) in clients.into_iter().take(CLIENTS_MAX) {
+            row(
+                f,
+                "client",
+                format!("{host}, {}", count(*requests, "request")),
+            )?;
+        }
+        for (subject, tally) in &self.findings.counts {
+            write_tally(f, *subject, tally)?;
+        }
+        if !self.findings.counts.contains_key(&Subject::Responses) {
+            row(
+                f,
+                "responses",
+                "not compared: that needs a --capture with plain traffic",
+            )?;
+        }
+        let memory = bytes(self.fit.memory_bytes);
+        let disk = bytes(self.fit.disk_bytes);
+        let znodes = count(self.fit.znodes, "znode");
+        row(
+            f,
+            "fit",
+            format!("{znodes}: allow {memory} of memory and {disk} of disk"),
+        )
+    }
+}
+
+fn write_tally(f: &mut Formatter<'_>, subject: Subject, tally: &Tally) -> fmt::Result {
+    let Tally {
+        equal,
+        different,
+        deliberate,
+        unchecked,
+    } = tally;
+    if equal + different > 0 {
+        row(
+            f,
+            subject.name(),
+            format!("{equal} equal, {different} different"),
+        )?;
+    }
+    if *deliberate > 0 {
+        row(
+            f,
+            subject.name(),
+            format!("{deliberate} different on purpose"),
+        )?;
+    }
+    for (why, number) in unchecked {
+        row(f, subject.name(), format!("{number} not compared: {why}"))?;
+    }
+    Ok(())
+}
+
+fn row(f: &mut Formatter<'_>, label: &str, text: impl Display) -> fmt::Result {
+    writeln!(f, "{label:<13}{text}")
+}

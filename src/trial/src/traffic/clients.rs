@@ -1,0 +1,186 @@
+//! What the capture has shown of each connection: its session, identities and watches, and the events that are due.
+//!
+//! Java sends the events of a transaction before any response that reflects the transaction. So at each response, the
+//! events that have arrived must be exactly those that are due. Their order between two responses is not compared.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::net::SocketAddr;
+
+use base::ids::{ConnId, SessionId, Zxid};
+use datatree::auth::{Id, Providers, perm, scheme};
+use datatree::ops::{Change, ChangeListener};
+use datatree::tree::acl::AclList;
+use datatree::tree::watch::{Table, Watches};
+use proto::EventType;
+
+use crate::capture::Event;
+use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
+
+pub(super) struct Client {
+    pub address: SocketAddr,
+    pub session: Option<SessionId>,
+    pub ids: Vec<Id>,
+    /// Whether `ids` are all identities of the connection.
+    pub knows_ids: bool,
+    /// Whether the table has all watches of the connection. The table never has a watch that Java lacks.
+    pub knows_watches: bool,
+    /// The zxid of the last response.
+    pub seen: Option<Zxid>,
+    due: BTreeMap<Event, VecDeque<Trigger>>,
+}
+
+/// The change that has fired a watch.
+struct Trigger {
+    zxid: Zxid,
+    may_read: bool,
+}
+
+impl Client {
+    /// Identities that pass every check, if the connection may have unknown ones. A result that changes with these
+    /// cannot be compared.
+    pub(super) fn widest_ids(&self) -> Option<[Id; 2]> {
+        (!self.knows_ids).then(|| {
+            [
+                Id::new(scheme::SUPER, ""),
+                Id::new(scheme::DIGEST, "unknown:"),
+            ]
+        })
+    }
+
+    pub(super) fn expect(&mut self, event: Event, zxid: Zxid, may_read: bool) {
+        self.due
+            .entry(event)
+            .or_default()
+            .push_back(Trigger { zxid, may_read });
+    }
+
+    /// Compares the events that are due with those that Java sent before its response at `zxid`.
+    pub(super) fn compare_events(&mut self, sent: &[Event], zxid: Zxid, findings: &mut Findings) {
+        let locate = |event: &Event, zxid| Location {
+            zxid,
+            operation: event.kind.to_string(),
+            path: event.path.clone(),
+            client: Some(self.address),
+        };
+        for event in sent {
+            let outcome = match self.due.get_mut(event).and_then(VecDeque::pop_front) {
+                Some(trigger) if trigger.may_read => Outcome::Equal,
+                None if !self.knows_watches => Outcome::Unchecked(Unchecked::EarlierState),
+                _ if !self.knows_ids => Outcome::Unchecked(Unchecked::Identity),
+                Some(_) => Outcome::Deliberate(Deliberate::NeedsRead),
+                None => Outcome::Differs("only ZooKeeper sends this event".to_owned()),
+            };
+            findings.record(Subject::Events, outcome, || locate(event, zxid));
+        }
+        for (event, triggers) in std::mem::take(&mut self.due) {
+            for trigger in triggers.iter().filter(|trigger| trigger.may_read) {
+                let outcome = Outcome::Differs("only Ferrokeeper sends this event".to_owned());
+                findings.record(Subject::Events, outcome, || locate(&event, trigger.zxid));
+            }
+        }
+    }
+}
+
+pub(super) struct Clients<'a> {
+    watches: Watches,
+    open: HashMap<ConnId, Client>,
+    providers: &'a Providers,
+}
+
+impl<'a> Clients<'a> {
+    pub(super) fn new(providers: &'a Providers) -> Self {
+        Clients {
+            watches: Watches::default(),
+            open: HashMap::new(),
+            providers,
+        }
+    }
+
+    /// Adds a connection, unless it is known.
+    pub(super) fn meet(&mut self, conn: ConnId, address: SocketAddr) -> &mut Client {
+        self.open.entry(conn).or_insert_with(|| Client {
+            address,
+            session: None,
+            ids: vec![Providers::initial_id(address.ip())],
+            knows_ids: false,
+            knows_watches: false,
+            seen: None,
+            due: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn get(&mut self, conn: ConnId) -> &mut Client {
+        self.with_watches(conn).0
+    }
+
+    pub(super) fn with_watches(&mut self, conn: ConnId) -> (&mut Client, &mut Watches) {
+        let client = self
+            .open
+            .get_mut(&conn)
+            .expect("each message begins with `meet`");
+        (client, &mut self.watches)
+    }
+
+    /// Drops a connection's watches, after something that may have changed them unseen.
+    pub(super) fn forget_watches(&mut self, conn: ConnId) {
+        let (client, watches) = self.with_watches(conn);
+        while watches.remove_some(conn) {}
+        client.knows_watches = false;
+        client.due.clear();
+    }
+
+    pub(super) fn remove(&mut self, conn: ConnId) {
+        self.forget_watches(conn);
+        self.open.remove(&conn);
+    }
+
+    fn fire(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList) {
+        let tables: &[Table] = match kind {
+            EventType::NODE_CHILDREN_CHANGED => &[Table::Child],
+            EventType::NODE_DELETED => &[Table::Data, Table::Child],
+            _ => &[Table::Data],
+        };
+        let mut watchers = BTreeSet::new();
+        for table in tables {
+            let mut here = Vec::new();
+            let mut above = Vec::new();
+            self.watches.trigger(path, *table, &mut here, &mut above);
+            watchers.extend(here.into_iter().chain(above));
+        }
+        let providers = self.providers;
+        for conn in watchers {
+            let client = self.get(conn);
+            let may_read = providers.check(acl, perm::READ, &client.ids);
+            let path = path.to_owned();
+            client.expect(Event { kind, path }, zxid, may_read);
+        }
+    }
+}
+
+/// Takes the place of the server's `WatchDispatcher`, which writes to live connections.
+impl ChangeListener for Clients<'_> {
+    fn is_watching(&self) -> bool {
+        self.watches.total() > 0
+    }
+
+    fn changed(&mut self, zxid: Zxid, change: Change<'_>) {
+        match change {
+            Change::Created { path, acl, .. } => {
+                self.fire(zxid, EventType::NODE_CREATED, path, acl)
+            }
+            Change::Deleted { path, acl, .. } => {
+                self.fire(zxid, EventType::NODE_DELETED, path, acl)
+            }
+            Change::Data { path, acl } => self.fire(zxid, EventType::NODE_DATA_CHANGED, path, acl),
+        }
+        if let Change::Created {
+            parent, parent_acl, ..
+        }
+        | Change::Deleted {
+            parent, parent_acl, ..
+        } = change
+        {
+            self.fire(zxid, EventType::NODE_CHILDREN_CHANGED, parent, parent_acl);
+        }
+    }
+}
