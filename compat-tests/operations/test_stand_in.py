@@ -95,11 +95,10 @@ def test_other_programs_go_to_a_real_java(sandbox, java, words):
 @pytest.mark.java
 @pytest.mark.debian_server
 def test_member_warns_of_unprepared_java_members(sandbox, java):
-    ensemble = sandbox.ensemble(["java", "debian", "ferrokeeper"], settings={"reconfigEnabled": "true"}, stand_in=java)
+    ensemble = sandbox.ensemble(["java", "debian", "ferrokeeper"], stand_in=java)
     member = ensemble[1]
     member.stop()
-    member.start().wait_log("set reconfigEnabled=false")
-    assert "snapshotSizeFactor=-1" in member.log()
+    member.start().wait_log("snapshotSizeFactor=-1")
     is_old = ensemble[2].status()["Zookeeper version"].startswith("3.8.0")  # Debian 12
     assert ("server 2 runs ZooKeeper" in member.log()) == is_old
     assert "server 3 runs ZooKeeper" not in member.log()

@@ -25,6 +25,7 @@ macro_rules! targets {
     };
 }
 
+mod capture;
 mod certificate;
 mod digest_md5;
 mod election;
@@ -38,7 +39,8 @@ mod snapshot;
 mod transactions;
 
 targets! {
-    certificate, digest_md5, election, frames, java_log, membership, quorum, records, requests, snapshot, transactions
+    capture, certificate, digest_md5, election, frames, java_log, membership, quorum, records, requests, snapshot,
+    transactions
 }
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {

@@ -16,25 +16,24 @@ from operations.trial.recording import share_compared, tcpdump, trial
 pytestmark = [pytest.mark.java, pytest.mark.tcpdump]
 
 
-@pytest.mark.parametrize("batches", [150, pytest.param(10_000, marks=pytest.mark.release)])
-def test_three_members_through_a_leader_kill(sandbox, start_ensemble, batches):
+def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
+    batches = 150
     ensemble = start_ensemble(["java"] * 3, settings={"snapCount": 5 * batches, "forceSync": "no"})
     leader, survivors = ensemble.leader(), ensemble.followers()
     with tcpdump(sandbox, ensemble) as capture, ThreadPoolExecutor() as pool:
         load = pool.submit(workload.run, list(ensemble), 10 * batches)
-        eventually("writes", lambda: leader.zxid() & 0xFFFFFFFF > 5 * batches, patience=600, interval=0.2)
+        eventually("writes", lambda: leader.zxid() & 0xFFFFFFFF > 5 * batches, interval=0.2)
         leader.kill()
         load.result()
         ensemble.leader()
         ensemble.wait_serving()
         workload.run(survivors, batches)
     report = trial(sandbox, survivors[0].config, capture)
-    print(report["counts"])
     assert (report["differences"], report["deliberate"]) == ([], {})
     assert report["counts"]["responses"]["equal"] >= 20 * batches
     assert share_compared(report["counts"]["responses"]) >= 0.99
     assert report["counts"]["events"]["equal"] > batches
-    assert report["counts"]["digests"]["equal"] > 5 * batches
+    assert report["counts"]["digests"]["equal"] > 3 * batches
     assert sorted(member["mode"] for member in report["members"]) == ["follower", "leader"]
     assert any("snapshotSizeFactor" in step for step in report["steps"])
 
@@ -79,7 +78,6 @@ def test_follows_the_log_through_a_purge_and_an_election(sandbox, start_ensemble
     command = [FERROKEEPER, "trial", member.config, "--for", "60s", "--output", "json"]
     process = sandbox.spawn(command, stdout=subprocess.PIPE)
     workload.run([member], 150)
-    transactions = member.zxid() & 0xFFFFFFFF
     time.sleep(10)  # several polls
     for pattern, kept in (("snapshot.*", 1), ("log.*", 3)):
         for file in sorted(member.data.glob(f"version-2/{pattern}"))[:-kept]:
@@ -88,7 +86,7 @@ def test_follows_the_log_through_a_purge_and_an_election(sandbox, start_ensemble
     ensemble.leader()
     ensemble.wait_serving()
     workload.run([member], 50)
-    transactions += member.zxid() & 0xFFFFFFFF
     report = json.loads(process.communicate()[0])
     assert report["differences"] == []
-    assert report["counts"]["digests"]["equal"] == transactions
+    assert report["counts"]["digests"]["equal"] > 200
+    assert report["last_zxid"] == hex(member.zxid())

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use base::ids::Zxid;
 use base::named_enum;
+use capture::Obstacle;
 use serde::{Serialize, Serializer};
 
 /// Further differences are only counted.
@@ -35,12 +36,12 @@ named_enum! {
 
 named_enum! {
     /// Why something was not compared.
-    pub enum Unchecked {
+    pub(crate) enum Unchecked {
         NoJvm = "the flags of a JVM that is not running, or not visible to this user",
         SilentMember = "a member that does not report its version on a plain port",
         NoDigest = "Java logged no digest",
         Fuzzy = "written during the snapshot that the replay began with",
-        LogGap = "continued from, because the log does not lead there",
+        LogGap = "the log has a gap before that snapshot",
         Tls = "TLS",
         LostPackets = "packets are missing from the capture",
         Unanswered = "the connection or the capture ended first",
@@ -164,6 +165,16 @@ impl Findings {
             Verdict::Ready
         } else {
             Verdict::ReadyAfterSteps
+        }
+    }
+}
+
+impl From<Obstacle> for Unchecked {
+    fn from(obstacle: Obstacle) -> Unchecked {
+        match obstacle {
+            Obstacle::Tls => Unchecked::Tls,
+            Obstacle::LostPackets => Unchecked::LostPackets,
+            Obstacle::Unanswered => Unchecked::Unanswered,
         }
     }
 }

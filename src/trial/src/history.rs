@@ -228,11 +228,14 @@ impl History {
     /// Replaces the tree with the next snapshot.
     fn restart(&mut self, findings: &mut Findings) -> Result<(), Error> {
         self.judge_witness(findings);
-        findings.skip(Subject::Snapshots, Unchecked::LogGap, 1);
+        let digest = self.tree.digest_sum();
         // Free the old tree first.
         self.tree = Tree::bare(false);
         self.tree = load_oldest(&self.config, &mut self.snapshots)?;
         self.origin = self.tree.applied_zxid();
+        if self.tree.digest_sum() != digest {
+            findings.skip(Subject::Snapshots, Unchecked::LogGap, 1);
+        }
         self.open_log(self.origin)
     }
 

@@ -7,15 +7,13 @@
 //! |---|---|
 //! | `installation` | checks the configuration, the JVM's flags and the members' versions |
 //! | `history` | replays Java's snapshots and logs, and compares the digests |
-//! | `capture` | turns packets into requests with their responses |
-//! | `traffic` | runs those requests through the server's operations, as the replay passes their zxids |
+//! | `traffic` | runs the requests from the crate `capture` through the server's operations, each at its zxid |
 //! | `fit` | estimates the memory and the disk space |
 //! | `findings`, `report` | count what was equal, different or not compared, and give the verdict |
 //! | `restraint` | leaves the CPU and the memory to the server |
 //!
 //! **Whatever was not compared is counted with a reason, and never as equal.** No finding holds a value or a credential.
 
-pub mod capture;
 mod findings;
 mod fit;
 mod history;
@@ -72,12 +70,15 @@ pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), E
     }
     history.follow(arguments.follow.unwrap_or_default(), &mut findings)?;
     let fit = Fit::estimate(&installation, &history, &mut findings);
+    let last_zxid = history.tree().applied_zxid().to_string();
+    // Removes the progress bar.
     drop(history);
 
     let report = Report {
         verdict: findings.verdict(),
         switch: installation.switch(),
         members: installation.members,
+        last_zxid,
         fit,
         findings,
     };

@@ -17,6 +17,7 @@ const CLIENTS_MAX: usize = 5;
 pub(crate) struct Report {
     pub verdict: Verdict,
     pub members: Vec<Member>,
+    pub last_zxid: String,
     #[serde(flatten)]
     pub findings: Findings,
     pub fit: Fit,
@@ -69,6 +70,7 @@ impl Report {
                 format!("{host}, {}", count(*requests, "request")),
             )?;
         }
+        row(f, "log", format!("replayed up to zxid {}", self.last_zxid))?;
         for (subject, tally) in &self.findings.counts {
             write_tally(f, *subject, tally)?;
         }

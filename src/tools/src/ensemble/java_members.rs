@@ -5,7 +5,7 @@ use config::Config;
 use super::survey::Survey;
 use crate::remote::Remote;
 
-/// Returns warnings, if Java members respond. Java tells its version but neither of the two settings, so this member's
+/// Returns warnings, if Java members respond. Java tells its version but not `snapshotSizeFactor`, so this member's
 /// configuration stands for theirs.
 pub fn check(config: &Config) -> Vec<String> {
     let remote = Remote::default().at_file(config);
@@ -18,11 +18,11 @@ pub fn check(config: &Config) -> Vec<String> {
     }
     for member in &members {
         if let Ok(report) = &member.report
-            && is_too_old(&report.version)
+            && can_lose_writes(&report.version)
         {
             warnings.push(format!(
-                "{} runs ZooKeeper {}, whose synchronisation can lose writes. Upgrade the Java members to 3.9.3 or \
-                 later, or switch all members at once",
+                "{} runs ZooKeeper {}, whose synchronisation can lose writes. Take a backup, and keep the \
+                 mixed phase short",
                 member.name(),
                 report.version
             ));
@@ -37,9 +37,6 @@ pub fn check(config: &Config) -> Vec<String> {
         let text = "check that the Java members have snapshotSizeFactor=-1, or they can send a log with a gap";
         warnings.push(text.to_owned());
     }
-    if config.reconfig_enabled {
-        warnings.push("set reconfigEnabled=false while the ensemble has Java members".to_owned());
-    }
     warnings
 }
 
@@ -49,7 +46,8 @@ pub(super) fn numbers(version: &str) -> Vec<u32> {
     parts.filter_map(|part| part.parse().ok()).take(3).collect()
 }
 
-pub fn is_too_old(version: &str) -> bool {
+/// Whether a release has known defects in the synchronisation of a restarted member.
+pub fn can_lose_writes(version: &str) -> bool {
     matches!(
         numbers(version)[..],
         [3, 0..=7, ..] | [3, 8, 0..=4, ..] | [3, 9, 0..=2, ..]

@@ -46,15 +46,21 @@ impl Installation {
         findings.steps.extend(check_member_certificate(&config));
         let members = members::ask_all(&config, findings);
         let installation = Installation { config, members };
-        if installation.config.is_distributed() {
+        if installation.config.is_distributed() && !installation.needs_full_stop() {
             installation.check_rolling_switch(findings);
         }
         Ok(installation)
     }
 
     fn check_rolling_switch(&self, findings: &mut Findings) {
-        if self.has_old_member() {
-            return findings.step("plan a stop of all members, or upgrade them to 3.9.3 or later for a rolling switch");
+        if self
+            .members
+            .iter()
+            .any(|member| java_members::can_lose_writes(&member.version))
+        {
+            findings.step(
+                "take a backup: this release of ZooKeeper can lose writes in any rolling restart",
+            );
         }
         if !setting(&self.config, "snapshotSizeFactor")
             .is_some_and(|factor| factor.starts_with('-'))
@@ -62,15 +68,13 @@ impl Installation {
             findings
                 .step("set snapshotSizeFactor=-1 on all members, and restart them one at a time");
         }
-        if self.config.reconfig_enabled {
-            findings.step("set reconfigEnabled=false until all members have switched");
-        }
     }
 
-    fn has_old_member(&self) -> bool {
+    /// ZooKeeper 3.4 cannot be in one ensemble with Ferrokeeper.
+    fn needs_full_stop(&self) -> bool {
         self.members
             .iter()
-            .any(|member| java_members::is_too_old(&member.version))
+            .any(|member| member.version.starts_with("3.4."))
     }
 
     /// The steps of the switch itself.
@@ -86,7 +90,7 @@ impl Installation {
         let wait = format!("run `ferrokeeper ensemble --server {file} --wait 10m`");
         if !self.config.is_distributed() {
             vec![format!("stop the server, {change}, and start the server")]
-        } else if self.has_old_member() {
+        } else if self.needs_full_stop() {
             vec![format!("stop all members, {change}, and start them"), wait]
         } else {
             let repeat = "repeat with each other member, and with the leader last".to_owned();

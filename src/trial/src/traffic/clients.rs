@@ -13,8 +13,8 @@ use datatree::tree::acl::AclList;
 use datatree::tree::watch::{Table, Watches};
 use proto::EventType;
 
-use crate::capture::Event;
 use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
+use capture::Event;
 
 pub(super) struct Client {
     pub address: SocketAddr,
@@ -24,15 +24,19 @@ pub(super) struct Client {
     pub knows_ids: bool,
     /// Whether the table has all watches of the connection. The table never has a watch that Java lacks.
     pub knows_watches: bool,
+    /// Whether the capture has all events since the last response.
+    pub knows_events: bool,
     /// The zxid of the last response.
     pub seen: Option<Zxid>,
-    due: BTreeMap<Event, VecDeque<Trigger>>,
+    due: BTreeMap<Event, Triggers>,
 }
 
-/// The change that has fired a watch.
-struct Trigger {
-    zxid: Zxid,
-    may_read: bool,
+/// The zxids at which one event has fired.
+#[derive(Default)]
+struct Triggers {
+    sent: VecDeque<Zxid>,
+    /// The client may not read the znode.
+    withheld: VecDeque<Zxid>,
 }
 
 impl Client {
@@ -47,11 +51,12 @@ impl Client {
         })
     }
 
-    pub(super) fn expect(&mut self, event: Event, zxid: Zxid, may_read: bool) {
-        self.due
-            .entry(event)
-            .or_default()
-            .push_back(Trigger { zxid, may_read });
+    pub(super) fn expect(&mut self, event: Event, zxid: Zxid) {
+        self.due.entry(event).or_default().sent.push_back(zxid);
+    }
+
+    fn withhold(&mut self, event: Event, zxid: Zxid) {
+        self.due.entry(event).or_default().withheld.push_back(zxid);
     }
 
     /// Compares the events that are due with those that Java sent before its response at `zxid`.
@@ -63,21 +68,32 @@ impl Client {
             client: Some(self.address),
         };
         for event in sent {
-            let outcome = match self.due.get_mut(event).and_then(VecDeque::pop_front) {
-                Some(trigger) if trigger.may_read => Outcome::Equal,
-                None if !self.knows_watches => Outcome::Unchecked(Unchecked::EarlierState),
-                _ if !self.knows_ids => Outcome::Unchecked(Unchecked::Identity),
-                Some(_) => Outcome::Deliberate(Deliberate::NeedsRead),
-                None => Outcome::Differs("only ZooKeeper sends this event".to_owned()),
+            let mut none = Triggers::default();
+            let triggers = self.due.get_mut(event).unwrap_or(&mut none);
+            let outcome = if triggers.sent.pop_front().is_some() {
+                Outcome::Equal
+            } else if !self.knows_watches {
+                Outcome::Unchecked(Unchecked::EarlierState)
+            } else if !self.knows_ids {
+                Outcome::Unchecked(Unchecked::Identity)
+            } else if triggers.withheld.pop_front().is_some() {
+                Outcome::Deliberate(Deliberate::NeedsRead)
+            } else {
+                Outcome::Differs("only ZooKeeper sends this event".to_owned())
             };
             findings.record(Subject::Events, outcome, || locate(event, zxid));
         }
         for (event, triggers) in std::mem::take(&mut self.due) {
-            for trigger in triggers.iter().filter(|trigger| trigger.may_read) {
-                let outcome = Outcome::Differs("only Ferrokeeper sends this event".to_owned());
-                findings.record(Subject::Events, outcome, || locate(&event, trigger.zxid));
+            for fired in triggers.sent {
+                let outcome = if self.knows_events {
+                    Outcome::Differs("only Ferrokeeper sends this event".to_owned())
+                } else {
+                    Outcome::Unchecked(Unchecked::LostPackets)
+                };
+                findings.record(Subject::Events, outcome, || locate(&event, fired));
             }
         }
+        self.knows_events = true;
     }
 }
 
@@ -104,6 +120,7 @@ impl<'a> Clients<'a> {
             ids: vec![Providers::initial_id(address.ip())],
             knows_ids: false,
             knows_watches: false,
+            knows_events: false,
             seen: None,
             due: BTreeMap::new(),
         })
@@ -126,6 +143,7 @@ impl<'a> Clients<'a> {
         let (client, watches) = self.with_watches(conn);
         while watches.remove_some(conn) {}
         client.knows_watches = false;
+        client.knows_events = false;
         client.due.clear();
     }
 
@@ -150,9 +168,15 @@ impl<'a> Clients<'a> {
         let providers = self.providers;
         for conn in watchers {
             let client = self.get(conn);
-            let may_read = providers.check(acl, perm::READ, &client.ids);
-            let path = path.to_owned();
-            client.expect(Event { kind, path }, zxid, may_read);
+            let event = Event {
+                kind,
+                path: path.to_owned(),
+            };
+            if providers.check(acl, perm::READ, &client.ids) {
+                client.expect(event, zxid);
+            } else {
+                client.withhold(event, zxid);
+            }
         }
     }
 }

@@ -11,9 +11,9 @@ use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::capture::Exchange;
 use crate::findings::{Deliberate, Outcome};
 use crate::history::split_digest;
+use capture::Exchange;
 
 /// The body of a response, or its error.
 pub(super) type Response = Result<Vec<u8>, ErrorCode>;
@@ -102,6 +102,24 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
         return Outcome::Deliberate(Deliberate::EphemeralLimit);
     }
     compare("transaction", decode(theirs), ours)
+}
+
+/// Restores the operation types that a race in Java has overwritten in a logged multi.
+///
+/// `DataTree.processTxn` changes the types of all operations of a failed multi to ERROR, in place, and keeps their
+/// records. A follower that applies the multi before logging it therefore logs something else than the leader proposed.
+pub(super) fn restore_failed_multi(logged: &mut [u8], ours: &[u8]) {
+    const INT_BYTES: usize = 4;
+    fn operation_at(txn: &[u8], at: usize) -> Option<(OpCode, &[u8])> {
+        jute::from_slice(txn.get(at..)?).ok()
+    }
+    let mut at = TxnHeader::LEN + INT_BYTES;
+    while let Some((op, record)) = operation_at(ours, at) {
+        if operation_at(logged, at) == Some((OpCode::ERROR, record)) {
+            logged[at..at + INT_BYTES].copy_from_slice(&op.0.to_be_bytes());
+        }
+        at += 2 * INT_BYTES + record.len();
+    }
 }
 
 fn compare(whole: &str, theirs: Option<Vec<Part<'_>>>, ours: Option<Vec<Part<'_>>>) -> Outcome {
@@ -215,4 +233,31 @@ fn sorted<'a, T: Deserialize<'a> + Ord>(bytes: &mut &'a [u8]) -> Result<Vec<T>, 
     let mut list: Vec<T> = jute::read(bytes)?;
     list.sort_unstable();
     Ok(list)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed_multi(first: OpCode, path: &str) -> Vec<u8> {
+        let records = [ops::encoded(&path), ops::encoded(&ErrorCode::NO_NODE)];
+        let mut txn = vec![0; TxnHeader::LEN];
+        ops::put(
+            &mut txn,
+            &vec![
+                (first, Buffer::from(&records[0][..])),
+                (OpCode::ERROR, Buffer::from(&records[1][..])),
+            ],
+        );
+        txn
+    }
+
+    #[test]
+    fn overwritten_type_is_restored_only_for_the_same_record() {
+        let mut logged = failed_multi(OpCode::ERROR, "/a");
+        restore_failed_multi(&mut logged, &failed_multi(OpCode::DELETE, "/b"));
+        assert_eq!(logged, failed_multi(OpCode::ERROR, "/a"));
+        restore_failed_multi(&mut logged, &failed_multi(OpCode::DELETE, "/a"));
+        assert_eq!(logged, failed_multi(OpCode::DELETE, "/a"));
+    }
 }

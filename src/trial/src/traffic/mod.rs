@@ -19,9 +19,9 @@ use replay::Replay;
 use tools::Error;
 use tools::progress::Progress;
 
-use crate::capture::{Connections, Packets, Port};
 use crate::findings::{Findings, Subject};
 use crate::history::History;
+use capture::{Connections, Packets, Port};
 
 pub(crate) fn compare(
     files: &[PathBuf],

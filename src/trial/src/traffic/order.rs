@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use base::ids::{ConnId, Zxid};
 use datatree::ops::Write;
 
-use crate::capture::{Content, Message};
+use capture::{Content, Message};
 
 const WINDOW_BYTES: usize = 32 << 20;
 

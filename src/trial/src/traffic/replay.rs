@@ -6,7 +6,7 @@
 use std::sync::atomic::AtomicBool;
 
 use base::ids::{ConnId, Zxid};
-use datatree::auth::{AuthOutcome, Id};
+use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops::{self, Read, ReadContext, Route, Rules, Write, WriteContext};
 use proto::client::{AuthPacket, ReplyHeader, WatcherEvent};
 use proto::txn::TxnHeader;
@@ -15,9 +15,9 @@ use tools::Error;
 
 use super::clients::Clients;
 use super::diff::{self, Response};
-use crate::capture::{Content, Exchange, Message};
 use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
 use crate::history::History;
+use capture::{Content, Exchange, Message};
 
 /// The errors that do not follow from the request and the tree.
 const SERVER_ERRORS: [ErrorCode; 8] = [
@@ -63,17 +63,19 @@ impl<'a> Replay<'a> {
                 client.session = Some(session);
                 client.knows_ids = true;
                 client.knows_watches = true;
+                client.knows_events = true;
             }
             Content::Exchange(exchange) => self.compare(conn, &exchange)?,
-            Content::Unreadable(why) => self.findings.skip(Subject::Connections, why, 1),
+            Content::Unreadable(why) => self.findings.skip(Subject::Connections, why.into(), 1),
             Content::Skipped {
                 why,
                 responses,
                 events,
             } => {
                 client.knows_ids = false;
-                self.findings.skip(Subject::Responses, why, responses);
-                self.skip_events(conn, why, events);
+                self.findings
+                    .skip(Subject::Responses, why.into(), responses);
+                self.skip_events(conn, why.into(), events);
             }
             Content::Closed => self.clients.remove(conn),
         }
@@ -162,6 +164,7 @@ impl<'a> Replay<'a> {
         let (OpCode::AUTH, Ok(AuthPacket { scheme, auth, .. })) = (exchange.request.op, packet)
         else {
             client.knows_ids = false;
+            client.ids.extend(digest_md5_user(exchange));
             return Outcome::Unchecked(Unchecked::Identity);
         };
         let ours = match self.rules.providers.authenticate(
@@ -222,7 +225,7 @@ impl<'a> Replay<'a> {
             && let Ok((_length, _header, event)) =
                 jute::read::<(i32, ReplyHeader, WatcherEvent<'_>)>(&mut frames)
         {
-            client.expect(event.into(), exchange.response.zxid, true);
+            client.expect(event.into(), exchange.response.zxid);
         }
         outcome
     }
@@ -253,8 +256,8 @@ impl<'a> Replay<'a> {
             return Ok(Err(Unchecked::ServerState));
         }
         client.session = Some(header.client_id);
-        let logged = self.history.take_next();
-        let prepared = self.prepare(conn, op, exchange, header, &logged);
+        let mut logged = self.history.take_next();
+        let prepared = self.prepare(conn, op, exchange, header, &mut logged);
         let applied = self
             .history
             .apply(&logged, &mut self.clients, self.findings)?;
@@ -273,7 +276,7 @@ impl<'a> Replay<'a> {
         op: Write,
         exchange: &Exchange,
         header: TxnHeader,
-        logged: &[u8],
+        logged: &mut [u8],
     ) -> Outcome {
         let client = self.clients.get(conn);
         let prepare = |ids: &[Id]| {
@@ -302,6 +305,9 @@ impl<'a> Replay<'a> {
             txn
         };
         let ours = prepare(&client.ids);
+        if header.op == OpCode::MULTI {
+            diff::restore_failed_multi(logged, &ours);
+        }
         match diff::transactions(header.zxid, logged, &ours, self.rules) {
             Outcome::Equal => Outcome::Equal,
             _ if client.widest_ids().is_some_and(|ids| prepare(&ids) != ours) => {
@@ -310,6 +316,17 @@ impl<'a> Replay<'a> {
             different => different,
         }
     }
+}
+
+/// The user of a SASL login that Java has accepted. DIGEST-MD5 sends the name in the clear, unlike Kerberos.
+fn digest_md5_user(exchange: &Exchange) -> Option<Id> {
+    let request: &str = jute::from_slice(&exchange.request_body).ok()?;
+    let response: &str = jute::from_slice(&exchange.response_body).ok()?;
+    let (_, rest) = request.split_once("username=\"")?;
+    let (user, _) = rest.split_once('"')?;
+    response
+        .starts_with("rspauth=")
+        .then(|| Id::new(scheme::SASL, user))
 }
 
 /// Runs a read, and copies the values that the response shares with the tree into the body.

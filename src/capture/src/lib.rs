@@ -2,7 +2,9 @@
 //!
 //! `packets` finds the TCP segments in a file, `stream` joins those of one direction into frames, and `conversation`
 //! pairs requests with responses. A capture may begin in the middle of a connection, and may lack, repeat or reorder
-//! packets. This module knows no tree.
+//! packets. This crate knows no tree.
+
+#![forbid(unsafe_code)]
 
 mod conversation;
 mod packets;
@@ -17,8 +19,6 @@ pub use packets::{CaptureError, Packets, Segment};
 use proto::EventType;
 use proto::client::{ReplyHeader, RequestHeader};
 
-pub use crate::findings::Unchecked;
-
 /// Something that happened on a client's connection.
 pub struct Message {
     pub conn: ConnId,
@@ -31,14 +31,23 @@ pub enum Content {
     Handshake(SessionId),
     Exchange(Exchange),
     /// The connection is encrypted, or has its first gap.
-    Unreadable(Unchecked),
+    Unreadable(Obstacle),
     /// At least this many responses and events cannot be compared.
     Skipped {
-        why: Unchecked,
+        why: Obstacle,
         responses: usize,
         events: usize,
     },
     Closed,
+}
+
+/// Why a part of the traffic cannot be read.
+#[derive(Clone, Copy)]
+pub enum Obstacle {
+    Tls,
+    LostPackets,
+    /// The connection or the capture has ended before the response.
+    Unanswered,
 }
 
 /// A request and its response.

@@ -12,13 +12,13 @@ const FRAME_BYTES: RangeInclusive<usize> = 8..=256 << 20;
 const WAITING_MAX: usize = 4096;
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Piece {
+pub(crate) enum Piece {
     Frame(Vec<u8>),
     Gap,
 }
 
 #[derive(Default)]
-pub(super) struct Stream {
+pub(crate) struct Stream {
     /// The sequence number of the next byte, extended so that it does not wrap.
     next: Option<i64>,
     /// The segments after missing bytes.
@@ -29,14 +29,14 @@ pub(super) struct Stream {
 
 impl Stream {
     /// Takes the sequence number of the SYN.
-    pub(super) fn begin(&mut self, sequence: u32) {
+    pub(crate) fn begin(&mut self, sequence: u32) {
         if self.next.is_none() {
             self.next = Some(i64::from(sequence) + 1);
             self.partial = Some(Vec::new());
         }
     }
 
-    pub(super) fn receive(&mut self, sequence: u32, payload: &[u8]) -> Vec<Piece> {
+    pub(crate) fn receive(&mut self, sequence: u32, payload: &[u8]) -> Vec<Piece> {
         if payload.is_empty() {
             return Vec::new();
         }
@@ -54,13 +54,13 @@ impl Stream {
     }
 
     /// Takes the receiver's acknowledgement.
-    pub(super) fn acknowledge(&mut self, sequence: u32) -> Vec<Piece> {
+    pub(crate) fn acknowledge(&mut self, sequence: u32) -> Vec<Piece> {
         self.next
             .map_or_else(Vec::new, |next| self.deliver(extend(sequence, next)))
     }
 
     /// Gives up waiting for retransmissions.
-    pub(super) fn finish(&mut self) -> Vec<Piece> {
+    pub(crate) fn finish(&mut self) -> Vec<Piece> {
         self.deliver(i64::MAX)
     }
 

@@ -13,8 +13,8 @@ use proto::OpCode;
 use proto::client::{ConnectResponse, ReplyHeader, RequestHeader, WatcherEvent};
 use proto::four_letter::Command;
 
-use super::stream::{Piece, Stream};
-use super::{Content, Event, Exchange, Message, Port, Segment, Unchecked};
+use crate::stream::{Piece, Stream};
+use crate::{Content, Event, Exchange, Message, Obstacle, Port, Segment};
 
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
 
@@ -35,7 +35,7 @@ struct Request {
     response: Option<(ReplyHeader, Vec<u8>)>,
 }
 
-pub(super) struct Conversation {
+pub(crate) struct Conversation {
     conn: ConnId,
     client: SocketAddr,
     port: Port,
@@ -49,7 +49,7 @@ pub(super) struct Conversation {
 }
 
 impl Conversation {
-    pub(super) fn new(conn: ConnId, client: SocketAddr, port: Port, is_new: bool) -> Conversation {
+    pub(crate) fn new(conn: ConnId, client: SocketAddr, port: Port, is_new: bool) -> Conversation {
         Conversation {
             conn,
             client,
@@ -68,7 +68,7 @@ impl Conversation {
         }
     }
 
-    pub(super) fn push(&mut self, segment: &Segment, out: &mut Vec<Message>) {
+    pub(crate) fn push(&mut self, segment: &Segment, out: &mut Vec<Message>) {
         if self.phase == Phase::Opened && !segment.payload.is_empty() {
             self.phase = self.detect_protocol(&segment.payload);
         }
@@ -81,19 +81,19 @@ impl Conversation {
         self.flush(out);
     }
 
-    pub(super) fn close(mut self, out: &mut Vec<Message>) {
+    pub(crate) fn close(mut self, out: &mut Vec<Message>) {
         let requests = self.from_client.finish();
         let responses = self.from_server.finish();
         self.read(requests, responses);
         let unanswered = self.drop_requests(self.outstanding.len());
-        self.skip(Unchecked::Unanswered, unanswered);
+        self.skip(Obstacle::Unanswered, unanswered);
         self.completed.push(Content::Closed);
         self.flush(out);
     }
 
     fn detect_protocol(&mut self, first: &[u8]) -> Phase {
         if self.port == Port::Secure || first.starts_with(&TLS_HANDSHAKE) {
-            self.completed.push(Content::Unreadable(Unchecked::Tls));
+            self.completed.push(Content::Unreadable(Obstacle::Tls));
             Phase::Ignored
         } else if Command::decode(first).is_some() {
             Phase::Ignored
@@ -150,14 +150,14 @@ impl Conversation {
             |request: &Request| request.header.xid == header.xid && request.response.is_none();
         let Some(at) = self.outstanding.iter().position(awaits) else {
             if Xid(header.xid) != Xid::PING {
-                self.skip(Unchecked::LostPackets, 1);
+                self.skip(Obstacle::LostPackets, 1);
             }
             return;
         };
         self.outstanding[at].response = Some((header, body.to_vec()));
         if at > 0 && is_answered_in_order(self.outstanding[at].header.op) {
             let lost = self.drop_requests(at);
-            self.skip(Unchecked::LostPackets, lost);
+            self.skip(Obstacle::LostPackets, lost);
         }
         while let Some((response, response_body)) = self
             .outstanding
@@ -184,9 +184,9 @@ impl Conversation {
         self.phase = Phase::Established;
         if !mem::replace(&mut self.has_gap, true) {
             self.completed
-                .push(Content::Unreadable(Unchecked::LostPackets));
+                .push(Content::Unreadable(Obstacle::LostPackets));
         }
-        self.skip(Unchecked::LostPackets, 0);
+        self.skip(Obstacle::LostPackets, 0);
     }
 
     /// Drops the oldest requests, and returns how many of them were not pings.
@@ -197,7 +197,7 @@ impl Conversation {
             .count()
     }
 
-    fn skip(&mut self, why: Unchecked, responses: usize) {
+    fn skip(&mut self, why: Obstacle, responses: usize) {
         let events = mem::take(&mut self.events).len();
         self.completed.push(Content::Skipped {
             why,
