@@ -47,7 +47,10 @@ impl Fit {
             ));
         }
         if storage::disk_space(&config.data_dir).is_some_and(|(free, _)| free < fit.disk_bytes) {
-            findings.step(format!("have {} free in dataDir, or copy the old snapshots and logs that you need: a tight disk is purged", bytes(fit.disk_bytes)));
+            findings.step(format!(
+                "have {} free in dataDir: a tight disk loses its old snapshots and logs",
+                bytes(fit.disk_bytes)
+            ));
         }
         fit
     }

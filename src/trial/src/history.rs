@@ -177,7 +177,9 @@ impl History {
         }
         self.judge_witness(findings);
         if !findings.has_compared(Subject::Digests) && !findings.has_compared(Subject::Snapshots) {
-            findings.step("repeat the trial after Java's next snapshot: the files have nothing to compare the tree with");
+            findings.step(
+                "repeat the trial after Java's next snapshot: the tree could not be compared",
+            );
         }
         Ok(())
     }

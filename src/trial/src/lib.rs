@@ -1,7 +1,8 @@
-//! `ferrokeeper trial`: runs beside a ZooKeeper server, and tells whether Ferrokeeper would have given the same responses.
+//! `ferrokeeper trial`: runs beside a ZooKeeper server, and tells whether Ferrokeeper would have given the same
+//! responses.
 //!
-//! Each of Java's responses names the zxid of the tree that it came from, and Java's files lead to that tree. So a trial
-//! needs no cooperation from the server: it reads files, and sends nothing but `srvr` and `mntr`.
+//! Each of Java's responses names the zxid of the tree that it came from, and Java's files lead to that tree. So a
+//! trial needs no cooperation from the server: it reads files, and sends nothing but `srvr` and `mntr`.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -12,7 +13,8 @@
 //! | `findings`, `report` | count what was equal, different or not compared, and give the verdict |
 //! | `restraint` | leaves the CPU and the memory to the server |
 //!
-//! **Whatever was not compared is counted with a reason, and never as equal.** No finding holds a value or a credential.
+//! **Whatever was not compared is counted with a reason, and never as equal.** No finding holds a value or a
+//! credential.
 
 mod findings;
 mod fit;

@@ -1,7 +1,7 @@
 //! Runs captured requests through the server's operations, each on the tree that Java had.
 //!
-//! A read runs at the zxid of its response. A write is validated just before that zxid, and must give the transaction in
-//! Java's log. It is always Java's transaction that is applied, so one difference does not cause others.
+//! A read runs at the zxid of its response. A write is validated just before that zxid, and must give the transaction
+//! in Java's log. It is always Java's transaction that is applied, so one difference does not cause others.
 
 use std::sync::atomic::AtomicBool;
 
