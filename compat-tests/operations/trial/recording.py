@@ -48,3 +48,9 @@ def trial(sandbox, config, *captures):
 def share_compared(tally):
     compared = tally["equal"] + tally["different"] + tally["deliberate"]
     return compared / (compared + sum(tally["unchecked"].values()))
+
+
+def answered(responses):
+    """The tally without the requests to which Java never responded, as those in flight at a kill."""
+    unchecked = {why: count for why, count in responses["unchecked"].items() if "ended first" not in why}
+    return responses | {"unchecked": unchecked}

@@ -11,14 +11,16 @@ from harness import java, wire
 from harness.project import FERROKEEPER
 from harness.waiting import eventually
 from operations.trial import workload
-from operations.trial.recording import share_compared, tcpdump, trial
+from operations.trial.recording import answered, share_compared, tcpdump, trial
 
 pytestmark = [pytest.mark.java, pytest.mark.tcpdump]
 
 
 def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
     batches = 150
-    ensemble = start_ensemble(["java"] * 3, settings={"snapCount": 5 * batches, "forceSync": "no"})
+    # With the long commit log no survivor gets a snapshot, which would leave a gap in its files.
+    settings = {"snapCount": 5 * batches, "forceSync": "no", "syncLimit": 120, "commitLogCount": 100_000}
+    ensemble = start_ensemble(["java"] * 3, settings=settings)
     leader, survivors = ensemble.leader(), ensemble.followers()
     with tcpdump(sandbox, ensemble) as capture, ThreadPoolExecutor() as pool:
         load = pool.submit(workload.run, list(ensemble), 10 * batches)
@@ -31,7 +33,7 @@ def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
     report = trial(sandbox, survivors[0].config, capture)
     assert (report["differences"], report["deliberate"]) == ([], {})
     assert report["counts"]["responses"]["equal"] >= 20 * batches
-    assert share_compared(report["counts"]["responses"]) >= 0.99
+    assert share_compared(answered(report["counts"]["responses"])) >= 0.99
     assert report["counts"]["events"]["equal"] > batches
     assert report["counts"]["digests"]["equal"] > 3 * batches
     assert sorted(member["mode"] for member in report["members"]) == ["follower", "leader"]

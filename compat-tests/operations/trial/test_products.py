@@ -6,7 +6,7 @@ import pytest
 
 from clients.programs.products import ClickHouse, HBase, Kafka, KeeperMap, Solr
 from harness import jaas
-from operations.trial.recording import share_compared, tcpdump, trial
+from operations.trial.recording import answered, share_compared, tcpdump, trial
 
 pytestmark = [pytest.mark.java, pytest.mark.clickhouse, pytest.mark.tcpdump, pytest.mark.release, pytest.mark.slow]
 
@@ -30,6 +30,4 @@ def test_products_through_a_leader_kill(sandbox, start_ensemble):
     print(report["counts"], report["deliberate"])
     assert report["differences"] == []
     assert all("clickhouse.extensions" in step for step in report["deliberate"])
-    responses = report["counts"]["responses"]
-    responses["unchecked"].pop("the connection or the capture ended first", None)  # Java never responded.
-    assert share_compared(responses) >= 0.99
+    assert share_compared(answered(report["counts"]["responses"])) >= 0.99

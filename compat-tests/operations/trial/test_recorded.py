@@ -59,6 +59,8 @@ def recorded(module_sandbox):
             zxid = int.from_bytes((changed if "event" in what else response)[4:12])
             plants.append((request if side == "request" else response, at, zxid, what))
         connection.call(PING)
+        # An expiry would add a transaction between two tests.
+        connection.close()
         workload.run([server], 100)
     report = trial(module_sandbox, server.config, capture)
     return SimpleNamespace(server=server, config=server.config, capture=capture, plants=plants, report=report)
@@ -70,6 +72,25 @@ def test_everything_is_compared(recorded):
         assert share_compared(recorded.report["counts"][subject]) == 1
     assert share_compared(recorded.report["counts"]["events"]) > 0.9, "all but those after a connection's last response"
     assert any("-Xmx" in step for step in recorded.report["steps"]), "the JVM's flags are read"
+
+
+def test_ready_needs_enough_compared_traffic_and_no_open_step(sandbox, recorded, packets, request):
+    def steps(*captures):
+        report = trial(sandbox, recorded.config, *captures)
+        assert (report["verdict"] == "ready") == (not report["steps"])
+        return report["steps"]
+
+    # The trial finds the JVM by the name of this file.
+    original = recorded.config.read_text()
+    request.addfinalizer(lambda: recorded.config.write_text(original))
+    recorded.config.write_text(
+        f"dataDir={recorded.server.data}\nclientPort={recorded.server.port}\nadmin.enableServer=false\n"
+        "autopurge.purgeInterval=0\nmemory.limit=1g\nsnapshotSizeFactor=-1\n"
+    )
+    assert steps(recorded.capture) == []
+    assert ["no response could be compared" in step for step in steps()] == [True]
+    with_gaps = save(sandbox, pcap(packet for packet in packets if packet[0] % 3))
+    assert ["was not compared" in step for step in steps(with_gaps)] == [True]
 
 
 def flipped(data, at):
@@ -173,7 +194,7 @@ COMPLETE = {
 }
 INCOMPLETE = {
     "late-start": lambda packets: pcap(packets[len(packets) // 2 :]),
-    "gaps": lambda packets: pcap(packet for packet in packets if random.random() > 0.02),
+    "gaps": lambda packets: pcap(packet for packet in packets if random.Random(packet[0]).random() > 0.02),
     "short-snaplen": lambda packets: pcap((time, frame[:200]) for time, frame in packets),
     "cut-off": lambda packets: pcap(packets[: len(packets) // 2])[:-9],
 }

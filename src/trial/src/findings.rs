@@ -13,6 +13,8 @@ use serde::{Serialize, Serializer};
 const DIFFERENCES_MAX: usize = 50;
 /// The same for each kind of deliberate difference.
 const EXAMPLES_MAX: usize = 5;
+/// A verdict of "ready" allows one response that was not compared for this many that were.
+const UNCHECKED_PART: u64 = 10;
 
 named_enum! {
     pub(crate) enum Verdict {
@@ -156,6 +158,26 @@ impl Findings {
 
     pub(crate) fn step(&mut self, text: impl Into<String>) {
         self.steps.push(text.into());
+    }
+
+    /// Adds a step if too little of the traffic was compared for the verdict "ready".
+    pub(crate) fn check_coverage(&mut self) {
+        let unchecked = |subject| {
+            self.counts
+                .get(&subject)
+                .map_or(0, |tally| tally.unchecked.values().sum())
+        };
+        let compared = self
+            .counts
+            .get(&Subject::Responses)
+            .map_or(0, |tally| tally.equal + tally.different + tally.deliberate);
+        if compared == 0 {
+            self.step("repeat the trial with a recent capture of the plain client port: no response could be compared");
+        } else if unchecked(Subject::Responses) > compared / UNCHECKED_PART
+            || unchecked(Subject::Connections) > 0
+        {
+            self.step("test the clients whose traffic was not compared, or repeat the trial with a better capture");
+        }
     }
 
     pub(crate) fn verdict(&self) -> Verdict {

@@ -22,6 +22,8 @@ use tools::progress::Progress;
 use crate::findings::{Findings, Location, Outcome, Subject, Unchecked};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A poll reads the current log file from its start, so the trial rests this many times as long as that took.
+const REST_FACTOR: u32 = 10;
 const DIGEST_BYTES: usize = 12;
 
 pub(crate) struct History {
@@ -170,9 +172,12 @@ impl History {
     ) -> Result<(), Error> {
         let start = Instant::now();
         self.advance(Zxid::MAX, &mut Unwatched, findings)?;
-        while start.elapsed() < duration {
-            std::thread::sleep(POLL_INTERVAL);
+        let mut rest = POLL_INTERVAL;
+        while let Some(left) = duration.checked_sub(start.elapsed()) {
+            std::thread::sleep(rest.min(left));
+            let began = Instant::now();
             self.reopen(findings)?;
+            rest = POLL_INTERVAL.max(began.elapsed() * REST_FACTOR);
             self.advance(Zxid::MAX, &mut Unwatched, findings)?;
         }
         self.judge_witness(findings);

@@ -40,7 +40,7 @@ use crate::report::Report;
 
 #[derive(Debug, PartialEq, Args)]
 #[command(
-    after_help = "The exit code is 1 if the verdict is \"differs\". See `ferrokeeper help migration`."
+    after_help = "The exit code is 1 if the verdict is \"differs\", or if the trial fails. See `ferrokeeper help migration`."
 )]
 pub struct TrialArgs {
     /// The zoo.cfg of the ZooKeeper server on this machine
@@ -51,7 +51,7 @@ pub struct TrialArgs {
     /// Keep following the server's log for this long, as 24h
     #[arg(long = "for", value_name = "DURATION", value_parser = tools::time::duration)]
     follow: Option<Duration>,
-    /// Give up beyond this much memory. The default is a quarter of the machine's
+    /// Give up beyond this much memory. The default is a quarter of the machine's, and at most half of what is free
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     #[command(flatten)]
@@ -70,6 +70,7 @@ pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), E
     if !arguments.capture.is_empty() {
         traffic::compare(&arguments.capture, config, &mut history, &mut findings)?;
     }
+    findings.check_coverage();
     history.follow(arguments.follow.unwrap_or_default(), &mut findings)?;
     let fit = Fit::estimate(&installation, &history, &mut findings);
     let last_zxid = history.tree().applied_zxid().to_string();

@@ -16,10 +16,18 @@ pub(crate) fn lower_priority() {
 /// Starts a thread that ends the process once it exceeds the limit. A trial writes nothing, so it may end at any point.
 /// An rlimit would count the allocator's reserved address space, and abort without advice.
 pub(crate) fn limit_memory(mib: Option<u32>) -> io::Result<()> {
-    let default = || base::memory::available_bytes().map_or(u64::MAX, |bytes| (bytes / 4) >> 20);
+    let default = || {
+        let of_total = base::memory::available_bytes().map(|bytes| (bytes / 4) >> 20);
+        let of_free = mib_in("/proc/meminfo", "MemAvailable:").map(|mib| mib / 2);
+        of_total
+            .into_iter()
+            .chain(of_free)
+            .min()
+            .unwrap_or(u64::MAX)
+    };
     let limit = mib.map_or_else(default, u64::from);
     let watch = move || {
-        while resident_mib().is_none_or(|used| used <= limit) {
+        while mib_in("/proc/self/status", "VmRSS:").is_none_or(|used| used <= limit) {
             thread::sleep(CHECK_INTERVAL);
         }
         eprintln!(
@@ -30,9 +38,10 @@ pub(crate) fn limit_memory(mib: Option<u32>) -> io::Result<()> {
     thread::Builder::new().spawn(watch).map(drop)
 }
 
-fn resident_mib() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let (_, rest) = status.split_once("VmRSS:")?;
+/// Reads a size from a file in /proc.
+fn mib_in(file: &str, key: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let (_, rest) = text.split_once(key)?;
     let kib: u64 = rest.split_whitespace().next()?.parse().ok()?;
     Some(kib >> 10)
 }

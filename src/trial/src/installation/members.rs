@@ -32,6 +32,11 @@ pub(super) fn ask_all(config: &Config, findings: &mut Findings) -> Vec<Member> {
     };
     let silent = asked.iter().filter(|member| member.is_none()).count();
     findings.skip(Subject::Installation, Unchecked::SilentMember, silent);
+    if silent > 0 {
+        findings.step(
+            "take a backup, and check the version of each member: 3.4 needs a stop of all members",
+        );
+    }
     asked.into_iter().flatten().collect()
 }
 

@@ -6,7 +6,7 @@ mod members;
 use std::path::Path;
 
 use config::report::FileProblem;
-use config::{Config, Level, SystemProperties};
+use config::{Config, Level, Notice, SystemProperties};
 pub(crate) use members::Member;
 use security::tls::{names, store};
 use tools::Error;
@@ -29,14 +29,13 @@ impl Installation {
     ) -> Result<Installation, Error> {
         let mut flags = jvm::flags(file).unwrap_or_else(|| {
             findings.skip(Subject::Installation, Unchecked::NoJvm, 1);
+            findings
+                .step("repeat the trial as root beside the running server, or pass its -D flags");
             Vec::new()
         });
         flags.extend(own.iter().map(|(name, value)| format!("-D{name}={value}")));
         let (config, notices) = Config::load(file, &SystemProperties::of_jvm(&flags))?;
-        for notice in notices
-            .into_iter()
-            .filter(|notice| notice.level > Level::Info)
-        {
+        for notice in notices.into_iter().filter(needs_action) {
             findings.step(notice.text);
         }
         for FileProblem::Warning(text) | FileProblem::Error(text) in server::files::check(&config) {
@@ -101,6 +100,16 @@ impl Installation {
             ]
         }
     }
+}
+
+/// Whether a notice of the configuration asks the operator for something. A standalone server is no mistake, and Java's
+/// members need `snapshotSizeFactor` during the switch.
+fn needs_action(notice: &Notice) -> bool {
+    let expected = [
+        "running in standalone mode",
+        "snapshotSizeFactor has no effect",
+    ];
+    notice.level > Level::Info && !expected.iter().any(|text| notice.text.contains(text))
 }
 
 /// Asks for a decision wherever the installation relies on a default that is different here.

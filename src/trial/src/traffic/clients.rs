@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
 
 use base::ids::{ConnId, SessionId, Zxid};
+use capture::Event;
 use datatree::auth::{Id, Providers, perm, scheme};
 use datatree::ops::{Change, ChangeListener};
 use datatree::tree::acl::AclList;
@@ -14,7 +15,6 @@ use datatree::tree::watch::{Table, Watches};
 use proto::EventType;
 
 use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
-use capture::Event;
 
 pub(super) struct Client {
     pub address: SocketAddr,

@@ -3,6 +3,7 @@
 //! Lists that Java takes from a hash table are compared as sets: children, ephemerals, identities, and a new ACL.
 
 use base::ids::Zxid;
+use capture::Exchange;
 use datatree::ops::{self, Rules};
 use jute::{Buffer, Text};
 use proto::client::MultiHeader;
@@ -13,7 +14,6 @@ use serde_json::json;
 
 use crate::findings::{Deliberate, Outcome};
 use crate::history::split_digest;
-use capture::Exchange;
 
 /// The body of a response, or its error.
 pub(super) type Response = Result<Vec<u8>, ErrorCode>;

@@ -13,15 +13,15 @@ use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use capture::{Connections, Packets, Port};
 use config::Config;
 use order::ZxidOrder;
 use replay::Replay;
 use tools::Error;
 use tools::progress::Progress;
 
-use crate::findings::{Findings, Subject};
+use crate::findings::Findings;
 use crate::history::History;
-use capture::{Connections, Packets, Port};
 
 pub(crate) fn compare(
     files: &[PathBuf],
@@ -60,9 +60,7 @@ pub(crate) fn compare(
     while let Some(message) = order.pop() {
         replay.handle(message)?;
     }
-    if !findings.has_compared(Subject::Responses) {
-        findings.step("repeat the trial with a recent capture of the plain client port: no response could be compared");
-    }
+
     Ok(())
 }
 

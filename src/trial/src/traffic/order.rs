@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use base::ids::{ConnId, Zxid};
-use datatree::ops::Write;
-
 use capture::{Content, Message};
+use datatree::ops::Write;
 
 const WINDOW_BYTES: usize = 32 << 20;
 

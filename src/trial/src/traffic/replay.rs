@@ -6,6 +6,7 @@
 use std::sync::atomic::AtomicBool;
 
 use base::ids::{ConnId, Zxid};
+use capture::{Content, Exchange, Message};
 use datatree::auth::{AuthOutcome, Id, scheme};
 use datatree::ops::{self, Read, ReadContext, Route, Rules, Write, WriteContext};
 use proto::client::{AuthPacket, ReplyHeader, WatcherEvent};
@@ -17,7 +18,6 @@ use super::clients::Clients;
 use super::diff::{self, Response};
 use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
 use crate::history::History;
-use capture::{Content, Exchange, Message};
 
 /// The errors that do not follow from the request and the tree.
 const SERVER_ERRORS: [ErrorCode; 8] = [
