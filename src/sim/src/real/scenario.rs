@@ -470,7 +470,8 @@ impl Scenario {
         } else if !self.has_default_timeout {
             text += "election.failureTimeoutMs=500\n";
         }
-        if self.kind == Kind::Sessions {
+        // A short tick would otherwise cap the timeouts that these scenarios ask for.
+        if matches!(self.kind, Kind::Sessions | Kind::Failover) {
             text += "maxSessionTimeout=40000\n";
         }
         if self.early_commits {
