@@ -5,7 +5,7 @@
 //! Such a bug gets a scripted test, or becomes an injected bug.
 
 use base::injected_bug::InjectedBug;
-use sim::real::seeds::{Search, run_world_if_asked};
+use sim::real::seeds::{Found, Search, run_world_if_asked};
 use sim::{Options, run};
 
 fn count(variable: &str, default: u64) -> u64 {
@@ -65,10 +65,27 @@ fn servers_as_they_ship_lose_nothing() {
         "start from a fuzzy snapshot",
         "purge",
     ];
-    for branch in branches {
-        let reached = found.reached.get(branch).copied().unwrap_or(0);
-        assert!(reached >= seeds / 100, "{branch}: {:?}", found.reached);
+    widen_until_reached(&SEARCH, seeds, found, &branches, seeds / 100);
+}
+
+/// Runs the seeds from `next` on, until each of `branches` has been reached in `times` worlds.
+///
+/// Which seeds reach a rare branch changes with any change of the server, so no fixed range is sure to contain them.
+fn widen_until_reached(search: &Search, next: u64, found: Found, branches: &[&str], times: u64) {
+    const BATCH: u64 = 25;
+    let mut reached = found.reached;
+    for first in (next..10 * next).step_by(BATCH as usize) {
+        let is_covered = |branch: &&str| reached.get(*branch).copied().unwrap_or(0) >= times;
+        if branches.iter().all(is_covered) {
+            return;
+        }
+        let more = search.run(first..first + BATCH);
+        assert_eq!(more.failures, []);
+        for (branch, worlds) in more.reached {
+            *reached.entry(branch).or_default() += worlds;
+        }
     }
+    panic!("not each of {branches:?} was reached {times} times: {reached:?}");
 }
 
 /// One seed in fifty has such a pause, so this test picks the failovers from a wider range.
@@ -80,8 +97,7 @@ fn no_client_notices_a_short_pause_of_the_leader() {
     };
     let found = search.run(200..600);
     assert_eq!(found.failures, []);
-    let pauses = found.reached.get("failover: short pause");
-    assert!(pauses >= Some(&2), "{:?}", found.reached);
+    widen_until_reached(&search, 600, found, &["failover: short pause"], 2);
 }
 
 #[test]
