@@ -45,7 +45,8 @@ class Scenario:
         """A Java leader handles a sync from its own clients like a read, and may not have applied a write that a follower
         has already acknowledged. An ensemble of only Java servers shows this once in a few thousand syncs under load."""
         server = next(server for server in self.ensemble if server.port == port)
-        return server.kind != "ferrokeeper" and server.mode() == "leader"
+        # A leader that was deposed at the time of the read may have stopped serving by now.
+        return server.kind != "ferrokeeper" and server.mode() in ("leader", None)
 
     def progress(self, steps=5):
         self.workload.progress(steps)
