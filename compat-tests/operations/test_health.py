@@ -245,6 +245,13 @@ def test_java_member_is_found_by_a_guess_and_leads_to_the_others(sandbox):
     eventually("the dashboard's warning", lambda: view("slow").get("warnings") == [warning])
 
 
+@pytest.mark.java
+def test_java_member_without_a_quorum_logs_no_stack_trace(sandbox):
+    member = sandbox.ensemble(["java"] * 3, start=False)[1].spawn()
+    eventually("Java's response", lambda: "not serving" in run(sandbox, "--server", member.connect_string).stdout)
+    assert "Processing srvr" in member.log() and "Len error" not in member.log()
+
+
 @pytest.mark.openssl
 def test_tls_options_and_an_expiring_certificate(sandbox):
     key, certificate, key_store = (sandbox.path / f"{name}.pem" for name in ("key", "certificate", "store"))

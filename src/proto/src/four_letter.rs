@@ -46,12 +46,18 @@ impl Command {
     /// command is negative or larger than any frame.
     pub fn decode(input: &[u8]) -> Option<Command> {
         let mut all = Command::ALL.iter().copied();
-        all.find(|command| input.starts_with(command.encode()))
+        // From the end, so that the long forms win over `srvr`.
+        all.rfind(|command| input.starts_with(command.encode()))
+            .or_else(|| Command::parse(str::from_utf8(input.get(..Command::LEN)?).ok()?))
     }
 
+    /// Our own commands have a long form, which Java takes for `srvr`. Java logs a stack trace for an unknown command,
+    /// and a server without a quorum does not tell whether it is Java.
     pub fn encode(self) -> &'static [u8] {
         match self {
             Command::TelnetClose => b"\xff\xf4\xff\xfd",
+            Command::Alrm => b"srvralrm",
+            Command::Rprt => b"srvrrprt",
             _ => self.name().as_bytes(),
         }
     }

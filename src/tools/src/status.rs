@@ -87,7 +87,6 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
     let ask = |command| four_letter::ask((host, port), tls, command);
     let srvr = ask(Command::Srvr);
     let report = srvr.as_deref().ok().and_then(Report::from_srvr);
-    // Java logs a warning about a command that it does not know.
     let ask_ours = |command| match &report {
         Some(report) if !report.is_java => ask(command).unwrap_or_default(),
         _ => String::new(),

@@ -27,14 +27,13 @@ impl Probe for Remote {
     fn report(&self, address: &Address) -> Result<Report, NoReport> {
         let ask = |command| self.ask_within(address, command, TIMEOUT);
         let unreachable = |e: io::Error| NoReport::Unreachable(e.to_string());
-        // `srvr` goes first, because Java logs a warning about a command that it does not know.
         let srvr = ask(Command::Srvr).map_err(unreachable)?;
         let has_version = |report: &Report| report.summary.iter().all(|s| s.version.is_some());
         let brief = Report::from_srvr(&srvr).filter(has_version);
         let brief = brief.ok_or(NoReport::NotZooKeeper)?;
         let report = match (!brief.is_java).then(|| ask(Command::Rprt)) {
             Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(unreachable(e)),
-            Some(Ok(text)) if !text.is_empty() => {
+            Some(Ok(text)) if !text.is_empty() && Report::from_srvr(&text).is_none() => {
                 serde_json::from_str(&text).map_err(|e| NoReport::Invalid(e.into()))?
             }
             // A Java server, which without a quorum does not even report its version.
