@@ -1,6 +1,7 @@
 """The server takes turns with ZooKeeper 3.4 to 3.7 on the same files."""
 
 import struct
+import time
 from signal import SIGKILL, SIGTERM
 
 import pytest
@@ -8,8 +9,8 @@ import pytest
 from harness import java
 from harness.ensemble import Ensemble, Member
 from harness.session import EPHEMERAL, GET_ACL, SEQUENTIAL, multi_body, set_body
-from harness.waiting import PATIENCE
-from harness.wire import DELETE, SET, create_body, text
+from harness.waiting import PATIENCE, eventually
+from harness.wire import CREATE2, DELETE, SET, create_body, text
 from operations.java_files.files import LONG_SESSIONS, SESSION_MS, start_as
 
 pytestmark = pytest.mark.java
@@ -134,3 +135,23 @@ def test_stopped_ensemble_keeps_tree_and_sessions(start_ensemble):
     ensemble.wait_serving()
     for member in ensemble.running():
         assert dump(member.session()) == tree
+
+
+@pytest.mark.release
+def test_follower_that_rejoins_in_a_loop_is_logged_once_a_minute(start_ensemble):
+    jars = java.release_classpath("zookeeper", "3.4.14")
+    kinds = ["ferrokeeper", "ferrokeeper", "java"]
+    ensemble = start_ensemble(kinds, settings={"syncLimit": 120}, cls=OldEnsemble, classpath=jars)
+    leader = ensemble.leader()
+    connection = leader.connect()
+    ensemble.wait_equal_zxid()
+    leader.wait_log("server 1 joins")
+    before, began = leader.log(), time.monotonic()
+    # 3.4 cannot read this transaction.
+    connection.call(CREATE2, create_body("/new", b"", 0))
+    eventually("many attempts", lambda: int(leader.mntr()["diff_count"]) > 50)
+    lines = [line for line in leader.log().removeprefix(before).splitlines() if "server 1 " in line]
+    attempts = [line for line in lines if "server 1 left: " not in line]
+    assert len(lines) - len(attempts) <= 1
+    assert 1 <= len(attempts) <= 1 + (time.monotonic() - began) // 60, lines
+    assert "server 1 left before it had joined" in attempts[0]

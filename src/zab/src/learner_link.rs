@@ -53,6 +53,8 @@ pub(super) struct LearnerLink {
     pub(super) conflict_since: Option<(PeerTime, QuorumPacket)>,
     /// From the learner's greeting. `None` for a Java server.
     pub(super) trailer: Option<Trailer>,
+    /// A Java learner's DIFF is logged only on success, because 3.4 rejoins in a loop if it cannot read a transaction.
+    pub(super) deferred_log_line: Option<String>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
     /// When the last ping response arrived.
@@ -99,6 +101,7 @@ impl LearnerLink {
             phase: Phase::Connected,
             conflict_since: None,
             trailer: None,
+            deferred_log_line: None,
             record_sent: 0,
             responded_at: None,
         }
@@ -179,6 +182,9 @@ impl LearnerLink {
         heartbeat: Option<Heartbeat>,
         ctx: &mut Ctx<'_>,
     ) {
+        if let Some(line) = self.deferred_log_line.take() {
+            tracing::info!("{line}");
+        }
         if let Some(heartbeat) = heartbeat.filter(|_| self.lessee().is_some()) {
             let lease = Lease {
                 interval_ms: heartbeat.interval.millis_i64(),

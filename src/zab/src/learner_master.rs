@@ -129,7 +129,12 @@ pub(super) trait LearnerMaster {
                 "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
             ));
         }
-        tracing::info!("{learner} joins, and {}", plan.told(end));
+        let line = format!("{learner} joins, and {}", plan.told(end));
+        if learner.trailer.is_none() && matches!(plan, SyncPlan::Diff { .. }) {
+            learner.deferred_log_line = Some(line);
+        } else {
+            tracing::info!("{line}");
+        }
         let (packet, after) = match plan {
             SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
             SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),

@@ -110,9 +110,14 @@ impl Link {
         }
     }
 
+    /// Whether the peer is a learner that is not served yet.
+    fn is_joining(&self) -> bool {
+        self.slot.is_some() && !self.is_served.load(Ordering::Relaxed)
+    }
+
     /// The size limit for a whole packet, including authinfo.
     fn whole_bytes_max(&self) -> usize {
-        if self.slot.is_some() && !self.is_served.load(Ordering::Relaxed) {
+        if self.is_joining() {
             GREETING_BYTES_MAX
         } else {
             usize::MAX
@@ -284,6 +289,7 @@ pub struct Links {
     /// Pays for the send queues.
     account: Account,
     fill_stubs: FillStubs,
+    failed_joins: Mutex<RepeatFilter>,
 }
 
 impl Links {
@@ -296,6 +302,7 @@ impl Links {
             chunk_permits: FairSemaphore::new(CONCURRENT_CHUNKS_MAX, CONCURRENT_CHUNKS_MAX),
             account,
             fill_stubs: Box::new(fill_stubs),
+            failed_joins: Mutex::default(),
         }
     }
 
@@ -365,13 +372,19 @@ impl Links {
             ended = read => ended,
             ended = write => ended.map_err(End::Left),
         };
+        let closing = Instant::now();
         match ended {
             Ok(()) => {}
             Err(End::Left(_)) if link.is_stopping.load(Ordering::Relaxed) => {}
+            Err(End::Left(why)) if link.is_joining() => {
+                let name = link.to_string();
+                if self.failed_joins.lock().should_log(&name, closing) {
+                    tracing::warn!("{link} left before it had joined: {why}");
+                }
+            }
             Err(End::Left(why)) => tracing::warn!("{link} left: {why}"),
             Err(End::Refused(why)) => tracing::warn!("closing the connection to {link}: {why}"),
         }
-        let closing = Instant::now();
         link.close();
         // Other threads may still hold the link.
         link.stream.close();
