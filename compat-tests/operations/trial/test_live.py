@@ -1,8 +1,9 @@
 """`ferrokeeper trial` finds no difference beside running Java servers."""
 
 import json
+import resource
+import signal
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from harness import java, wire
 from harness.project import FERROKEEPER
 from harness.waiting import eventually
+from operations.admin.helpers import HOUR_MS
 from operations.trial import workload
 from operations.trial.recording import answered, share_compared, tcpdump, trial
 
@@ -38,6 +40,40 @@ def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
     assert report["counts"]["digests"]["equal"] > 3 * batches
     assert sorted(member["mode"] for member in report["members"]) == ["follower", "leader"]
     assert any("snapshotSizeFactor" in step for step in report["steps"])
+    assert not any("runs with" in step for step in report["steps"])
+
+
+def test_limits_and_settings(sandbox, start_server):
+    server = start_server({"forceSync": "no", "4lw.commands.whitelist": "conf", "maxSessionTimeout": HOUR_MS}, "java")
+    with tcpdump(sandbox, [server]) as capture:
+        watcher, writer = server.connect(HOUR_MS), server.connect(HOUR_MS)
+        for path in ("/a", "/b", "/q"):
+            watcher.call(wire.EXISTS, wire.text(path) + b"\0")
+        writer.create("/q")
+        writer.create("/zookeeper/quota/q")
+        writer.create("/zookeeper/quota/q/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=1")
+        writer.create("/zookeeper/quota/q/zookeeper_stats", b"count=0,bytes=0")
+        writer.create("/q/excess")
+    eventually("the last write in the log", lambda: server.on_disk(b"/q/excess"))
+    # Only the trial sees watches. And only the trial enforces the quota, as if the write had won a race in Java.
+    content = capture.read_bytes()
+    for path in ("/a", "/b", "/q"):
+        request = workload.number(wire.EXISTS) + wire.text(path)
+        content = content.replace(request + b"\0", request + b"\1")
+    capture.write_bytes(content)
+    server.settings |= {"enforceQuota": "true", "maxClientCnxns": 7}
+    server.configure()
+    resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE, (1000, 1000))
+
+    report = trial(sandbox, server.config, capture)
+    assert report["differences"] == []
+    assert report["counts"]["responses"]["unchecked"] == {"at a hard quota, where the result depends on timing": 1}
+    assert report["counts"]["events"]["unchecked"] == {"the connection or the capture ended first": 1}
+    changed = [step for step in report["steps"] if "runs with" in step]
+    assert changed == [f"check maxClientCnxns=7: {server.connect_string} runs with 0"]
+    fit = report["fit"]
+    assert fit["watches"] == 3 and fit["connections"] >= 2
+    assert f"allow the server {fit['connections'] + 1000} open files" in report["steps"]
 
 
 def start_release(start_server, version):
@@ -77,10 +113,17 @@ def test_deliberate_difference_names_the_client_and_the_path(sandbox, start_serv
 def test_follows_the_log_through_a_purge_and_an_election(sandbox, start_ensemble):
     ensemble = start_ensemble(["java"] * 3, settings={"snapCount": 100, "forceSync": "no"})
     member = ensemble.followers()[0]
-    command = [FERROKEEPER, "trial", member.config, "--for", "60s", "--output", "json"]
-    process = sandbox.spawn(command, stdout=subprocess.PIPE)
+    command = [FERROKEEPER, "trial", member.config, "--for", "24h", "--output", "json"]
+    process = sandbox.spawn(command, log="trial", stdout=subprocess.PIPE)
+
+    def catch_up():
+        progress = f"following the log after zxid {ensemble.wait_equal_zxid():#x} "
+        eventually(progress, lambda: progress in (sandbox.path / "trial.log").read_text())
+
+    workload.run([member], 1)
+    catch_up()
     workload.run([member], 150)
-    time.sleep(10)  # several polls
+    catch_up()
     for pattern, kept in (("snapshot.*", 1), ("log.*", 3)):
         for file in sorted(member.data.glob(f"version-2/{pattern}"))[:-kept]:
             file.unlink()
@@ -88,6 +131,8 @@ def test_follows_the_log_through_a_purge_and_an_election(sandbox, start_ensemble
     ensemble.leader()
     ensemble.wait_serving()
     workload.run([member], 50)
+    catch_up()
+    process.send_signal(signal.SIGINT)
     report = json.loads(process.communicate()[0])
     assert report["differences"] == []
     assert report["counts"]["digests"]["equal"] > 200

@@ -85,7 +85,7 @@ def test_ready_needs_enough_compared_traffic_and_no_open_step(sandbox, recorded,
     request.addfinalizer(lambda: recorded.config.write_text(original))
     recorded.config.write_text(
         f"dataDir={recorded.server.data}\nclientPort={recorded.server.port}\nadmin.enableServer=false\n"
-        "autopurge.purgeInterval=0\nmemory.limit=1g\nsnapshotSizeFactor=-1\n"
+        "autopurge.purgeInterval=0\nmemory.limit=1g\nsnapshotSizeFactor=-1\ntickTime=2000\nmaxClientCnxns=0\n"
     )
     assert steps(recorded.capture) == []
     assert ["no response could be compared" in step for step in steps()] == [True]

@@ -41,6 +41,7 @@ named_enum! {
     pub(crate) enum Unchecked {
         NoJvm = "the flags of a JVM that is not running, or not visible to this user",
         SilentMember = "a member that does not report its version on a plain port",
+        NoConf = "the settings of a member that does not allow conf",
         NoDigest = "Java logged no digest",
         Fuzzy = "written during the snapshot that the replay began with",
         LogGap = "the log has a gap before that snapshot",
@@ -52,6 +53,7 @@ named_enum! {
         Identity = "depends on SASL, or on an identity from outside the capture",
         EarlierState = "depends on a watch or a handshake from outside the capture",
         ServerState = "depends on the server's sessions, load or membership",
+        Quota = "at a hard quota, where the result depends on timing",
     }
 }
 
@@ -110,6 +112,9 @@ pub(crate) struct Findings {
     pub steps: Vec<String>,
     /// The number of requests from each host.
     pub clients: BTreeMap<IpAddr, u64>,
+    /// The largest number of watches that the captured connections had at once.
+    #[serde(skip)]
+    pub peak_watches: usize,
 }
 
 impl Findings {

@@ -1,4 +1,4 @@
-//! Estimates the memory and the disk space that Ferrokeeper needs here, by the rules of the handbook's page on sizing.
+//! Estimates the resources that Ferrokeeper needs here, by the rules of the handbook's page on sizing.
 
 use serde::Serialize;
 use tools::text::bytes;
@@ -10,10 +10,14 @@ use crate::installation::Installation;
 const GIB: u64 = 1 << 30;
 /// A watch on a path of 60 bytes that no other session watches.
 const WATCH_BYTES: u64 = 200;
+const SPARE_DESCRIPTORS: u64 = 1000;
 
 #[derive(Serialize)]
 pub(crate) struct Fit {
     pub znodes: u64,
+    pub watches: u64,
+    pub connections: u64,
+    pub descriptors: u64,
     pub memory_bytes: u64,
     pub disk_bytes: u64,
 }
@@ -25,14 +29,26 @@ impl Fit {
         history: &History,
         findings: &mut Findings,
     ) -> Fit {
-        let Installation { config, members } = installation;
-        // After a failure, one member may get the watches of all.
+        let Installation {
+            config,
+            members,
+            descriptors_max,
+        } = installation;
+        // After a failure, one member may get the clients of all.
         let watches: u64 = members
             .iter()
             .filter_map(|member| member.watches)
             .map(u64::from)
             .sum();
+        let watches = watches.max(findings.peak_watches as u64);
+        let connections: u64 = members
+            .iter()
+            .map(|member| u64::from(member.connections))
+            .sum();
         let fit = Fit {
+            watches,
+            connections,
+            descriptors: connections + SPARE_DESCRIPTORS.max(connections / 16),
             znodes: history.tree().node_count() as u64,
             memory_bytes: GIB.max(4 * (history.peak_bytes() + watches * WATCH_BYTES)),
             disk_bytes: 6 * history.peak_bytes() + 5 * GIB,
@@ -51,6 +67,9 @@ impl Fit {
                 "have {} free in dataDir: a tight disk loses its old snapshots and logs",
                 bytes(fit.disk_bytes)
             ));
+        }
+        if descriptors_max.is_some_and(|limit| limit < fit.descriptors) {
+            findings.step(format!("allow the server {} open files", fit.descriptors));
         }
         fit
     }

@@ -20,6 +20,7 @@ use tools::Error;
 use tools::progress::Progress;
 
 use crate::findings::{Findings, Location, Outcome, Subject, Unchecked};
+use crate::interrupt;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A poll reads the current log file from its start, so the trial rests this many times as long as that took.
@@ -173,7 +174,12 @@ impl History {
         let start = Instant::now();
         self.advance(Zxid::MAX, &mut Unwatched, findings)?;
         let mut rest = POLL_INTERVAL;
-        while let Some(left) = duration.checked_sub(start.elapsed()) {
+        interrupt::catch();
+        while let Some(left) = duration.checked_sub(start.elapsed())
+            && !interrupt::has_arrived()
+        {
+            let zxid = self.tree.applied_zxid();
+            let _progress = Progress::new(format!("following the log after zxid {zxid}"), 0);
             std::thread::sleep(rest.min(left));
             let began = Instant::now();
             self.reopen(findings)?;

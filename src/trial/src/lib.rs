@@ -2,14 +2,14 @@
 //! responses.
 //!
 //! Each of Java's responses names the zxid of the tree that it came from, and Java's files lead to that tree. So a
-//! trial needs no cooperation from the server: it reads files, and sends nothing but `srvr` and `mntr`.
+//! trial needs no cooperation from the server: it reads files, and sends nothing but `srvr`, `conf` and `mntr`.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `installation` | checks the configuration, the JVM's flags and the members' versions |
+//! | `installation` | checks the configuration, the JVM's flags and the members' versions and settings |
 //! | `history` | replays Java's snapshots and logs, and compares the digests |
 //! | `traffic` | runs the requests from the crate `capture` through the server's operations, each at its zxid |
-//! | `fit` | estimates the memory and the disk space |
+//! | `fit` | estimates the memory, the disk space and the file descriptors |
 //! | `findings`, `report` | count what was equal, different or not compared, and give the verdict |
 //! | `restraint` | leaves the CPU and the memory to the server |
 //!
@@ -20,6 +20,7 @@ mod findings;
 mod fit;
 mod history;
 mod installation;
+mod interrupt;
 mod report;
 mod restraint;
 mod traffic;
@@ -48,7 +49,7 @@ pub struct TrialArgs {
     /// The pcap or pcapng files of one capture, as from `tcpdump -i any -w FILE port 2181`
     #[arg(long, value_name = "FILE", num_args = 1..)]
     capture: Vec<PathBuf>,
-    /// Keep following the server's log for this long, as 24h
+    /// Keep following the server's log for this long, as 24h, or until Ctrl-C
     #[arg(long = "for", value_name = "DURATION", value_parser = tools::time::duration)]
     follow: Option<Duration>,
     /// Give up beyond this much memory. The default is a quarter of the machine's, and at most half of what is free

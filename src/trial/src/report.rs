@@ -84,6 +84,16 @@ impl Report {
         let memory = bytes(self.fit.memory_bytes);
         let disk = bytes(self.fit.disk_bytes);
         let znodes = count(self.fit.znodes, "znode");
+        let Fit {
+            connections,
+            watches,
+            ..
+        } = self.fit;
+        row(
+            f,
+            "load",
+            format!("connections: {connections}, watches: at least {watches}"),
+        )?;
         row(
             f,
             "fit",

@@ -5,14 +5,30 @@ use std::path::Path;
 
 use tools::java_command_line::CommandLine;
 
-/// The flags of the JVM that was started with this configuration file.
-pub(super) fn flags(config: &Path) -> Option<Vec<String>> {
+#[derive(Default)]
+pub(super) struct Jvm {
+    pub flags: Vec<String>,
+    /// The hard limit, which a server in the JVM's place would have too.
+    pub descriptors_max: Option<u64>,
+}
+
+/// Finds the JVM that was started with this configuration file.
+pub(super) fn find(config: &Path) -> Option<Jvm> {
     let config = config.canonicalize().ok()?;
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         let line = server_command_line(&process.path())?;
         let file = process.path().join("cwd").join(line.arguments.first()?);
-        (file.canonicalize().ok()? == config).then_some(line.flags)
+        (file.canonicalize().ok()? == config).then(|| Jvm {
+            flags: line.flags,
+            descriptors_max: descriptors_max(&process.path()),
+        })
     })
+}
+
+fn descriptors_max(process: &Path) -> Option<u64> {
+    let limits = fs::read_to_string(process.join("limits")).ok()?;
+    let (_, row) = limits.split_once("Max open files")?;
+    row.split_whitespace().nth(1)?.parse().ok()
 }
 
 fn server_command_line(process: &Path) -> Option<CommandLine> {

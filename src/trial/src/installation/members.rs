@@ -14,6 +14,9 @@ pub(crate) struct Member {
     pub mode: String,
     /// `None` unless the member allows `mntr`.
     pub watches: Option<u32>,
+    pub connections: u32,
+    #[serde(skip)]
+    conf: Option<String>,
 }
 
 pub(super) fn ask_all(config: &Config, findings: &mut Findings) -> Vec<Member> {
@@ -37,7 +40,33 @@ pub(super) fn ask_all(config: &Config, findings: &mut Findings) -> Vec<Member> {
             "take a backup, and check the version of each member: 3.4 needs a stop of all members",
         );
     }
-    asked.into_iter().flatten().collect()
+    let members = Vec::from_iter(asked.into_iter().flatten());
+    for member in &members {
+        compare_settings(member, config, findings);
+    }
+    members
+}
+
+/// Adds a step for each setting with which a member runs, and which Ferrokeeper would not get from this file.
+fn compare_settings(member: &Member, config: &Config, findings: &mut Findings) {
+    let Some(conf) = &member.conf else {
+        return findings.skip(Subject::Installation, Unchecked::NoConf, 1);
+    };
+    for (key, ours) in [
+        ("tickTime=", config.tick.as_millis()),
+        ("minSessionTimeout=", config.session_timeout_min.as_millis()),
+        ("maxSessionTimeout=", config.session_timeout_max.as_millis()),
+        ("maxClientCnxns=", config.connections_per_ip_max.into()),
+        ("initLimit=", config.ensemble.init_limit_ticks.into()),
+        ("syncLimit=", config.ensemble.sync_limit_ticks.into()),
+    ] {
+        if let Some(theirs) = number(conf, key)
+            && ours != u128::from(theirs)
+        {
+            let address = &member.address;
+            findings.step(format!("check {key}{ours}: {address} runs with {theirs}"));
+        }
+    }
 }
 
 fn ask_listener(listener: &ListenAddress, machine: &str) -> Option<Member> {
@@ -55,8 +84,14 @@ fn ask(host: &str, port: u16) -> Option<Member> {
             .next()?
             .to_owned(),
         mode: field(&srvr, "Mode:")?.to_owned(),
-        watches: send(Command::Mntr).and_then(|mntr| field(&mntr, "zk_watch_count")?.parse().ok()),
+        watches: send(Command::Mntr).and_then(|mntr| number(&mntr, "zk_watch_count")),
+        connections: number(&srvr, "Connections:")?,
+        conf: send(Command::Conf).filter(|conf| conf.contains('=')),
     })
+}
+
+fn number(response: &str, name: &str) -> Option<u32> {
+    field(response, name)?.parse().ok()
 }
 
 fn field<'a>(response: &'a str, name: &str) -> Option<&'a str> {

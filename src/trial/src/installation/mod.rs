@@ -18,6 +18,7 @@ pub(crate) struct Installation {
     pub config: Config,
     /// The members that have responded.
     pub members: Vec<Member>,
+    pub descriptors_max: Option<u64>,
 }
 
 impl Installation {
@@ -27,12 +28,13 @@ impl Installation {
         own: &SystemProperties,
         findings: &mut Findings,
     ) -> Result<Installation, Error> {
-        let mut flags = jvm::flags(file).unwrap_or_else(|| {
+        let jvm = jvm::find(file).unwrap_or_else(|| {
             findings.skip(Subject::Installation, Unchecked::NoJvm, 1);
             findings
                 .step("repeat the trial as root beside the running server, or pass its -D flags");
-            Vec::new()
+            jvm::Jvm::default()
         });
+        let mut flags = jvm.flags;
         flags.extend(own.iter().map(|(name, value)| format!("-D{name}={value}")));
         let (config, notices) = Config::load(file, &SystemProperties::of_jvm(&flags))?;
         for notice in notices.into_iter().filter(needs_action) {
@@ -44,7 +46,11 @@ impl Installation {
         check_defaults(&config, &flags, findings);
         findings.steps.extend(check_member_certificate(&config));
         let members = members::ask_all(&config, findings);
-        let installation = Installation { config, members };
+        let installation = Installation {
+            config,
+            members,
+            descriptors_max: jvm.descriptors_max,
+        };
         if installation.config.is_distributed() && !installation.needs_full_stop() {
             installation.check_rolling_switch(findings);
         }

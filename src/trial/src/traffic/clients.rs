@@ -55,6 +55,10 @@ impl Client {
         self.due.entry(event).or_default().sent.push_back(zxid);
     }
 
+    pub(super) fn due_count(&self) -> usize {
+        self.due.values().map(|triggers| triggers.sent.len()).sum()
+    }
+
     fn withhold(&mut self, event: Event, zxid: Zxid) {
         self.due.entry(event).or_default().withheld.push_back(zxid);
     }

@@ -12,7 +12,7 @@ use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::findings::{Deliberate, Outcome};
+use crate::findings::{Deliberate, Outcome, Unchecked};
 use crate::history::split_digest;
 
 /// The body of a response, or its error.
@@ -93,15 +93,20 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
         }
         Some(parts)
     };
+    let theirs = decode(theirs);
     let ours = decode(ours);
-    let is_over_quota = ours
-        .iter()
-        .flatten()
-        .any(|part| *part == Part::Error(ErrorCode::QUOTA_EXCEEDED));
-    if is_over_quota && !rules.enforce_quota {
+    let is_over_quota = |parts: &Option<Vec<Part<'_>>>| {
+        let refusal = Part::Error(ErrorCode::QUOTA_EXCEEDED);
+        parts.as_ref().is_some_and(|parts| parts.contains(&refusal))
+    };
+    if is_over_quota(&ours) && !rules.enforce_quota {
         return Outcome::Deliberate(Deliberate::EphemeralLimit);
     }
-    compare("transaction", decode(theirs), ours)
+    // A quota does not count the writes that were still outstanding.
+    if rules.enforce_quota && theirs != ours && (is_over_quota(&theirs) || is_over_quota(&ours)) {
+        return Outcome::Unchecked(Unchecked::Quota);
+    }
+    compare("transaction", theirs, ours)
 }
 
 /// Restores the operation types that a race in Java has overwritten in a logged multi.

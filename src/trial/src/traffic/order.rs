@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use base::ids::{ConnId, Zxid};
-use capture::{Content, Message};
+use capture::{Content, Message, Obstacle};
 use datatree::ops::Write;
 
 const WINDOW_BYTES: usize = 32 << 20;
@@ -22,6 +22,8 @@ pub(super) struct ZxidOrder {
     /// By position, and then by arrival.
     window: BTreeMap<(Position, u64), Box<Message>>,
     latest: HashMap<ConnId, Position>,
+    /// The position of the last response on any connection.
+    current: Position,
     arrivals: u64,
     bytes: usize,
 }
@@ -33,6 +35,14 @@ impl ZxidOrder {
             let zxid = exchange.response.zxid;
             let is_applied = Write::of(exchange.request.op).is_none();
             *latest = Position { zxid, is_applied }.max(*latest);
+            self.current = *latest;
+        } else if let Content::Skipped {
+            why: Obstacle::Unanswered,
+            ..
+        } = message.content
+        {
+            // The connection's watches fire until its end.
+            *latest = self.current.max(*latest);
         }
         let key = (*latest, self.arrivals);
         if matches!(message.content, Content::Closed) {

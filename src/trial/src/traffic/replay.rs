@@ -100,6 +100,9 @@ impl<'a> Replay<'a> {
             }
             _ => self.settle_events(conn, exchange, Err(Unchecked::ServerState)),
         };
+        if op == OpCode::CLOSE_SESSION {
+            self.clients.forget_watches(conn);
+        }
         if op != OpCode::PING {
             let address = self.clients.get(conn).address;
             *self.findings.clients.entry(address.ip()).or_default() += 1;
@@ -153,7 +156,9 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn skip_events(&mut self, conn: ConnId, why: Unchecked, count: usize) {
+    /// Counts the events that Java has `sent` as not compared, or ours if those are more.
+    fn skip_events(&mut self, conn: ConnId, why: Unchecked, sent: usize) {
+        let count = sent.max(self.clients.get(conn).due_count());
         self.findings.skip(Subject::Events, why, count);
         self.clients.forget_watches(conn);
     }
@@ -220,6 +225,7 @@ impl<'a> Replay<'a> {
             }
             different => different,
         };
+        self.findings.peak_watches = self.findings.peak_watches.max(watches.total());
         let mut frames = &events[..];
         while !frames.is_empty()
             && let Ok((_length, _header, event)) =
