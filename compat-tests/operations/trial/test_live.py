@@ -31,7 +31,10 @@ def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
         load.result()
         ensemble.leader()
         ensemble.wait_serving()
-        workload.run(survivors, batches)
+        # This part alone reaches the counts below, and dwarfs the 30 requests that can be under way at the kill.
+        workload.run(survivors, 2 * batches)
+    survivors[0].session().create("/end-of-capture")
+    eventually("all writes in the log", lambda: survivors[0].on_disk(b"/end-of-capture"))
     report = trial(sandbox, survivors[0].config, capture)
     assert (report["differences"], report["deliberate"]) == ([], {})
     assert report["counts"]["responses"]["equal"] >= 20 * batches
@@ -39,7 +42,7 @@ def test_three_members_through_a_leader_kill(sandbox, start_ensemble):
     assert report["counts"]["events"]["equal"] > batches
     assert report["counts"]["digests"]["equal"] > 3 * batches
     assert sorted(member["mode"] for member in report["members"]) == ["follower", "leader"]
-    assert any("snapshotSizeFactor" in step for step in report["steps"])
+    assert any("snapshotSizeFactor=-1" in step for step in report["switch"])
     assert not any("runs with" in step for step in report["steps"])
 
 
@@ -72,6 +75,7 @@ def test_limits_and_settings(sandbox, start_server):
     changed = [step for step in report["steps"] if "runs with" in step]
     assert changed == [f"check maxClientCnxns=7: {server.connect_string} runs with 0"]
     fit = report["fit"]
+    assert any("capture for longer" in step for step in report["steps"])
     assert fit["watches"] == 3 and fit["connections"] >= 2
     assert f"allow the server {fit['connections'] + 1000} open files" in report["steps"]
 
@@ -107,6 +111,45 @@ def test_deliberate_difference_names_the_client_and_the_path(sandbox, start_serv
     [(step, [example])] = report["deliberate"].items()
     assert step.startswith("grant READ")
     assert (example["path"], example["client"]) == ("/private", "{}:{}".format(*stranger.socket.getsockname()))
+
+
+@pytest.mark.release
+def test_client_from_before_the_capture_is_not_passed_over(sandbox, start_server):
+    server = start_release(start_server, "3.6.4")
+    owner, stranger = server.connect(), server.connect()
+    workload.log_in(owner, "ann")
+    owner.call(wire.CREATE, wire.text("/private") + wire.blob(b"") + workload.OWNER_ACL + bytes(4))
+    owner.call(workload.ADD_WATCH, wire.text("/") + workload.number(1))
+    with tcpdump(sandbox, [server]) as capture:
+        stranger.exists("/private")
+        for number in range(150):
+            stranger.create(f"/{number}")
+        owner.send(wire.PING, b"")
+        workload.response(owner)
+    report = trial(sandbox, server.config, capture)
+    [(step, [example])] = report["deliberate"].items()
+    assert "have READ" in step and example["path"] == "/private"
+    assert share_compared(report["counts"]["responses"]) == 150 / 151
+    assert share_compared(report["counts"]["events"]) == 0
+    assert any("while clients connect" in step for step in report["steps"])
+
+
+@pytest.mark.release
+def test_damaged_files_are_named(sandbox, start_server):
+    server = start_server({"forceSync": "no", "preAllocSize": 64}, "java")
+    for run in range(2):
+        connection = server.connect()
+        for number in range(5):
+            connection.create(f"/{run}-{number}")
+        server.kill()
+        server.start()
+    server.kill()
+    newest = max(server.data.glob("version-2/snapshot.*"), key=lambda file: int(file.suffix[1:], 16))
+    files = [server.data / "version-2/log.1", newest]
+    for file in files:
+        file.write_bytes(file.read_bytes().replace(b"/0-2", b"/0-x"))
+    steps = trial(sandbox, server.config)["steps"]
+    assert all(any(str(file) in step for step in steps) for file in files), steps
 
 
 @pytest.mark.release

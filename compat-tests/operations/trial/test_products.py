@@ -36,7 +36,7 @@ def restart_leader_under_load(ensemble):
     leader.start()
 
 
-@pytest.mark.timeout(1800)  # The first run downloads the products.
+@pytest.mark.timeout(3600)  # The first run downloads the products.
 def test_products_through_leader_kills(sandbox, start_ensemble):
     accounts = jaas.digest(**{f"user_{Kafka.USER}": Kafka.PASSWORD})
     flags = [jaas.flag(sandbox.path, Server=accounts), "-Dzookeeper.fips-mode=false"]

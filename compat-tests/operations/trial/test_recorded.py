@@ -4,19 +4,22 @@ import random
 import re
 import shutil
 import struct
+import subprocess
 import zlib
 from types import SimpleNamespace
 
 import pytest
 
-from harness.project import FERROKEEPER
+from harness.project import FERROKEEPER, SEED
+from harness.server import MAIN_CLASS
 from harness.wire import CHILDREN2, CREATE, DELETE, EXISTS, GET, MULTI, PING, SET, blob, create_body, text
 from operations.trial import workload
-from operations.trial.recording import share_compared, tcpdump, trial
+from operations.trial.recording import answered, share_compared, tcpdump, trial
 from operations.trial.workload import CHILDREN, GET_ACL, MULTI_READ, multi, number
 
 pytestmark = [pytest.mark.java, pytest.mark.tcpdump, pytest.mark.xdist_group("trial")]
 
+NOBODY = 65534
 VALUE = b"top secret"
 READ = text("/p") + b"\0"
 WRITE = text("/p") + blob(VALUE) + number(-1)
@@ -47,6 +50,7 @@ PLANTS = [
 def recorded(module_sandbox):
     server = module_sandbox.server({"forceSync": "no", "preAllocSize": 1024}, "java")
     plants = []
+    random.seed(SEED)
     with tcpdump(module_sandbox, [server], "lo") as capture:
         connection = server.connect()
         workload.log_in(connection, "ann")
@@ -70,7 +74,7 @@ def test_everything_is_compared(recorded):
     assert recorded.report["differences"] == []
     for subject in ("responses", "digests"):
         assert share_compared(recorded.report["counts"][subject]) == 1
-    assert share_compared(recorded.report["counts"]["events"]) > 0.9, "all but those after a connection's last response"
+    assert share_compared(answered(recorded.report["counts"]["events"])) == 1
     assert any("-Xmx" in step for step in recorded.report["steps"]), "the JVM's flags are read"
 
 
@@ -86,11 +90,29 @@ def test_ready_needs_enough_compared_traffic_and_no_open_step(sandbox, recorded,
     recorded.config.write_text(
         f"dataDir={recorded.server.data}\nclientPort={recorded.server.port}\nadmin.enableServer=false\n"
         "autopurge.purgeInterval=0\nmemory.limit=1g\nsnapshotSizeFactor=-1\ntickTime=2000\nmaxClientCnxns=0\n"
+        "preAllocSize=1024\n"
     )
     assert steps(recorded.capture) == []
     assert ["no response could be compared" in step for step in steps()] == [True]
     with_gaps = save(sandbox, pcap(packet for packet in packets if packet[0] % 3))
     assert ["was not compared" in step for step in steps(with_gaps)] == [True]
+    assert "To switch" not in sandbox.run([FERROKEEPER, "trial", recorded.config]).stdout
+    tls = "secureClientPort=1\nssl.keyStore.location=key.pem\nssl.clientAuth=none\n"
+    recorded.config.write_text(recorded.config.read_text() + tls)
+    assert any("TLS traffic" in step for step in steps(recorded.capture))
+
+
+@pytest.mark.root
+def test_flags_come_only_from_the_owner_of_the_data(sandbox, recorded):
+    data = shutil.copytree(recorded.server.data, sandbox.path / "data")
+    config = sandbox.path / "zoo.cfg"
+    config.write_text(f"dataDir={data}\nclientPort={recorded.server.port}\n")
+    # `yes` takes any arguments, and blocks on the full pipe.
+    command = ["yes", "--", "-Xmx1g", MAIN_CLASS, config]
+    sandbox.spawn(command, user=NOBODY, cwd="/", stdout=subprocess.PIPE).stdout.read(1)
+    assert "-Xmx" not in str(trial(sandbox, config))
+    shutil.chown(data / "version-2", NOBODY)
+    assert "-Xmx" in str(trial(sandbox, config))
 
 
 def flipped(data, at):
@@ -113,7 +135,7 @@ def plant_digests(log, zxids):
 def test_planted_differences_are_named_without_secrets(sandbox, recorded):
     data = shutil.copytree(recorded.server.data, sandbox.path / "data")
     config = sandbox.path / "zoo.cfg"
-    config.write_text(f"dataDir={data}\nclientPort={recorded.server.port}\n")
+    config.write_text(f"dataDir={data}\nclientPort={recorded.server.port}\n{workload.PASSWORD}\n")
     expected = plant_digests(data / "version-2/log.1", [2, 4])
     content = recorded.capture.read_bytes()
     for frame, at, zxid, what in recorded.plants:
@@ -202,6 +224,8 @@ BROKEN = {
     "not a pcap": lambda _: b"dataDir=/var/lib/zookeeper\nclientPort=2181\n",
     "link type 105": lambda packets: pcap(packets, link=105),
     "damaged at byte": lambda packets: pcap(packets[:9]) + b"\x7f" * 99,
+    "damaged at byte 24": lambda _: pcap([]) + bytes(4096),
+    "is damaged": lambda packets: pcap(packets[:9]) + struct.pack("<4I", 9, 0, 500_000, 500_000) + bytes(99),
 }
 
 
@@ -209,6 +233,10 @@ BROKEN = {
 def test_complete_capture_gives_the_same_counts(sandbox, recorded, packets, shape):
     files = [save(sandbox, content) for content in COMPLETE[shape](packets)]
     assert trial(sandbox, recorded.config, *files)["counts"] == recorded.report["counts"]
+
+
+def test_file_that_is_given_twice_counts_once(sandbox, recorded):
+    assert trial(sandbox, recorded.config, recorded.capture, recorded.capture)["counts"] == recorded.report["counts"]
 
 
 @pytest.mark.parametrize("shape", INCOMPLETE)

@@ -7,8 +7,9 @@ use etherparse::{EtherType, LaxNetSlice, LaxSlicedPacket, TransportSlice};
 use pcap_parser::traits::PcapReaderIterator;
 use pcap_parser::{Block, Linktype, PcapBlockOwned, PcapError};
 
-/// Several times the largest packet that tcpdump writes.
-const BUFFER_BYTES: usize = 1 << 20;
+/// The largest packet that tcpdump writes, with its headers.
+const BLOCK_BYTES_MAX: usize = 257 << 10;
+const BUFFER_BYTES: usize = 4 * BLOCK_BYTES_MAX;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
@@ -55,7 +56,7 @@ impl<'r> Packets<'r> {
         self.reader.consumed() as u64
     }
 
-    /// A file may end within a packet, because tcpdump is still running or was killed.
+    /// Reads the next TCP segment. A file may end within a packet, because tcpdump is still running or was killed.
     pub fn next_segment(&mut self) -> Result<Option<Segment>, CaptureError> {
         loop {
             let position = self.reader.consumed();
@@ -69,7 +70,7 @@ impl<'r> Packets<'r> {
                     }
                 }
                 Err(PcapError::Eof | PcapError::UnexpectedEof) => return Ok(None),
-                Err(PcapError::Incomplete(_)) if !is_full => {
+                Err(PcapError::Incomplete(missing)) if !is_full && missing <= BLOCK_BYTES_MAX => {
                     self.reader
                         .refill()
                         .map_err(|_| CaptureError::Damaged(position))?;
@@ -85,9 +86,10 @@ fn read_block(
     interfaces: &mut Vec<Linktype>,
     position: usize,
 ) -> Result<Option<Segment>, CaptureError> {
-    let read = |interface: u32, time, frame| {
+    let read = |interface: u32, time, frame: &[u8]| {
         let link = interfaces
             .get(interface as usize)
+            .filter(|_| !frame.is_empty())
             .ok_or(CaptureError::Damaged(position))?;
         Ok(slice(*link, frame)?.and_then(|packet| segment(time, packet)))
     };

@@ -13,8 +13,9 @@ use serde::{Serialize, Serializer};
 const DIFFERENCES_MAX: usize = 50;
 /// The same for each kind of deliberate difference.
 const EXAMPLES_MAX: usize = 5;
-/// A verdict of "ready" allows one response that was not compared for this many that were.
-const UNCHECKED_PART: u64 = 10;
+/// A verdict of "ready" allows one response or event that was not compared for this many that were.
+const UNCHECKED_PART: u64 = 9;
+const RESPONSES_MIN: u64 = 100;
 
 named_enum! {
     pub(crate) enum Verdict {
@@ -48,10 +49,11 @@ named_enum! {
         Tls = "TLS",
         LostPackets = "packets are missing from the capture",
         Unanswered = "the connection or the capture ended first",
-        OutsideFiles = "the files do not have the tree at that zxid",
+        OutsideFiles = "older or newer than this server's logs",
+        OtherRequest = "the log has another request at that zxid: is the capture from this ensemble?",
         Late = "captured long after responses with later zxids",
-        Identity = "depends on SASL, or on an identity from outside the capture",
-        EarlierState = "depends on a watch or a handshake from outside the capture",
+        Identity = "the client uses SASL, or may have logged in outside the capture",
+        EarlierState = "the capture lacks the beginning of the watch or the session",
         ServerState = "depends on the server's sessions, load or membership",
         Quota = "at a hard quota, where the result depends on timing",
     }
@@ -61,6 +63,7 @@ named_enum! {
     /// A difference that the handbook lists, named by what the operator should do.
     pub(crate) enum Deliberate {
         NeedsRead = "grant READ to the clients that use exists or watches without that permission",
+        MayNeedRead = "check that these clients have READ, which exists will need",
         MultiReadLimit = "raise multiRead.maxOps or multiRead.maxResponseBytes",
         EphemeralLimit = "keep the ephemerals of a session within `ferrokeeper help limits`",
         Extensions = "set clickhouse.extensions=false, unless ClickHouse should use Keeper's extensions",
@@ -117,6 +120,21 @@ pub(crate) struct Findings {
     pub peak_watches: usize,
 }
 
+impl Tally {
+    fn compared(&self) -> u64 {
+        self.equal + self.different + self.deliberate
+    }
+
+    /// Whether too much was not compared, for other reasons than the `excused` one.
+    fn is_incomplete(&self, excused: Option<Unchecked>) -> bool {
+        let missed = self
+            .unchecked
+            .iter()
+            .filter(|(why, _)| Some(**why) != excused);
+        missed.map(|(_, count)| count).sum::<u64>() > self.compared() / UNCHECKED_PART
+    }
+}
+
 impl Findings {
     pub(crate) fn record(
         &mut self,
@@ -136,7 +154,11 @@ impl Findings {
                 }
             }
             Outcome::Deliberate(kind) => {
-                tally.deliberate += 1;
+                if kind == Deliberate::MayNeedRead {
+                    self.skip(subject, Unchecked::Identity, 1);
+                } else {
+                    tally.deliberate += 1;
+                }
                 let examples = self.deliberate.entry(kind).or_default();
                 if examples.len() < EXAMPLES_MAX {
                     examples.push(locate());
@@ -158,7 +180,7 @@ impl Findings {
     pub(crate) fn has_compared(&self, subject: Subject) -> bool {
         self.counts
             .get(&subject)
-            .is_some_and(|tally| tally.equal + tally.different > 0)
+            .is_some_and(|tally| tally.compared() > 0)
     }
 
     pub(crate) fn step(&mut self, text: impl Into<String>) {
@@ -167,21 +189,16 @@ impl Findings {
 
     /// Adds a step if too little of the traffic was compared for the verdict "ready".
     pub(crate) fn check_coverage(&mut self) {
-        let unchecked = |subject| {
-            self.counts
-                .get(&subject)
-                .map_or(0, |tally| tally.unchecked.values().sum())
-        };
-        let compared = self
-            .counts
-            .get(&Subject::Responses)
-            .map_or(0, |tally| tally.equal + tally.different + tally.deliberate);
-        if compared == 0 {
-            self.step("repeat the trial with a recent capture of the plain client port: no response could be compared");
-        } else if unchecked(Subject::Responses) > compared / UNCHECKED_PART
-            || unchecked(Subject::Connections) > 0
-        {
-            self.step("test the clients whose traffic was not compared, or repeat the trial with a better capture");
+        let is_incomplete = self.counts.iter().any(|(subject, tally)| match subject {
+            Subject::Connections => tally.is_incomplete(None),
+            Subject::Responses => tally.is_incomplete(None) || tally.compared() < RESPONSES_MIN,
+            Subject::Events => tally.is_incomplete(Some(Unchecked::Unanswered)),
+            _ => false,
+        });
+        if !self.has_compared(Subject::Responses) {
+            self.step("repeat the trial with a recent --capture of the plain client port: no response could be compared");
+        } else if is_incomplete {
+            self.step("capture for longer, and while clients connect, or test the clients whose traffic was not compared");
         }
     }
 

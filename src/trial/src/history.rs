@@ -14,7 +14,7 @@ use datatree::ops::{self, Applied, ChangeListener, Unwatched};
 use datatree::tree::{Tree, digest};
 use proto::txn::{TxnDigest, TxnHeader};
 use storage::StorageConfig;
-use storage::java::{self, LogFiles};
+use storage::java::{self, JavaError, LogFiles};
 use storage::view::View;
 use tools::Error;
 use tools::progress::Progress;
@@ -195,6 +195,19 @@ impl History {
         Ok(())
     }
 
+    /// Frees the tree, and loads the newest snapshot, from which the server would start.
+    pub(crate) fn finish(self, findings: &mut Findings) -> Result<(), Error> {
+        drop(self.tree);
+        if let Some(newest) = java::snapshots(&self.config.data_dir)?.last()
+            && let Err(error) = load(&self.config, newest)
+        {
+            findings.step(format!(
+                "repeat the trial after Java's next snapshot: {error}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Reads the transaction that follows the tree. Crosses a gap only if `wanted` lies beyond the gap.
     fn read_next(&mut self, wanted: Zxid, findings: &mut Findings) -> Result<(), Error> {
         if self.next.is_none() && !self.is_at_end {
@@ -204,6 +217,10 @@ impl History {
                     self.next = Some(next)
                 }
                 Err(error) if snapshot.is_none() => return Err(error.into()),
+                Err(error @ JavaError::Log { .. }) => {
+                    findings.step(format!("check the disk: {error}"));
+                    self.is_at_end = true;
+                }
                 _ => self.is_at_end = true,
             }
         }

@@ -41,7 +41,7 @@ use crate::report::Report;
 
 #[derive(Debug, PartialEq, Args)]
 #[command(
-    after_help = "The exit code is 1 if the verdict is \"differs\", or if the trial fails. See `ferrokeeper help migration`."
+    after_help = "The exit code is 1 for \"differs\" or a failure, and 2 for a damaged capture. See `ferrokeeper help migration`."
 )]
 pub struct TrialArgs {
     /// The zoo.cfg of the ZooKeeper server on this machine
@@ -69,14 +69,18 @@ pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), E
     let config = &installation.config;
     let mut history = History::open(server::storage_config(config))?;
     if !arguments.capture.is_empty() {
-        traffic::compare(&arguments.capture, config, &mut history, &mut findings)?;
+        traffic::compare(
+            &arguments.capture,
+            &installation,
+            &mut history,
+            &mut findings,
+        )?;
     }
     findings.check_coverage();
     history.follow(arguments.follow.unwrap_or_default(), &mut findings)?;
     let fit = Fit::estimate(&installation, &history, &mut findings);
     let last_zxid = history.tree().applied_zxid().to_string();
-    // Removes the progress bar.
-    drop(history);
+    history.finish(&mut findings)?;
 
     let report = Report {
         verdict: findings.verdict(),

@@ -40,7 +40,12 @@ impl Display for Report {
                 .iter()
                 .try_for_each(|example| writeln!(f, "      {example}"))?;
         }
-        if self.verdict != Verdict::Differs {
+        if self.verdict == Verdict::Differs {
+            writeln!(
+                f,
+                "Known causes: `ferrokeeper help tools compare-with-zookeeper`"
+            )?;
+        } else if self.findings.has_compared(Subject::Responses) {
             writeln!(f, "To switch (`ferrokeeper help migration`):")?;
             for (number, step) in (1..).zip(&self.switch) {
                 writeln!(f, "  {number}. {step}")?;
@@ -73,13 +78,6 @@ impl Report {
         row(f, "log", format!("replayed up to zxid {}", self.last_zxid))?;
         for (subject, tally) in &self.findings.counts {
             write_tally(f, *subject, tally)?;
-        }
-        if !self.findings.counts.contains_key(&Subject::Responses) {
-            row(
-                f,
-                "responses",
-                "not compared: that needs a --capture with plain traffic",
-            )?;
         }
         let memory = bytes(self.fit.memory_bytes);
         let disk = bytes(self.fit.disk_bytes);

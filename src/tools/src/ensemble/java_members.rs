@@ -41,7 +41,7 @@ pub fn check(config: &Config) -> Vec<String> {
 }
 
 /// `[3, 9, 4]` for `3.9.4-c26634f`.
-pub(super) fn numbers(version: &str) -> Vec<u32> {
+pub fn numbers(version: &str) -> Vec<u32> {
     let parts = version.split(|c: char| !c.is_ascii_digit());
     parts.filter_map(|part| part.parse().ok()).take(3).collect()
 }

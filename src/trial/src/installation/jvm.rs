@@ -1,6 +1,7 @@
 //! Finds the running ZooKeeper server in `/proc`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use tools::java_command_line::CommandLine;
@@ -12,23 +13,35 @@ pub(super) struct Jvm {
     pub descriptors_max: Option<u64>,
 }
 
-/// Finds the JVM that was started with this configuration file.
+/// Finds the JVM that was started with this configuration file, by root or by the owner of the data. Any other user
+/// could make up flags, and name `@files` for the trial to read.
 pub(super) fn find(config: &Path) -> Option<Jvm> {
     let config = config.canonicalize().ok()?;
+    let owner = data_owner(&config);
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        number_in(&process.path().join("status"), "Uid:", 0)
+            .filter(|user| *user == 0 || Some(*user) == owner)?;
         let line = server_command_line(&process.path())?;
         let file = process.path().join("cwd").join(line.arguments.first()?);
         (file.canonicalize().ok()? == config).then(|| Jvm {
             flags: line.flags,
-            descriptors_max: descriptors_max(&process.path()),
+            descriptors_max: number_in(&process.path().join("limits"), "Max open files", 1),
         })
     })
 }
 
-fn descriptors_max(process: &Path) -> Option<u64> {
-    let limits = fs::read_to_string(process.join("limits")).ok()?;
-    let (_, row) = limits.split_once("Max open files")?;
-    row.split_whitespace().nth(1)?.parse().ok()
+fn data_owner(config: &Path) -> Option<u64> {
+    let entries = config::properties::parse(&fs::read(config).ok()?).ok()?;
+    let data_dir = entries.iter().rfind(|entry| entry.key == "dataDir")?;
+    let files = Path::new(&data_dir.value).join("version-2");
+    Some(files.metadata().ok()?.uid().into())
+}
+
+/// Reads a cell of a table in `/proc`.
+fn number_in(file: &Path, row: &str, column: usize) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let cells = text.lines().find_map(|line| line.strip_prefix(row))?;
+    cells.split_whitespace().nth(column)?.parse().ok()
 }
 
 fn server_command_line(process: &Path) -> Option<CommandLine> {

@@ -37,7 +37,7 @@ pub(super) fn ask_all(config: &Config, findings: &mut Findings) -> Vec<Member> {
     findings.skip(Subject::Installation, Unchecked::SilentMember, silent);
     if silent > 0 {
         findings.step(
-            "take a backup, and check the version of each member: 3.4 needs a stop of all members",
+            "check the version of each member that did not respond: 3.4 needs a stop of all members",
         );
     }
     let members = Vec::from_iter(asked.into_iter().flatten());
@@ -80,7 +80,11 @@ fn ask(host: &str, port: u16) -> Option<Member> {
     Some(Member {
         address: format!("{host}:{port}"),
         version: field(&srvr, "Zookeeper version:")?
-            .split('-')
+            .split(if srvr.contains("-ferrokeeper-") {
+                ','
+            } else {
+                '-'
+            })
             .next()?
             .to_owned(),
         mode: field(&srvr, "Mode:")?.to_owned(),

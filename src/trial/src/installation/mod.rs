@@ -38,41 +38,38 @@ impl Installation {
         flags.extend(own.iter().map(|(name, value)| format!("-D{name}={value}")));
         let (config, notices) = Config::load(file, &SystemProperties::of_jvm(&flags))?;
         for notice in notices.into_iter().filter(needs_action) {
-            findings.step(notice.text);
+            findings.step(match notice.line {
+                // The key may be a password that has slipped onto its own line.
+                Some(line) if notice.text.contains("unknown key") => {
+                    format!("check line {line} of {}: unknown key", file.display())
+                }
+                _ => notice.text,
+            });
         }
         for FileProblem::Warning(text) | FileProblem::Error(text) in server::files::check(&config) {
             findings.step(text);
         }
+        if config.secure_client_address.is_some() {
+            findings.step("test the clients of secureClientPort: TLS traffic cannot be compared");
+        }
         check_defaults(&config, &flags, findings);
         findings.steps.extend(check_member_certificate(&config));
         let members = members::ask_all(&config, findings);
-        let installation = Installation {
+        Ok(Installation {
             config,
             members,
             descriptors_max: jvm.descriptors_max,
-        };
-        if installation.config.is_distributed() && !installation.needs_full_stop() {
-            installation.check_rolling_switch(findings);
-        }
-        Ok(installation)
+        })
     }
 
-    fn check_rolling_switch(&self, findings: &mut Findings) {
-        if self
-            .members
-            .iter()
-            .any(|member| java_members::can_lose_writes(&member.version))
-        {
-            findings.step(
-                "take a backup: this release of ZooKeeper can lose writes in any rolling restart",
-            );
-        }
-        if !setting(&self.config, "snapshotSizeFactor")
-            .is_some_and(|factor| factor.starts_with('-'))
-        {
-            findings
-                .step("set snapshotSizeFactor=-1 on all members, and restart them one at a time");
-        }
+    /// Whether a member answers `exists` without checking the ACL.
+    pub(crate) fn allows_any_exists(&self) -> bool {
+        self.members.iter().any(|member| {
+            matches!(
+                java_members::numbers(&member.version)[..],
+                [3, 0..=7, _] | [3, 8, 0..=3] | [3, 9, 0..=1]
+            )
+        })
     }
 
     /// ZooKeeper 3.4 cannot be in one ensemble with Ferrokeeper.
@@ -84,7 +81,7 @@ impl Installation {
 
     /// The steps of the switch itself.
     pub(crate) fn switch(&self) -> Vec<String> {
-        let change = "make the start script use /usr/lib/ferrokeeper/bin/java";
+        let change = "make the start script use /usr/lib/ferrokeeper/bin/java (any link named java to this program)";
         let file = self
             .config
             .source
@@ -98,8 +95,11 @@ impl Installation {
         } else if self.needs_full_stop() {
             vec![format!("stop all members, {change}, and start them"), wait]
         } else {
-            let repeat = "repeat with each other member, and with the leader last".to_owned();
+            let repeat = "repeat with each other member, and with the leader last. Then remove snapshotSizeFactor".to_owned();
             vec![
+                format!("run `ferrokeeper backup {file} DIR`"),
+                "set snapshotSizeFactor=-1 on all members, and restart them one at a time"
+                    .to_owned(),
                 format!("stop one follower, {change}, and start that member"),
                 wait,
                 repeat,
@@ -114,6 +114,7 @@ fn needs_action(notice: &Notice) -> bool {
     let expected = [
         "running in standalone mode",
         "snapshotSizeFactor has no effect",
+        "preAllocSize has no effect",
     ];
     notice.level > Level::Info && !expected.iter().any(|text| notice.text.contains(text))
 }

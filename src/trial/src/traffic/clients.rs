@@ -34,7 +34,7 @@ pub(super) struct Client {
 /// The zxids at which one event has fired.
 #[derive(Default)]
 struct Triggers {
-    sent: VecDeque<Zxid>,
+    expected: VecDeque<Zxid>,
     /// The client may not read the znode.
     withheld: VecDeque<Zxid>,
 }
@@ -42,7 +42,7 @@ struct Triggers {
 impl Client {
     /// Identities that pass every check, if the connection may have unknown ones. A result that changes with these
     /// cannot be compared.
-    pub(super) fn widest_ids(&self) -> Option<[Id; 2]> {
+    pub(super) fn super_user_ids(&self) -> Option<[Id; 2]> {
         (!self.knows_ids).then(|| {
             [
                 Id::new(scheme::SUPER, ""),
@@ -52,11 +52,14 @@ impl Client {
     }
 
     pub(super) fn expect(&mut self, event: Event, zxid: Zxid) {
-        self.due.entry(event).or_default().sent.push_back(zxid);
+        self.due.entry(event).or_default().expected.push_back(zxid);
     }
 
     pub(super) fn due_count(&self) -> usize {
-        self.due.values().map(|triggers| triggers.sent.len()).sum()
+        self.due
+            .values()
+            .map(|triggers| triggers.expected.len())
+            .sum()
     }
 
     fn withhold(&mut self, event: Event, zxid: Zxid) {
@@ -74,7 +77,7 @@ impl Client {
         for event in sent {
             let mut none = Triggers::default();
             let triggers = self.due.get_mut(event).unwrap_or(&mut none);
-            let outcome = if triggers.sent.pop_front().is_some() {
+            let outcome = if triggers.expected.pop_front().is_some() {
                 Outcome::Equal
             } else if !self.knows_watches {
                 Outcome::Unchecked(Unchecked::EarlierState)
@@ -88,7 +91,7 @@ impl Client {
             findings.record(Subject::Events, outcome, || locate(event, zxid));
         }
         for (event, triggers) in std::mem::take(&mut self.due) {
-            for fired in triggers.sent {
+            for fired in triggers.expected {
                 let outcome = if self.knows_events {
                     Outcome::Differs("only Ferrokeeper sends this event".to_owned())
                 } else {
@@ -117,7 +120,7 @@ impl<'a> Clients<'a> {
     }
 
     /// Adds a connection, unless it is known.
-    pub(super) fn meet(&mut self, conn: ConnId, address: SocketAddr) -> &mut Client {
+    pub(super) fn get_or_insert(&mut self, conn: ConnId, address: SocketAddr) -> &mut Client {
         self.open.entry(conn).or_insert_with(|| Client {
             address,
             session: None,
@@ -138,7 +141,7 @@ impl<'a> Clients<'a> {
         let client = self
             .open
             .get_mut(&conn)
-            .expect("each message begins with `meet`");
+            .expect("each message begins with `get_or_insert`");
         (client, &mut self.watches)
     }
 

@@ -75,7 +75,7 @@ pub(super) fn responses(exchange: &Exchange, ours: &Response) -> Outcome {
     }
 }
 
-/// The digests are left to `history`.
+/// Compares two transactions. Their digests are left to `history`.
 pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules) -> Outcome {
     if theirs == ours {
         return Outcome::Equal;

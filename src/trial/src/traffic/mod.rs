@@ -22,19 +22,22 @@ use tools::progress::Progress;
 
 use crate::findings::Findings;
 use crate::history::History;
+use crate::installation::Installation;
 
 pub(crate) fn compare(
     files: &[PathBuf],
-    config: &Config,
+    installation: &Installation,
     history: &mut History,
     findings: &mut Findings,
 ) -> Result<(), Error> {
     // The names of rotated files do not sort by time.
     let mut files = files.to_vec();
     files.sort_by_cached_key(|file| Some(open(file).ok()?.next_segment().ok()??.time));
+    files.dedup();
 
+    let config = &installation.config;
     let rules = context::settings::rules(config)?;
-    let mut replay = Replay::new(&rules, history, findings);
+    let mut replay = Replay::new(&rules, installation, history, findings);
     let mut connections = Connections::new(client_ports(config));
     let mut order = ZxidOrder::default();
     let mut messages = Vec::new();

@@ -18,6 +18,7 @@ use super::clients::Clients;
 use super::diff::{self, Response};
 use crate::findings::{Deliberate, Findings, Location, Outcome, Subject, Unchecked};
 use crate::history::History;
+use crate::installation::Installation;
 
 /// The errors that do not follow from the request and the tree.
 const SERVER_ERRORS: [ErrorCode; 8] = [
@@ -35,6 +36,7 @@ const MEMBERSHIP: &str = "/zookeeper/config";
 
 pub(super) struct Replay<'a> {
     rules: &'a Rules,
+    installation: &'a Installation,
     history: &'a mut History,
     findings: &'a mut Findings,
     clients: Clients<'a>,
@@ -43,12 +45,14 @@ pub(super) struct Replay<'a> {
 impl<'a> Replay<'a> {
     pub(super) fn new(
         rules: &'a Rules,
+        installation: &'a Installation,
         history: &'a mut History,
         findings: &'a mut Findings,
     ) -> Self {
         let clients = Clients::new(&rules.providers);
         Replay {
             rules,
+            installation,
             history,
             findings,
             clients,
@@ -57,7 +61,7 @@ impl<'a> Replay<'a> {
 
     pub(super) fn handle(&mut self, message: Message) -> Result<(), Error> {
         let conn = message.conn;
-        let client = self.clients.meet(conn, message.client);
+        let client = self.clients.get_or_insert(conn, message.client);
         match message.content {
             Content::Handshake(session) => {
                 client.session = Some(session);
@@ -214,11 +218,16 @@ impl<'a> Replay<'a> {
         let outcome = match diff::responses(exchange, &ours) {
             _ if lacks_state => Outcome::Unchecked(Unchecked::EarlierState),
             Outcome::Equal => Outcome::Equal,
+            Outcome::Deliberate(Deliberate::NeedsRead)
+                if !client.knows_ids && self.installation.allows_any_exists() =>
+            {
+                Outcome::Deliberate(Deliberate::MayNeedRead)
+            }
             _ if diff::path_of(exchange) == MEMBERSHIP => {
                 Outcome::Unchecked(Unchecked::ServerState)
             }
             _ if client
-                .widest_ids()
+                .super_user_ids()
                 .is_some_and(|ids| respond(&ids, &mut Vec::new()) != ours) =>
             {
                 Outcome::Unchecked(Unchecked::Identity)
@@ -259,7 +268,7 @@ impl<'a> Replay<'a> {
         if header.cxid != exchange.request.xid
             || client.session.is_some_and(|id| id != header.client_id)
         {
-            return Ok(Err(Unchecked::ServerState));
+            return Ok(Err(Unchecked::OtherRequest));
         }
         client.session = Some(header.client_id);
         let mut logged = self.history.take_next();
@@ -316,7 +325,10 @@ impl<'a> Replay<'a> {
         }
         match diff::transactions(header.zxid, logged, &ours, self.rules) {
             Outcome::Equal => Outcome::Equal,
-            _ if client.widest_ids().is_some_and(|ids| prepare(&ids) != ours) => {
+            _ if client
+                .super_user_ids()
+                .is_some_and(|ids| prepare(&ids) != ours) =>
+            {
                 Outcome::Unchecked(Unchecked::Identity)
             }
             different => different,
