@@ -37,6 +37,8 @@ pub fn recovered(
     MemberRecord {
         identity: Some(identity),
         is_recovering: true,
+        // An emptied member must count as lost until it has the new identity, or it could elect an old member.
+        had_data: old.had_data.clone(),
         ..MemberRecord::default()
     }
 }

@@ -274,6 +274,38 @@ fn recovered_member_needs_only_a_quorum_and_only_once() {
     assert_no_leader(&mut cluster);
 }
 
+/// In some runs the wiped member restarts with the recovered history, but without the new identity.
+#[test]
+fn crash_during_the_sync_after_a_recovery_gives_an_old_member_no_quorum() {
+    let mut interrupted = 0;
+    for events in 0..80 {
+        let mut cluster = running(3, 0);
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.wipe(2);
+        let survivor = &mut cluster.nodes.get_mut(&1).unwrap().store;
+        survivor.record = crate::recovery::recovered(&survivor.record, EnsembleId(0xc), None);
+        cluster.start(1);
+        cluster.start(2);
+        for _ in 0..events {
+            if !cluster.happen(0) {
+                cluster.now += millis(100);
+                cluster.tick_all();
+            }
+        }
+        (1..=2).for_each(|id| cluster.crash(id));
+        (2..=3).for_each(|id| cluster.start(id));
+        let wiped = cluster.peer(2);
+        if wiped.log().last() > Zxid::ZERO && wiped.record().identity.is_none() {
+            interrupted += 1;
+        }
+        assert_no_leader(&mut cluster);
+
+        cluster.start(1);
+        cluster.until_served_by(&[1, 2]);
+    }
+    assert!(interrupted > 0);
+}
+
 /// The member has crashed before it could record that the ensemble serves.
 #[test]
 fn recovery_ends_when_another_member_has_the_history() {
