@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.timeout(3000)]
 def test_links_with_gnu_ld(sandbox):
     """The default linker on x86-64 accepts libraries in any order. GNU ld, the default on aarch64, does not."""
     binary = sandbox.path / "ferrokeeper"
-    cargo = ["cargo", "rustc", "--quiet", "--release", "--locked", "--bin", "ferrokeeper"]
+    cargo = ["cargo", "rustc", "--quiet", "--release", "--locked", "--package=ferrokeeper", "--bin=ferrokeeper"]
     rustc = ["--emit", f"link={binary}", "-C", "link-arg=-fuse-ld=bfd"]
     sandbox.run([*cargo, "--", *rustc], cwd=ROOT, env={"CARGO_TARGET_DIR": TARGET})
     sandbox.run([binary, "--version"])
