@@ -57,7 +57,7 @@ def test_clippy(run):
 @cargo_lock
 @pytest.mark.release
 def test_rustdoc(run):
-    options = ["--locked", "--no-deps", "--document-private-items", "--features=sim/testing"]
+    options = ["--locked", "--keep-going", "--no-deps", "--document-private-items", "--features=sim/testing"]
     run("cargo", "doc", *options, RUSTDOCFLAGS="-Dwarnings")
 
 

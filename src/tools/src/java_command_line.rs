@@ -34,7 +34,7 @@ const ACTIONS: [&str; 6] = [
 pub struct CommandLine {
     /// From all sources. Later flags win.
     pub flags: Vec<String>,
-    /// The main class, or one of [`ACTIONS`]. Empty if there is neither.
+    /// The main class, or one of `ACTIONS`. Empty if there is neither.
     pub main: String,
     pub arguments: Vec<String>,
 }

@@ -1,5 +1,5 @@
 //! Reports the progress of a tool on stderr, from one second after the tool began: as bars on a terminal, and otherwise
-//! as an occasional line that starts with [`PREFIX`].
+//! as an occasional line that starts with `PREFIX`.
 //!
 //! A thread of its own reports, so a phase that blocks or cannot count is visible too. Until [`enable`] is called nothing
 //! is reported and no clock is read: the simulator and the tests call the tools as a library.
