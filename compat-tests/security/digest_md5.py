@@ -1,4 +1,4 @@
-"""The client side of DIGEST-MD5 (RFC 2831) between members of an ensemble, with any user and authorization id."""
+"""The client side of DIGEST-MD5 (RFC 2831), as a member or as a client, with any user and authorization id."""
 
 import hashlib
 import re
@@ -6,7 +6,7 @@ import struct
 
 MAGIC = 0x5F2435013501EDCC
 IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
-SERVICE, HOST = "zookeeper-quorum", "zk-quorum-sasl-md5"
+MEMBER_URI, CLIENT_URI = "zookeeper-quorum/zk-quorum-sasl-md5", "zookeeper/zk-sasl-md5"
 
 
 def packet(status, token=b""):
@@ -36,16 +36,16 @@ def read_exactly(sock, count):
     return data
 
 
-def response(challenge, user, password, authorization=None):
+def response(challenge, user, password, authorization=None, uri=MEMBER_URI):
     nonce = re.search(rb'nonce="([^"]*)"', challenge)[1].decode()
     md5 = lambda data: hashlib.md5(data).digest()
-    uri, cnonce, count = f"{SERVICE}/{HOST}", "0123456789abcdef", "00000001"
-    secret = md5(f"{user}:{HOST}:{password}".encode()) + f":{nonce}:{cnonce}".encode()
+    realm, cnonce, count = uri.partition("/")[2], "0123456789abcdef", "00000001"
+    secret = md5(f"{user}:{realm}:{password}".encode()) + f":{nonce}:{cnonce}".encode()
     if authorization is not None:
         secret += f":{authorization}".encode()
     digest = f"{md5(secret).hex()}:{nonce}:{count}:{cnonce}:auth:{md5(f'AUTHENTICATE:{uri}'.encode()).hex()}"
     text = (
-        f'charset=utf-8,username="{user}",realm="{HOST}",nonce="{nonce}",nc={count},cnonce="{cnonce}",'
+        f'charset=utf-8,username="{user}",realm="{realm}",nonce="{nonce}",nc={count},cnonce="{cnonce}",'
         f'digest-uri="{uri}",maxbuf=65536,response={md5(digest.encode()).hex()},qop=auth'
     )
     return (text + (f',authzid="{authorization}"' if authorization is not None else "")).encode()

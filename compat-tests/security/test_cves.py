@@ -1,6 +1,7 @@
 """Attempts the attack of every CVE on ZooKeeper's list (https://zookeeper.apache.org/security.html) on Ferrokeeper.
 
-A new CVE gets a test here, or an entry in cves.toml if it concerns a library that Ferrokeeper does not have.
+The newest are those of November 2026, which ZooKeeper 3.9.7 fixes. A new CVE gets a test here, or an entry in cves.toml
+if it concerns a library that Ferrokeeper does not have.
 """
 
 import contextlib
@@ -17,13 +18,14 @@ from harness.authority import Authority
 from harness.ports import free_ports
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
-from harness.session import CREATED, DATA_CHANGED, DELETED, PERSISTENT, RECURSIVE, strings
+from harness.session import CHILDREN_CHANGED, CREATED, DATA_CHANGED, DELETED, PERSISTENT, RECURSIVE, strings
+from harness.trees import pipelined
 from harness.waiting import PATIENCE, eventually
-from harness.wire import text
+from harness.wire import Lost, blob, text
 from security import calls, digest_md5, peers
 from security.admin import AS_ALICE, authorized, get, set_root_acl
-from security.calls import ALICE, ALL, NOBODY, OPEN, READ, Caller, acl, digest_of, superuser
-from security.servers import SASL_PROVIDER, start_sole_member, start_standalone
+from security.calls import ALICE, ALL, NOBODY, OP, OPEN, READ, Caller, acl, digest_of, superuser
+from security.servers import SASL_PROVIDER, start_members, start_sole_member, start_standalone
 
 MEMBER_PASSWORD, ROOT_PASSWORD = "mEmber55", "rOot66"
 SECRETS = [MEMBER_PASSWORD, ROOT_PASSWORD, "hunter2", "D/InIHSb7yEEbrWz8b9l71RjZJU"]
@@ -47,9 +49,13 @@ def jaas_flag(sandbox):
 
 @pytest.fixture
 def leader(sandbox, jaas_flag):
-    """Requires SASL of its peers. Server 2, an observer, is configured but not running."""
-    observer = {"server.2": "127.0.0.1:{}:{}:observer;127.0.0.1:{}".format(*free_ports(3))}
-    return start_sole_member(sandbox, QUORUM_SASL | observer, "ferrokeeper", flags=[jaas_flag])
+    """Requires SASL of its peers."""
+    return start_sole_member(sandbox, QUORUM_SASL | absent_observer(), "ferrokeeper", flags=[jaas_flag])
+
+
+def absent_observer():
+    """Configures server 2, whose place an attacker can take."""
+    return {"server.2": "127.0.0.1:{}:{}:observer;127.0.0.1:{}".format(*free_ports(3))}
 
 
 def connect(port):
@@ -58,6 +64,12 @@ def connect(port):
 
 def secrets_in(output):
     return [secret for secret in SECRETS if secret in output]
+
+
+def sasl_login(client, *credentials):
+    """Runs DIGEST-MD5 on a client's connection, and returns the error."""
+    challenge = client.do("sasl", blob(b"")).blob()
+    return client.error("sasl", blob(digest_md5.response(challenge, *credentials, uri=digest_md5.CLIENT_URI)))
 
 
 def first_int_after(sock, credentials, message):
@@ -72,12 +84,12 @@ def first_int_after(sock, credentials, message):
     return head and struct.unpack(">i", head)[0]
 
 
-def accepts_learner(member, *credentials):
+def accepts_learner(member, *credentials, connect=connect):
     with connect(member.quorum_port) as sock:
         return first_int_after(sock, credentials, peers.learner_info(2, kind=peers.OBSERVER_INFO)) == peers.LEADER_INFO
 
 
-def accepts_vote(member, *credentials):
+def accepts_vote(member, *credentials, connect=connect):
     with connect(member.election_port) as sock:
         sock.sendall(peers.initial_message(2, "127.0.0.1:1"))
         return first_int_after(sock, credentials, peers.notification(peers.LOOKING, 2)) is not None
@@ -280,6 +292,226 @@ def test_cve_2026_24308(sandbox, server):
     for command in (["ls", "/"], ["addauth", "digest", f"alice:{ROOT_PASSWORD}"], ["get", "/missing"]):
         done = sandbox.run([*cli, *command], env={"RUST_LOG": "trace"}, check=False)
         assert not secrets_in(done.stdout + done.stderr), command
+
+
+@pytest.mark.parametrize(("name", "more_lists"), [("setWatches", 0), ("setWatches2", 2)])
+def test_cve_2026_59739(server, name, more_lists):
+    """The watches that a client restores after a reconnect disclose znodes that it may not read."""
+    root, eve = superuser(server.port), Caller(server.port)
+    root.do("create", calls.create("/secret", NOBODY))
+    root.do("create", calls.create("/public", OPEN))
+    eve.do(name, struct.pack(">q", 0) + strings(["/secret", "/public"]) * 3 + strings([]) * more_lists)
+    assert eve.take_events() == [(kind, "/public") for kind in (DATA_CHANGED, CREATED, CHILDREN_CHANGED)]
+
+
+@pytest.mark.openssl
+@pytest.mark.parametrize(("host", "is_member"), [("127.0.0.1", True), ("10.1.2.3", False)])
+def test_cve_2026_59969(sandbox, host, is_member):
+    """In FIPS mode, members accept a trusted certificate that names another host."""
+    authority = Authority(sandbox)
+    store = authority.issue("peer", f"IP:{host}")
+    settings = {
+        "fips-mode": "true",
+        "sslQuorum": "true",
+        "ssl.quorum.keyStore.location": authority.issue("member", "IP:127.0.0.1"),
+        "ssl.quorum.trustStore.location": authority.certificate,
+    }
+
+    def connect_securely(port):
+        return authority.client_context(store).wrap_socket(connect(port))
+
+    def sends_its_id(listener):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(store)
+        listener.settimeout(PATIENCE)
+        plain, _ = listener.accept()
+        plain.settimeout(PATIENCE)
+        with context.wrap_socket(plain, server_side=True) as secure:
+            return digest_md5.read_exactly(secure, 16) == peers.initial_message(1, "")[:16]
+
+    def succeeds(attempt, *arguments, **options):
+        try:
+            return attempt(*arguments, **options)
+        except (ssl.SSLError, ConnectionError):
+            return False
+
+    leader = start_sole_member(sandbox, settings | absent_observer(), "ferrokeeper")
+    assert succeeds(accepts_learner, leader, connect=connect_securely) == is_member
+    assert succeeds(accepts_vote, leader, connect=connect_securely) == is_member
+
+    caller, absent = sandbox.ensemble(["ferrokeeper"] * 2, settings=settings | {"tickTime": 2000}, start=False)
+    with socket.create_server(("127.0.0.1", absent.election_port)) as listener:
+        caller.spawn()
+        assert succeeds(sends_its_id, listener) == is_member
+
+
+def test_cve_2026_79993(server):
+    """Anybody can delete a znode without children by the internal request deleteContainer."""
+    root = superuser(server.port)
+    root.do("create", calls.create("/closed", NOBODY))
+    path = "/closed/empty"
+    for creation in (
+        ("create", calls.create(path, NOBODY)),
+        ("createContainer", calls.create(path, NOBODY, flags=4)),
+        ("createTTL", calls.create_ttl(path, NOBODY)),
+    ):
+        root.do(*creation)
+        # Releases differ in whether the path has a length prefix.
+        for attack in (
+            ("deleteContainer", text(path)),
+            ("deleteContainer", path.encode()),
+            ("multi", calls.multi(("deleteContainer", calls.versioned(path)))),
+        ):
+            eve = Caller(server.port)
+            with contextlib.suppress(Lost):
+                assert eve.error(*attack) != 0, attack
+        # Succeeds only if the znode still exists.
+        root.do("delete", calls.versioned(path))
+
+
+@pytest.mark.parametrize("separator", "\t\n\r")
+def test_cve_2026_84439(sandbox, separator):
+    """A separator in a user name or in an ACL forges fields of the audit log."""
+    server = start_standalone(sandbox, {"audit.enable": "true"}, "ferrokeeper")
+    name = f"eve{separator}operation=delete"
+    eve = Caller(server.port, f"{name}:secret")
+    eve.do("setACL", calls.set_acl("/", acl((ALL, "digest", f"{name}:hash"))))
+    server.wait_log("operation=setAcl")
+    server.stop()
+    (record,) = [line.rpartition(" - ")[2] for line in server.log().splitlines() if "operation=setAcl" in line]
+    keys = [field.partition("=")[0] for field in record.split("\t")]
+    assert keys == ["session", "user", "ip", "operation", "znode", "acl", "result"]
+    assert record.count("eve?operation=delete") == 2
+
+
+def test_cve_2026_84501(sandbox, jaas_flag):
+    """A line break in the ensemble name that a client expects forges lines of the log."""
+    settings = SASL_PROVIDER | {
+        "authProvider.2": "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider",
+        "ensembleAuthName": "ours",
+    }
+    server = start_standalone(sandbox, settings, "ferrokeeper", flags=[jaas_flag], env={"RUST_LOG": "trace"})
+    name = "other\nforged\rforged"
+    eve = Caller(server.port)
+    assert eve.auth("ensemble", b"ours") == 0
+    with pytest.raises(Lost):
+        eve.auth("ensemble", name.encode())
+    # Ferrokeeper does not log that name. It does log the name of an unknown SASL user.
+    assert sasl_login(Caller(server.port), name, "wrong") == calls.AUTH_FAILED
+    server.wait_log("forged")
+    server.stop()
+    assert [line for line in server.log().splitlines() if line.startswith("forged")] == []
+
+
+def test_cve_2026_100235(sandbox):
+    """Writes that follow an uncommitted setACL are checked against the old ACL."""
+    members = start_members(sandbox, 2, {"syncLimit": PATIENCE}, "ferrokeeper")
+    follower, leader = sorted(members, key=lambda member: member.mode() == "leader")
+    root, eve = superuser(leader.port), Caller(leader.port)
+    for path in ("/revoked", "/revoked/old", "/open", "/open/old"):
+        root.do("create", calls.create(path))
+
+    def send_writes(path):
+        return [
+            eve.send(OP["setData"], calls.set_data(path)),
+            eve.send(OP["delete"], calls.versioned(f"{path}/old")),
+            eve.send(OP["setACL"], calls.set_acl(path, OPEN)),
+            eve.send(OP["create"], calls.create(f"{path}/new")),
+        ]
+
+    follower.pause()  # The leader still validates and logs, but cannot commit.
+    revocation = root.send(OP["setACL"], calls.set_acl("/revoked", NOBODY))
+    eventually("the leader to log the new ACL", lambda: leader.on_disk(NOBODY))
+    xids = send_writes("/revoked") + send_writes("/open")
+    eventually("the leader to log the last write", lambda: leader.on_disk(b"/open/new"))
+    follower.resume()
+    assert root.receive(revocation)[0] == 0
+    assert [eve.receive(xid)[0] for xid in xids] == [calls.NO_AUTH] * 4 + [0] * 4
+
+
+def test_cve_2026_100252(sandbox):
+    """A SASL user whom no rule of auth_to_local matches can act as anybody. test_kerberos.py tries that by GSSAPI."""
+    user = "eve@OTHER.EXAMPLE"
+    accounts = jaas.digest(user_admin=ROOT_PASSWORD, **{f'"user_{user}"': "secret"})
+    settings = SASL_PROVIDER | {"superUser": "admin", "allowSaslFailedClients": "true"}
+    server = start_standalone(sandbox, settings, "ferrokeeper", flags=[jaas.flag(sandbox.path, Server=accounts)])
+    root = superuser(server.port)
+    root.do("create", calls.create("/own", acl((ALL, "sasl", user))))
+    root.do("create", calls.create("/secret", NOBODY))
+
+    def readable_by(*credentials):
+        client = Caller(server.port)
+        sasl_login(client, *credentials)
+        return [path for path in ("/own", "/secret") if client.error("getData", calls.watched(path)) == 0]
+
+    assert readable_by("admin", ROOT_PASSWORD, "admin") == ["/own", "/secret"]
+    assert readable_by(user, "secret", user) == ["/own"]
+    assert readable_by(user, "secret", "admin") == []
+
+
+def test_cve_2026_100300(sandbox):
+    """A quota znode with malformed data or in the wrong place crashes the server, and again at every start."""
+    server = start_standalone(sandbox, {"enforceQuota": "true"}, "ferrokeeper")
+    eve = Caller(server.port)
+    valid = b"count=-1,bytes=-1=;countHardLimit=2"
+    null = struct.pack(">i", -1)
+    malformed = [null, *map(blob, (b"garbage", b"count=x", b"=", b"\xff", b"count=" + b"9" * 30))]
+
+    def must_refuse(name, body):
+        assert eve.error(name, body) == calls.BAD_ARGUMENTS, body
+        assert eve.error("multi", calls.multi((name, body))) == calls.BAD_ARGUMENTS, body
+
+    for path in ("/app", "/zookeeper/quota/app", "/zookeeper/quotas"):
+        eve.do("create", calls.create(path))
+    for leaf in ("zookeeper_limits", "zookeeper_stats"):
+        must_refuse("create", calls.create(f"/zookeeper/quota/{leaf}", data=valid))
+        eve.do("create", calls.create(f"/zookeeper/quotas/{leaf}", data=b"not a quota"))
+        path = f"/zookeeper/quota/app/{leaf}"
+        for data in malformed:
+            must_refuse("create", text(path) + data + OPEN + struct.pack(">i", 0))
+        eve.do("create", calls.create(path, data=valid))
+        for data in malformed:
+            must_refuse("setData", text(path) + data + struct.pack(">i", -1))
+    eve.do("create", calls.create("/app/within"))
+    server.kill()
+    server.start()
+    assert Caller(server.port).error("create", calls.create("/app/beyond")) == calls.QUOTA_EXCEEDED
+
+
+@pytest.mark.parametrize("is_clickhouse", [False, True])
+def test_cve_2026_100302(server, is_clickhouse):
+    """A small multiRead that names a large znode many times exhausts the memory."""
+    eve = Caller(server.port)
+    if is_clickhouse:
+        eve.do("getData", calls.watched("/keeper/feature_flags"))  # Raises the limits of this connection.
+    eve.do("create", calls.create("/big", data=bytes(1_000_000)))
+    eve.do("create", calls.create("/big/" + "a" * 1_000_000))
+    before = server.memory_kib(peak=True)
+    for name in ("getData", "getChildren"):
+        reads = [(name, calls.watched("/big"))]
+        for count in (1000, 5000):
+            assert eve.error("multiRead", calls.multi(*reads * count)) == calls.BAD_ARGUMENTS, (name, count)
+        assert len(eve.do("multiRead", calls.multi(*reads * 2)).data) > 2_000_000
+    assert server.memory_kib(peak=True) - before < 512 << 10
+
+
+def test_cve_2026_115448(sandbox, server):
+    """A long chain of nested znodes overflows the stack at every snapshot, also at the start."""
+    paths = ["/a" * depth for depth in range(1, 2001)]
+    replies = pipelined(Caller(server.port), [(OP["create"], calls.create(path)) for path in paths])
+    errors = [error for error, _ in replies]
+    depth = errors.count(0)
+    assert 1000 < depth < len(paths)
+    assert errors[depth] == calls.BAD_ARGUMENTS
+
+    # The deepest possible tree survives a snapshot, a restore, a crash and a restart.
+    snapshot = get(server, "/commands/snapshot", AS_ALICE).body
+    restored = start_standalone(sandbox, kind="ferrokeeper")
+    assert restored.http("POST", "/commands/restore", snapshot, authorized(AS_ALICE)).status == 200
+    server.kill()
+    assert restored.stop() == 0
+    for stopped in (server, restored):
+        assert Caller(stopped.start().port).do("getAllChildrenNumber", text("/a")).take(">i") == depth - 1
 
 
 def test_request_smuggling_is_refused(server):

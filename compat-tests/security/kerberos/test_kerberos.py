@@ -203,8 +203,10 @@ def test_login(realm, start_server):
     assert ids_after_login(server, realm.context("bob", mutual=True)) == [f"sasl:bob@{REALM}"]
 
 
-def test_authorization_id_must_be_the_own_principal(realm, start_server):
-    server = start_server({"superUser": f"admin@{REALM}"})
+@pytest.mark.parametrize("rules", ["DEFAULT", "RULE:[2:$1]"], ids=["rule_matches", "no_rule_matches"])
+def test_authorization_id_must_be_the_own_principal(realm, start_server, rules):
+    """Without a matching rule, this is the attack of CVE-2026-100252."""
+    server = start_server({"superUser": f"admin@{REALM}"}, flags=[f"-Dzookeeper.security.auth_to_local={rules}"])
     assert ids_after_login(server, realm.context(), choice=NO_LAYER + ALICE.encode()) == [f"sasl:{ALICE}"]
     assert Client(server).login(realm.context(), choice=NO_LAYER + f"admin@{REALM}".encode()) == AUTH_FAILED
 
