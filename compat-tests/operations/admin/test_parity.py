@@ -29,16 +29,18 @@ DEPENDS_ON_TIMING = re.compile(
 def members(module_sandbox):
     """For each role, Java's member and ours."""
     ensembles = [module_sandbox.ensemble([kind] * 2, [kind], SETTINGS, admin=True) for kind in ("java", "ferrokeeper")]
-    silent = [socket.create_connection(("127.0.0.1", ensemble.leader().port), PATIENCE) for ensemble in ensembles]
-    for ensemble in ensembles:
-        for member in ensemble:
-            work(member)
+    servers = [member for ensemble in ensembles for member in ensemble]
+    # At every member, because Java may also expire a probe that arrived early in its startup.
+    silent = [socket.create_connection(("127.0.0.1", member.port), PATIENCE) for member in servers]
+    for member in servers:
+        work(member)
     assert {connection.recv(1) for connection in silent} == {b""}
-    return {role: [member for each in ensembles for member in each if member.mode() == role] for role in ROLES}
+    return {role: [member for member in servers if member.mode() == role] for role in ROLES}
 
 
 def work(member):
     session, root = member.session(60_000), f"/app{member.sid}"
+    session.read_timeout_s = PATIENCE
     for path in (root, f"/zookeeper/quota{root}"):
         session.ensure(path, bytes(100))
     session.ensure(f"/zookeeper/quota{root}/zookeeper_limits", b"count=-1,bytes=9999=;countHardLimit=2")
@@ -68,9 +70,14 @@ def test_each_metric_that_moves_with_java_moves_here_or_is_listed(members, role)
     java, ours = members[role]
     section = (HANDBOOK / "monitoring.md").read_text().split("\n### Metrics that stay at zero\n")[1].split("\n#")[0]
     listed = re.findall(r"`(.*?)`", "".join(re.findall(r"^\|.*?\|", section, re.M)))
-    expected = {name for name in moving(java) if not any(fnmatch.fnmatch(name, pattern) for pattern in listed)}
-    assert len(expected) > 40
-    eventually(lambda: f"{sorted(expected - moving(ours))} to move", lambda: expected <= moving(ours), interval=0.2)
+
+    def missing():
+        """Asks Java each time, because its gauges may still count the last session."""
+        expected = {name for name in moving(java) if not any(fnmatch.fnmatch(name, pattern) for pattern in listed)}
+        assert len(expected) > 40
+        return sorted(expected - moving(ours))
+
+    eventually(lambda: f"{missing()} to move", lambda: not missing(), interval=0.2)
 
 
 def types(value, path=""):

@@ -133,7 +133,7 @@ def test_names_of_zookeepers_recipes(start_server, ask, tool):
 
 
 def test_a_query_has_room_for_a_long_path_and_all_listed_sessions(start_server, ask, tool):
-    server = start_server({"maxClientCnxns": 0}, "ferrokeeper")
+    server = start_server({"maxSessionTimeout": LONG_TIMEOUT_MS}, "ferrokeeper")
     path = "/" + "a" * 4095
     clients = [calls.Caller(server.port) for _ in range(200)]
     clients[0].create(path)
