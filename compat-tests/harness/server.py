@@ -270,6 +270,14 @@ class Server:
         eventually(lambda: f"{self} to serve", serves)
         return self
 
+    def wait_first_snapshot(self):
+        """Waits for the snapshot and the checkpoint that follow a start, so that later writes are only in the log.
+
+        Ferrokeeper writes them only if its log had transactions beyond the newest snapshot.
+        """
+        self.wait_log("Snapshot taken")
+        return self
+
     def running(self):
         return self.process is not None and self.process.poll() is None
 

@@ -162,7 +162,7 @@ def test_standalone_server_with_a_damaged_log_starts_after_recover(start_server,
     server.session().close()
     server.stop()
     checkpoint = shutil.copytree(server.data / "ferrokeeper/state", sandbox.path / "checkpoint")
-    create_nodes(server.start())
+    create_nodes(server.start().wait_first_snapshot())
     kill_without_checkpoint(server)
     checkpoint.rename(server.data / "ferrokeeper/state")
     damage_log(server)
@@ -294,8 +294,7 @@ def test_recover_can_be_undone_when_the_log_turns_up(start_server, sandbox):
     server = add_log_disk(start_server(kind="ferrokeeper", start=False)).start()
     server.session().create("/saved")
     server.stop()
-    server.start()
-    create_nodes(server)
+    create_nodes(server.start().wait_first_snapshot())
     server.kill()
     unmount_log_disk(server)
     assert "recovered" in tool(sandbox, "recover", "--yes", server.config).stdout

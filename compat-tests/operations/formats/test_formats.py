@@ -142,7 +142,7 @@ if "RECORD" in os.environ:
         server = sandbox.server(SETTINGS, "ferrokeeper")
         populate(server, "/before")
         server.stop()
-        populate(server.start(), "/after")
+        populate(server.start().wait_first_snapshot(), "/after")
         (sandbox.path / "standalone.json").write_text(json.dumps(tree_of(server)))
         server.kill()
 

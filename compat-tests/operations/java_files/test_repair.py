@@ -35,6 +35,19 @@ def server(sandbox):
     return server
 
 
+def start_and_write_two_logs(server):
+    """Creates /older and /newer in two log files that no snapshot covers. Returns the zxid of the last create."""
+    server.settings["txnLogSizeLimitInKb"] = 4
+    server.configure()
+    create(server.start().wait_first_snapshot(), "older")
+    connection = server.connect()
+    connection.create("/older/filler", bytes(4096))
+    connection.close()
+    zxid = create(server, "newer")
+    assert [log.name for log in logs(server)] == ["log.1", "log.4", "log.9"]
+    return zxid
+
+
 def delete(server, pattern):
     paths = list(server.data.glob(pattern))
     assert paths
@@ -78,7 +91,7 @@ def served_from_version_2(server):
     ],
 )
 def test_state_is_rebuilt(server, harm, pattern):
-    create(server.start(), "logged")
+    create(server.start().wait_first_snapshot(), "logged")
     server.kill()
     harm(server, pattern)
     assert served(server.start()) == {"saved", "logged"}
@@ -113,43 +126,43 @@ def test_state_of_another_server_is_never_served(sandbox, server, names):
     [
         pytest.param("version-2", marks=pytest.mark.standard),
         "version-2/snapshot.*",
-        "version-2/log.1",
+        "version-2/log.4",
         "version-2/log.*",
         "*",
     ],
 )
 def test_files_that_vanish_are_written_again(server, pattern):
-    zxid = create(server.start(), "logged")
+    zxid = start_and_write_two_logs(server)
     delete(server, pattern)
     create(server, "meanwhile")
     server.wait_alarm("files_lost")
     eventually("a new snapshot", lambda: has_snapshot_after(server, zxid))
     create(server, "later")
     server.kill()
-    names = {"saved", "logged", "meanwhile", "later"}
+    names = {"saved", "older", "newer", "meanwhile", "later"}
     assert served(server.start()) == names
     server.kill()
     assert served_from_version_2(server) == names
 
 
 def test_files_that_vanish_just_before_a_stop_are_written_again(server):
-    create(server.start(), "logged")
+    create(server.start().wait_first_snapshot(), "logged")
     delete(server, "version-2")
     assert server.stop() == 0
     assert served_from_version_2(server) == {"saved", "logged"}
 
 
 @pytest.mark.parametrize(
-    ("harm", "what"), [(corrupt_entry, "saved"), (delete, "version-2/snapshot.*"), (overwrite, "version-2/snapshot.*")]
+    ("harm", "what"), [(corrupt_entry, "older"), (delete, "version-2/snapshot.*"), (overwrite, "version-2/snapshot.*")]
 )
 def test_state_repairs_older_files(server, harm, what):
-    zxid = create(server.start(), "later")
+    zxid = start_and_write_two_logs(server)
     server.stop()
     harm(server, what)
     server.start().wait_alarm("files_lost")
     eventually("a new snapshot", lambda: has_snapshot_after(server, zxid))
     server.kill()
-    assert served_from_version_2(server) == {"saved", "later"}
+    assert served_from_version_2(server) == {"saved", "older", "newer"}
 
 
 def test_deleting_version_2_resets_a_member(start_ensemble):
@@ -208,7 +221,7 @@ def test_recover_leaves_intact_files_and_running_servers_alone(server, recover):
 
 @pytest.mark.standard
 def test_recover_continues_before_a_damaged_entry_once_confirmed(server, recover):
-    zxid = create(server.start(), "readable", "damaged", "beyond") - 2
+    zxid = create(server.start().wait_first_snapshot(), "readable", "damaged", "beyond") - 2
     server.stop()
     delete(server, "ferrokeeper/state")
     corrupt_entry(server, "damaged")

@@ -336,7 +336,7 @@ def snapshots_purged_by_age(site):
 def logs_deleted_after_a_restart(site):
     [server] = site.install(1)
     site.restart()
-    server.wait_log("Snapshot taken")
+    server.wait_first_snapshot()
     site.stop()
     for log in logs(server):
         log.unlink()
