@@ -7,7 +7,7 @@ from typing import NamedTuple
 from harness.project import ROOT
 
 HANDBOOK = ROOT / "src/handbook"
-PAGES = [ROOT / "README.md", *sorted(HANDBOOK.glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted(set(HANDBOOK.glob("*.md")) - {HANDBOOK / "SUMMARY.md"})]
 
 HEADING_OR_BLOCK = re.compile(r"^#+ (?P<heading>[^\n]*)|^ *```(?P<info>[^\n]*)\n(?P<code>.*?)^ *```", re.M | re.S)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.project import ROOT
+from harness.project import ROOT, TESTS
 from operations.handbook.pages import HANDBOOK, PAGES, anchor, anchors
 
 pytestmark = pytest.mark.standard
@@ -53,9 +53,36 @@ def test_help_commands_name_pages_and_sections():
 def test_page_is_listed_and_ends_with_known_issues(page):
     sections = anchors(page)
     assert len(set(sections[1:])) == len(sections[1:]), "`help PAGE SECTION` finds only the first of two"
-    assert "known-issues" not in sections[:-1]
+    assert "known-issues" not in sections[1:-1]
     first = HANDBOOK / "troubleshooting.md"
     assert page == first or f"]({page.name})" in first.read_text()
+
+
+def test_known_issues_are_on_one_page_and_say_whom_they_concern_and_what_to_do():
+    for page in PAGES:
+        _, heading, pointer = page.read_text().partition("\n## Known issues\n")
+        assert not heading or ("](known-issues.md#" in pointer and "\n- " not in pointer), page.name
+    for section in (HANDBOOK / "known-issues.md").read_text().split("\n### ")[1:]:
+        assert "Concerns" in section and "What to do" in section, section
+        for row in re.findall(r"^\| .*", section, re.M):
+            assert re.fullmatch(r"(\| [^|]+ ){3}\|", row), row
+
+
+@pytest.mark.parametrize(
+    ("product", "file", "before_version"),
+    [
+        ("Kafka", "clients/programs/products.py", '"KAFKA_VERSION", "'),
+        ("Solr", "clients/programs/products.py", '"SOLR_VERSION", "'),
+        ("HBase", "clients/programs/products.py", '"HBASE_VERSION", "'),
+        ("ZooKeeper server", "harness/java.py", '"ZK_VERSION", "'),
+        ("Java client", "clients/java/pom.xml", "<zookeeper.version>"),
+        ("Curator", "clients/java/pom.xml", "<curator.version>"),
+        ("Kazoo", "pyproject.toml", "kazoo=="),
+    ],
+)
+def test_the_tested_version_is_named(product, file, before_version):
+    version = re.search(rf"{before_version}([\d.]+)", (TESTS / file).read_text())[1]
+    assert re.search(rf"^\| {product} \|[^|]* {version} \|", (HANDBOOK / "compatibility.md").read_text(), re.M)
 
 
 def test_every_alert_has_an_entry():

@@ -1,18 +1,21 @@
-//! The operator's handbook, one Markdown file per page. GitHub renders the files, and `ferrokeeper help` prints them on
-//! the server's machine. `compat-tests/operations/handbook` runs the commands and checks the links.
+//! The operator's handbook, one Markdown file per page. GitHub renders the files, mdBook builds a site from them, and
+//! `ferrokeeper help` prints them on the server's machine. Diagrams are therefore plain text.
+//! `compat-tests/operations/handbook` runs the commands and checks the links.
 
 macro_rules! pages {
-    ($($name:ident)*) => {
+    ($($name:literal)*) => {
         &[$(Page {
-            name: stringify!($name),
-            markdown: include_str!(concat!("../", stringify!($name), ".md")),
+            name: $name,
+            markdown: include_str!(concat!("../", $name, ".md")),
         },)*]
     };
 }
 
+/// If several pages have a heading, `help` shows that of the first page. `SUMMARY.md` has the order for readers.
 pub const PAGES: &[Page] = pages!(
-    troubleshooting alarms operations recovery backups sizing failover monitoring tools security containers migration
-    development compatibility settings performance versions changelog
+    "troubleshooting" "alarms" "operations" "recovery" "backups" "sizing" "failover" "monitoring" "tools" "security"
+    "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog" "concepts"
+    "checklist" "recipes" "known-issues"
 );
 
 /// The indentation of a wrapped line whose last column is too narrow.
@@ -277,6 +280,26 @@ mod tests {
             wrap("  -a  one two three", 14),
             "  -a  one two\n      three"
         );
+    }
+
+    #[test]
+    fn site_and_program_have_the_same_pages() {
+        let summary = include_str!("../SUMMARY.md");
+        assert_eq!(summary.matches(".md)").count(), PAGES.len());
+        for Page { name, .. } in PAGES {
+            assert!(summary.contains(&format!("({name}.md)")), "{name}");
+        }
+    }
+
+    #[test]
+    fn diagrams_recipes_and_checklist_fit_a_terminal() {
+        for name in ["concepts", "recipes"] {
+            for line in Page::find(name).unwrap().text(80).lines() {
+                assert!(line.len() <= 80, "{name}: {line}");
+            }
+        }
+        let checklist = Page::find("checklist").unwrap().text(120);
+        assert!(checklist.lines().count() < 24);
     }
 
     #[test]

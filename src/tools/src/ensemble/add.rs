@@ -264,7 +264,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     if report.is_some_and(|report| report.is_java && is_unsafe_to_promote(&report.version)) {
         bail!(
             "server {id} stays an observer, because ZooKeeper before 3.9.4 can lose data when an observer becomes a \
-             voter: see `ferrokeeper help migration`"
+             voter: see `ferrokeeper help known-issues`"
         );
     }
     let mut removed: Option<ServerLine> = None;
@@ -306,7 +306,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     Ok(membership)
 }
 
-/// Whether a Java server of this version has the defects that the handbook's page on migration describes.
+/// Whether a Java server of this version has the defects that the handbook's page of known issues describes.
 fn is_unsafe_to_promote(version: &str) -> bool {
     super::java_members::numbers(version)[..] < [3, 9, 4][..]
 }
