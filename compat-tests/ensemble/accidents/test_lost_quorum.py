@@ -9,7 +9,7 @@ from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.waiting import eventually
 from harness.wire import CLOSE, CREATE, create_body
-from security.test_sasl import REQUIRED, SaslEnsemble
+from security.test_sasl import ENABLED, REQUIRED, SaslEnsemble
 from security.tls.test_ensemble import quorum_settings
 
 RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
@@ -195,6 +195,13 @@ def test_members_are_asked_with_tls_and_sasl_and_a_java_member_counts(sandbox):
     ensemble[3].kill()
     said = refusal(sandbox, ensemble[1], *ensemble[1].flags)
     assert "server 2: running, but sends no report" in said and "the quorum is not lost" in said
+
+
+def test_members_are_asked_while_sasl_is_optional(sandbox):
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, settings=ENABLED, cls=SaslEnsemble)
+    create(ensemble, "/kept")
+    ensemble[1].stop()
+    assert "server 2 is serving" in refusal(sandbox, ensemble[1], *ensemble[1].flags)
 
 
 def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):

@@ -80,13 +80,23 @@ async fn exchange(
     kind: [u8; 8],
     body: &str,
 ) -> io::Result<String> {
+    let mut opening = kind.to_vec();
+    // A member with optional SASL waits for the next byte, to see whether an authentication begins.
+    if body.is_empty()
+        && config
+            .auth
+            .as_ref()
+            .is_none_or(|auth| auth.learner.is_none())
+    {
+        opening.push(b'\n');
+    }
     let check = config.reachability_check;
     let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     while let Some((address, connected)) = tries.next().await {
         let answer = async {
             let mut stream = dial::secured(config, address, connected?).await?;
-            stream.write_all(&kind).await?;
+            stream.write_all(&opening).await?;
             if let Some(auth) = &config.auth {
                 dial::prove(auth, &mut stream, address).await?;
             }
