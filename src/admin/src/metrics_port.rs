@@ -111,6 +111,9 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     ];
     out.sample(build, &labels, 1.0);
     expose_alarms(&status.context.alarms, out);
+    status.context.events.expose(out);
+    let slow = &status.context.slow_log.counts;
+    slow.expose("ferrokeeper_slow_requests_total", "cause", out);
     status.context.stats.stages.expose(out);
     expose_memory(status.memory.sample(), out);
     let clients = status.connections.all();

@@ -50,11 +50,12 @@ impl Disconnects {
     ) {
         let end = client.state().end_reason();
         if end == ConnectionState::SessionClosed {
-            return;
+            return log.disconnects.add(end, 1);
         }
         let (Some(session), Some(entry)) = (client.session(), client.entry(end, now)) else {
             return;
         };
+        log.disconnects.add(end, 1);
         if end != ConnectionState::Silent {
             let users = bounded(entry.users.iter().cloned(), KEPT_USERS_BYTES_MAX);
             session.set_last_connection(ClientLogEntry {

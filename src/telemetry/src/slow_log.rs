@@ -16,6 +16,8 @@ use base::locks::Mutex;
 use base::time::{AsMillis, Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
+use crate::metrics::Tally;
+
 /// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
 const RECORDS_MAX: usize = 300;
 const RECORDS_PER_SECOND: usize = 3;
@@ -64,10 +66,21 @@ pub struct SlowRequest {
 }
 
 /// The queues have their newest entry first.
-#[derive(Default)]
 pub struct SlowLog {
     by_cause: Mutex<BTreeMap<Cause, VecDeque<SlowRequest>>>,
     disk_stalls: Mutex<VecDeque<Range<Instant>>>,
+    /// Counts all slow requests, also those that are not kept.
+    pub counts: Tally<Cause>,
+}
+
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog {
+            by_cause: Mutex::default(),
+            disk_stalls: Mutex::default(),
+            counts: Tally::new(Cause::ALL),
+        }
+    }
 }
 
 impl SlowLog {
@@ -90,6 +103,7 @@ impl SlowLog {
 
     /// Keeps the first requests of each second and the slowest of the others. Returns whether a log line is due.
     pub fn add(&self, request: &SlowRequest) -> bool {
+        self.counts.add(request.cause, request.count);
         let mut by_cause = self.by_cause.lock();
         let kept = by_cause.entry(request.cause).or_default();
         let shares_interval = |index: usize, length: Duration| {

@@ -80,24 +80,24 @@ pub struct ConnectionRecord {
     pub was_waiting: bool,
 }
 
-/// Why a connection has ended. Of two records of one connection, the one with the greater state is more precise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ConnectionState {
-    Open,
-    /// Still open when the session expired. A probe refines this to one of the next three.
-    Silent,
-    Frozen,
-    Unreachable,
-    NotReading,
-    Closed,
-    Reset,
-    Evicted,
-    NoQuorum,
-    Shed,
-    Moved,
-    Rejected,
-    SessionClosed,
+base::named_enum! {
+    /// Why a connection has ended. Of two records of one connection, the one with the greater state is more precise.
+    pub enum ConnectionState {
+        Open = "open",
+        /// Still open when the session expired. A probe refines this to one of the next three.
+        Silent = "silent",
+        Frozen = "frozen",
+        Unreachable = "unreachable",
+        NotReading = "not_reading",
+        Closed = "closed",
+        Reset = "reset",
+        Evicted = "evicted",
+        NoQuorum = "no_quorum",
+        Shed = "shed",
+        Moved = "moved",
+        Rejected = "rejected",
+        SessionClosed = "session_closed",
+    }
 }
 
 impl ConnectionState {

@@ -18,14 +18,31 @@ pub use entry::{
 };
 pub use files::read;
 
+use crate::metrics::Tally;
+
 /// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Limit on the users, or the paths, of one entry.
 pub const NAMES_BYTES_MAX: usize = 2 << 10;
 
-#[derive(Default)]
 pub struct ClientLog {
     waiting: Mutex<Waiting>,
+    /// Counts how the connections of sessions have ended.
+    pub disconnects: Tally<ConnectionState>,
+    /// Counts the expired sessions, by the end of their last connection to this server.
+    pub(crate) expiries: Tally<ConnectionState>,
+}
+
+impl Default for ClientLog {
+    fn default() -> ClientLog {
+        let mut ends = ConnectionState::ALL.to_vec();
+        ends.retain(|state| *state != ConnectionState::Open);
+        ClientLog {
+            waiting: Mutex::default(),
+            disconnects: Tally::new(&ends),
+            expiries: Tally::new(&ends),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -63,6 +80,9 @@ impl ClientLog {
             "session {} has expired. At this server, {connection}",
             entry.session
         );
+        if let ClientEvent::Connection(record) = entry.event {
+            self.expiries.add(record.state, 1);
+        }
         entry.is_of_expiry = true;
         self.push(entry);
     }

@@ -23,6 +23,8 @@ pub use event::{EventKind, ServerEvent, Severity, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, ClientLogEntry, Outage};
+use crate::metrics::Tally;
+use crate::prometheus::Exposition;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
@@ -41,6 +43,8 @@ pub struct Events {
     /// The oldest first.
     records: Mutex<VecDeque<EventRecord>>,
     pauses: Mutex<PauseDetector>,
+    counts: Tally<EventKind>,
+    outage_ms: Tally<EventKind>,
     /// The events of clients, which only operators may read.
     pub client_log: ClientLog,
 }
@@ -57,6 +61,8 @@ impl Default for Events {
         Events {
             records: Mutex::default(),
             pauses: Rank::AboveLeaves.mutex(PauseDetector::default()),
+            counts: Tally::new(EventKind::ALL),
+            outage_ms: Tally::new(&[EventKind::Pause, EventKind::DiskStall, EventKind::NoLeader]),
             client_log: ClientLog::default(),
         }
     }
@@ -65,8 +71,11 @@ impl Default for Events {
 impl Events {
     pub fn record(&self, event: ServerEvent) {
         event.log();
+        self.counts.add(event.kind(), 1);
         let time = WallTime::now();
         if let ServerEvent::Outage { outage, length } = event {
+            self.outage_ms
+                .add(event.kind(), length.0.as_millis() as u64);
             let outage = client_log::ClientEvent::Outage(outage, length);
             self.client_log
                 .push(ClientLogEntry::new(time, SessionId::NONE, outage));
@@ -90,6 +99,19 @@ impl Events {
     /// The oldest event first.
     pub fn list(&self) -> Vec<EventRecord> {
         self.records.lock().iter().cloned().collect()
+    }
+
+    /// Writes the counters of what this process has recorded, here and in the client log.
+    pub fn expose(&self, out: &mut Exposition) {
+        self.counts.expose("ferrokeeper_events_total", "kind", out);
+        self.outage_ms
+            .expose_divided("ferrokeeper_outage_seconds_total", "kind", 1e3, out);
+        self.client_log
+            .disconnects
+            .expose("ferrokeeper_closed_connections_total", "cause", out);
+        self.client_log
+            .expiries
+            .expose("ferrokeeper_expired_sessions_total", "cause", out);
     }
 
     /// Calls `wait`, which returns at `until` or earlier unless the process is paused.

@@ -15,12 +15,14 @@ pub mod recent_latency;
 mod sets;
 mod slot;
 mod stages;
+mod tally;
 mod windows;
 
 pub use cells::{Counter, Summary, Totals};
 pub use histogram::{DetailedSummary, Recent};
 pub use sets::{CounterSet, DetailedSummarySet, NamespaceCache, SummarySet, namespace};
 pub use stages::Stages;
+pub use tally::Tally;
 pub use windows::Windows;
 
 use crate::prometheus::{DETAILED_QUANTILES, Exposition};
