@@ -1,12 +1,13 @@
 """The metrics of a standalone server, in mntr and at the Prometheus endpoint."""
 
+import json
 import re
 import struct
 
 import pytest
 
 from harness import wire
-from harness.project import FERROKEEPER
+from harness.project import FERROKEEPER, ROOT
 from harness.session import GET_ACL, SYNC, set_body
 from harness.waiting import eventually
 from operations.admin import prometheus
@@ -86,6 +87,17 @@ def test_names_that_dashboards_use(server):
         assert (types[f"{name}_total"], samples[f"{name}_total"]) == ("counter", samples[name]), name
     assert "op_count_total_total" not in types
     assert {"jvm_memory_used_bytes", "jvm_memory_pool_max_bytes", "jvm_classes_currently_loaded"} <= types.keys()
+
+
+def test_every_query_of_the_grafana_board_has_a_series(server):
+    panels = json.loads((ROOT / "docker/helm/dashboard.json").read_text())["panels"]
+    titles = {panel["title"] for panel in panels}
+    assert {"Sessions", "Connections", "Elections", "Znodes", "Memory for znodes", "Free disk space"} <= titles
+    samples = scrape(server).samples
+    for query in (target["expr"] for panel in panels for target in panel["targets"]):
+        [(name, label)] = re.findall(r"(\w+)\{(.*?)instance=~", query.replace("!=", "="))
+        assert any(key.partition("{")[0] == name and label in key for key in samples), query
+    assert 0 < samples["ferrokeeper_disk_free_bytes"] < samples["ferrokeeper_disk_total_bytes"]
 
 
 def test_values(server):

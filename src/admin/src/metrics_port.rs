@@ -125,6 +125,10 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
         "ferrokeeper_nodes_near_client_limit",
         summary.long_nodes as f64,
     );
+    if let Some((free, total)) = status.disk_space() {
+        out.gauge("ferrokeeper_disk_free_bytes", free as f64);
+        out.gauge("ferrokeeper_disk_total_bytes", total as f64);
+    }
     let bytes_behind = status.backup.state.log_bytes_behind();
     out.gauge("ferrokeeper_log_bytes_behind", bytes_behind as f64);
     out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());

@@ -146,11 +146,7 @@ impl Status {
         report.clients = Some(clients.count() as u64);
         let memory = &self.memory.sample().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
-        let disks = self
-            .directories()
-            .into_iter()
-            .filter_map(|dir| disk_space(&dir.join(storage::java::VERSION_DIR)));
-        let (disk_free_bytes, disk_total_bytes) = disks.min().unzip();
+        let (disk_free_bytes, disk_total_bytes) = self.disk_space().unzip();
         report.process = ProcessReport {
             instance: Some(self.instance),
             disk_free_bytes,
@@ -251,6 +247,14 @@ impl Status {
         let current = member.as_ref().and_then(|member| member.client_ports());
         let ports = current.unwrap_or(configured.map(|at| at.as_ref().map(|at| at.port)));
         ports.map(|port| port.map_or(-1, i32::from))
+    }
+
+    /// The free and the total bytes of the disk that has the least free space.
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.directories()
+            .into_iter()
+            .filter_map(|dir| disk_space(&dir.join(storage::java::VERSION_DIR)))
+            .min()
     }
 
     fn directories(&self) -> [&Path; 2] {
