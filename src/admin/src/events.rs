@@ -43,7 +43,7 @@ pub(crate) fn merge(records: impl IntoIterator<Item = Sourced<EventRecord>>) -> 
 }
 
 /// Marks the first learner to join a new epoch as the election, if the leader's own event is missing. That happens if the
-/// leader is Java, is down or has restarted.
+/// leader is Java, is down or has lost its files.
 fn mark_elections(lines: &mut [Line]) {
     let elected = lines.iter().filter_map(|line| match line.record.event {
         ServerEvent::Elected { epoch } => Some(epoch),

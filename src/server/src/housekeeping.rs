@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 
 use admin::Status;
 use base::hooks;
+use base::ids::ServerId;
 use config::Config;
 use context::Role;
 use pipeline::Pipeline;
+use telemetry::events::Events;
 use telemetry::logging;
 
 use crate::alarms::AlarmMonitor;
@@ -32,11 +34,23 @@ pub(crate) fn write_files(
     status: &Status,
     stop: &AtomicBool,
     data_dir: &Path,
+    server: ServerId,
     writing_since: &WritingSince,
 ) {
     let Status {
         context, member, ..
     } = status;
+    let events = &context.events;
+    // Like the text log, this file stays out of simulations.
+    let events_file = (!hooks::shares_process()).then(|| Events::file(data_dir, server));
+    if let Some(file) = &events_file {
+        events.load(file);
+    }
+    let save_events = || {
+        events_file
+            .as_ref()
+            .map_or(Ok(()), |file| events.save(file))
+    };
     let mut is_last = false;
     let mut positions_due = Instant::now();
     let mut has_warned = false;
@@ -53,11 +67,11 @@ pub(crate) fn write_files(
         }
         // The last free space is for deletes and a restart. Meanwhile the entries wait in memory.
         if !context.disk_space.is_low()
-            && let Err(e) = context.events.client_log.write(data_dir)
+            && let Err(e) = events.client_log.write(data_dir).and(save_events())
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(
-                "cannot write the client log in {}: {e}; `ferrokeeper history` and `ferrokeeper session` will not know some clients",
+                "cannot write the client log or the events in {}: {e}; `ferrokeeper history`, `session` and `events` may have gaps",
                 data_dir.display()
             );
         }

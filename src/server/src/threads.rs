@@ -54,7 +54,8 @@ impl Threads {
             let status = status.clone();
             let stop = stop.clone();
             let data_dir = config.data_dir.clone();
-            let run = move || write_files(&status, &stop, &data_dir, &since);
+            let server = config.member_id().unwrap_or_default();
+            let run = move || write_files(&status, &stop, &data_dir, server, &since);
             spawn_named("files", run)?
         };
         let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;

@@ -18,6 +18,7 @@ pub mod audit;
 pub mod client_log;
 pub mod events;
 pub mod hot_paths;
+pub mod line_file;
 pub mod logging;
 pub mod metrics;
 pub mod process;

@@ -2,8 +2,11 @@
 //! detects a [`ServerEvent`] records it once. The log, `events`, `slow`, `session` and the dashboard take it from here,
 //! so they cannot disagree. Java has no equivalent.
 //!
-//! The record is bounded and lost at a restart, except that outages are also written to the client log. Recording takes
-//! only leaf locks, so events may be recorded under any other lock. Nothing here belongs on the request path.
+//! The record is bounded, and in memory. Recording takes only leaf locks, so events may be recorded under any other lock.
+//! Nothing here belongs on the request path.
+//!
+//! **Restarts.** The thread that writes the client log also appends new events to a file, and reads that file when it
+//! starts. That thread holds no lock meanwhile, so nobody else waits for the disk.
 //!
 //! **Pauses.** A process cannot notice a freeze until afterwards, and then every thread wakes at once and finds its
 //! timeouts expired. So the periodic threads announce when they will wake ([`Events::sleep`]), and a thread that is about
@@ -12,22 +15,26 @@
 
 mod event;
 
-use std::collections::VecDeque;
+use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use base::ids::SessionId;
+use base::ids::{ServerId, SessionId};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::time::WallTime;
 pub use event::{EventKind, ServerEvent, Severity, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, ClientLogEntry, Outage};
+use crate::line_file::LineFile;
 use crate::metrics::Tally;
 use crate::prometheus::Exposition;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
 const PER_KIND_MAX: usize = 64;
+/// Enough for several thousand events.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 /// A wake-up that is this late is a pause.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
@@ -40,13 +47,36 @@ pub struct EventRecord {
 }
 
 pub struct Events {
-    /// The oldest first.
-    records: Mutex<VecDeque<EventRecord>>,
+    records: Mutex<Records>,
     pauses: Mutex<PauseDetector>,
     counts: Tally<EventKind>,
     outage_ms: Tally<EventKind>,
     /// The events of clients, which only operators may read.
     pub client_log: ClientLog,
+}
+
+#[derive(Default)]
+struct Records {
+    /// The oldest first.
+    all: Vec<EventRecord>,
+    /// How many of the newest records the file lacks.
+    unsaved: usize,
+}
+
+impl Records {
+    fn push(&mut self, record: EventRecord) {
+        let is_same_kind = |other: &EventRecord| other.event.kind() == record.event.kind();
+        if self.all.iter().filter(|one| is_same_kind(one)).count() >= PER_KIND_MAX
+            && let Some(oldest) = self.all.iter().position(is_same_kind)
+        {
+            if oldest >= self.all.len() - self.unsaved {
+                self.unsaved -= 1;
+            }
+            self.all.remove(oldest);
+        }
+        self.all.push(record);
+        self.unsaved += 1;
+    }
 }
 
 #[derive(Default)]
@@ -80,14 +110,35 @@ impl Events {
             self.client_log
                 .push(ClientLogEntry::new(time, SessionId::NONE, outage));
         }
-        let mut records = self.records.lock();
-        let is_same_kind = |record: &EventRecord| record.event.kind() == event.kind();
-        if records.iter().filter(|one| is_same_kind(one)).count() >= PER_KIND_MAX
-            && let Some(oldest) = records.iter().position(is_same_kind)
-        {
-            records.remove(oldest);
+        self.records.lock().push(EventRecord { time, event });
+    }
+
+    /// The file for a server's events. The name has the id, because operators copy one member's directory to another.
+    pub fn file(data_dir: &Path, server: ServerId) -> LineFile {
+        LineFile {
+            path: data_dir.join(format!("ferrokeeper/events-{server}")),
+            bytes_max: FILE_BYTES_MAX,
         }
-        records.push_back(EventRecord { time, event });
+    }
+
+    /// Puts the events of earlier processes before those of this one. Call once, before [`Events::save`].
+    pub fn load(&self, file: &LineFile) {
+        let mut earlier = Records::default();
+        file.read().for_each(|record| earlier.push(record));
+        earlier.unsaved = 0;
+        let mut records = self.records.lock();
+        for record in std::mem::replace(&mut *records, earlier).all {
+            records.push(record);
+        }
+    }
+
+    /// Appends the new events to the file. After an error those events remain only in memory.
+    pub fn save(&self, file: &LineFile) -> io::Result<()> {
+        let mut records = self.records.lock();
+        let saved = records.all.len() - std::mem::take(&mut records.unsaved);
+        let new = records.all[saved..].to_vec();
+        drop(records);
+        file.append(&new)
     }
 
     /// Call at the end of the outage.
@@ -98,7 +149,7 @@ impl Events {
 
     /// The oldest event first.
     pub fn list(&self) -> Vec<EventRecord> {
-        self.records.lock().iter().cloned().collect()
+        self.records.lock().all.clone()
     }
 
     /// Writes the counters of what this process has recorded, here and in the client log.
@@ -150,10 +201,7 @@ impl Events {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use base::ids::ServerId;
-
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -172,6 +220,29 @@ mod tests {
         assert_eq!(all.len(), 1 + PER_KIND_MAX);
         assert_eq!(all[0].event, ServerEvent::Started);
         assert_eq!(all[1].event, connected(1));
+    }
+
+    #[test]
+    fn each_event_is_saved_once_and_the_limit_holds_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("ferrokeeper")).unwrap();
+        let file = Events::file(dir.path(), ServerId(1));
+        let saved = || file.read::<EventRecord>().count();
+        let first = Events::default();
+        first.record(ServerEvent::Started);
+        for round in 1..=2 {
+            (0..2 * PER_KIND_MAX).for_each(|id| first.record(connected(id)));
+            first.save(&file).unwrap();
+            assert_eq!(saved(), 1 + round * PER_KIND_MAX);
+        }
+
+        let second = Events::default();
+        second.record(ServerEvent::Drained);
+        let expected = [first.list(), second.list()].concat();
+        second.load(&file);
+        assert_eq!(second.list(), expected);
+        second.save(&file).unwrap();
+        assert_eq!(saved(), 2 + 2 * PER_KIND_MAX);
     }
 
     #[test]

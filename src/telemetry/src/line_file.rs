@@ -1,0 +1,57 @@
+//! Files with one JSON record per line, for the client log and the events. They are not part of the data, and are never
+//! synced: a lost record only leaves a question unanswered.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A file that is only appended to, and its predecessor.
+pub struct LineFile {
+    pub(crate) path: PathBuf,
+    /// A file of this size replaces its predecessor. One append must be smaller.
+    pub(crate) bytes_max: u64,
+}
+
+impl LineFile {
+    pub(crate) fn append(&self, records: &[impl Serialize]) -> io::Result<()> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let mut lines = Vec::new();
+        for record in records {
+            // The newline comes first, because a crash may have left a partial last line.
+            lines.push(b'\n');
+            serde_json::to_writer(&mut lines, record)?;
+        }
+        if fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max) {
+            fs::rename(&self.path, self.older())?;
+        }
+        let mut options = OpenOptions::new();
+        // Addresses and user names are sensitive.
+        options.append(true).create(true).mode(0o600);
+        options.open(&self.path)?.write_all(&lines)
+    }
+
+    /// Returns the records in the order of writing. Skips whatever cannot be read.
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> impl Iterator<Item = T> + use<T> {
+        // Open both files at once, so that a rotation during the scan hides nothing.
+        let files = [&self.older(), &self.path].map(File::open);
+        // A damaged file may be one line of any length.
+        let limit = 2 * self.bytes_max;
+        let lines = move |file: File| {
+            BufReader::new(file.take(limit))
+                .split(b'\n')
+                .map_while(Result::ok)
+        };
+        let all = files.into_iter().flatten().flat_map(lines);
+        all.filter_map(|line| serde_json::from_slice(&line).ok())
+    }
+
+    fn older(&self) -> PathBuf {
+        self.path.with_extension("old")
+    }
+}
