@@ -43,7 +43,7 @@ pub struct Period {
 }
 
 impl Period {
-    pub(crate) const ALWAYS: Period = Period {
+    pub const ALWAYS: Period = Period {
         since: WallTime::MIN,
         until: WallTime::MAX,
     };

@@ -100,6 +100,8 @@ pub enum Tool {
     Events(Box<diagnose::EventsArgs>),
     /// Show which requests were slow, and what they waited for
     Slow(Box<diagnose::SlowArgs>),
+    /// Write one archive for a bug report, with what all members say of themselves
+    Report(Box<diagnose::report::ReportArgs>),
     /// Measure, search, dump and load subtrees, of a server or of a backup
     #[command(subcommand)]
     Tree(Box<tree::TreeTool>),
@@ -156,6 +158,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Lock(arguments) => diagnose::lock(arguments, environment),
         Tool::Events(arguments) => diagnose::events(arguments, environment),
         Tool::Slow(arguments) => diagnose::slow(arguments, environment),
+        Tool::Report(arguments) => diagnose::report::run(arguments, environment),
         Tool::Tree(tool) => tree::run(tool, environment),
         Tool::Ensemble(arguments) => ensemble::run(arguments, environment),
     }

@@ -2,9 +2,10 @@
 //! makes of the responses. See [`admin::query`].
 
 mod render;
+pub(crate) mod report;
 
 use admin::ensemble::in_parallel;
-use admin::ensemble::survey::{Member, Survey};
+use admin::ensemble::survey::{AskError, Member, Survey};
 use admin::lock::{Lock, ParticipantState};
 use admin::query::{Inquiry, Query};
 use admin::sessions::SessionReport;
@@ -166,14 +167,24 @@ fn diagnose(
     gather: impl FnOnce(&mut Inquiry<'_>) -> Result<(String, Value)>,
 ) -> Result<()> {
     let survey = Survey::take(remote);
-    let members = |query: &Query| {
-        let ask = |member: &Member| remote::query(&remote.admin_session(member)?, query);
-        in_parallel(&survey.members, |member| (member, ask(member)))
-    };
+    let members = |query: &Query| ask_all(remote, &survey, query);
     let mut inquiry = Inquiry::new(&members);
     let (text, json) = gather(&mut inquiry)?;
+    print_warnings(&inquiry);
+    remote.output.print(text, inquiry.finish(json))
+}
+
+fn ask_all<'a>(
+    remote: &Remote,
+    survey: &'a Survey,
+    query: &Query,
+) -> Vec<(&'a Member, Result<Value, AskError>)> {
+    let ask = |member: &Member| remote::query(&remote.admin_session(member)?, query);
+    in_parallel(&survey.members, |member| (member, ask(member)))
+}
+
+fn print_warnings(inquiry: &Inquiry<'_>) {
     for warning in &inquiry.warnings {
         note(format!("warning: {warning}"));
     }
-    remote.output.print(text, inquiry.finish(json))
 }

@@ -77,7 +77,7 @@ fn obstacle(survey: &Survey) -> String {
     }
 }
 
-fn as_text(survey: &Survey, verdict: &Verdict) -> String {
+pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     let mut table = Table::new(&[
         "ID",
         "ADDRESS",

@@ -4,7 +4,7 @@ mod add;
 mod change;
 mod drain;
 mod enable_reconfig;
-mod health;
+pub(crate) mod health;
 pub mod java_members;
 mod new_settings;
 mod rebalance;
