@@ -155,7 +155,7 @@ def test_stalled_disk_of_the_leader_is_not_healthy(sandbox):
 
 def test_slow_disks_count_only_if_clients_wait(sandbox):
     settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
-    ensemble = sandbox.ensemble(OURS, settings=settings, start=False)
+    ensemble = sandbox.ensemble(OURS, settings=settings, start=False, admin=True)
     for member in ensemble:
         member.set_disk_faults()
     ensemble.start()
@@ -172,6 +172,9 @@ def test_slow_disks_count_only_if_clients_wait(sandbox):
 
         return eventually(lambda: f"another result than {run(sandbox, '--server', leader.connect_string)}", attempt)
 
+    def slow_cards():
+        return [card.get("slow") for card in leader.http("GET", "/dashboard/api/overview").json()["members"]]
+
     with under_load(leader):
         first.set_disk_faults(slow_ms=300)
         is_noted = lambda result: any("the disk is slow" in note["text"] for note in result["notes"])
@@ -186,10 +189,12 @@ def test_slow_disks_count_only_if_clients_wait(sandbox):
         assert result["members"][leader.sid - 1]["write_latency_us"] >= 1_000_000
         done = run(sandbox, "--server", leader.connect_string, "--wait", f"{PATIENCE}s")
         assert done.returncode == 0 and done.stdout.startswith("SLOW")
+        eventually("slow cards on the dashboard", lambda: all(slow_cards()), interval=0.2)
 
         for member in (first, second):
             member.set_disk_faults()
         result_that(lambda result: result["health"] == "healthy")
+        eventually("no slow card on the dashboard", lambda: slow_cards() == [False] * 3, interval=0.2)
 
 
 def test_wait_is_the_only_step_between_restarts(sandbox):

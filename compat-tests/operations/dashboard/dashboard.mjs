@@ -316,13 +316,25 @@ const scenarios = {
       await shows("#sessions-note", /^2 connected$/);
       await shot("sessions");
     },
+    async "the latest events include the election, which many joins have followed"() {
+      await tab("Overview");
+      await shows("#recent-events .event-election", /the leader of epoch/);
+    },
+    async "the card of a slow member is not green"() {
+      // test_health.py checks when the server calls a member slow.
+      const overview = await (await page.request.get(url + "dashboard/api/overview")).json();
+      const self = Object.assign(overview.members.find((member) => member.self), { slow: true });
+      await page.route(/api\/overview/, (route) => route.fulfill({ json: overview }));
+      await shows(`#member-${self.id}.warn:not(.good) .pill.warn`, /^slow$/);
+      await shot("slow-member");
+    },
   },
   degraded: {
     async "a stopped member is shown as down, and the quorum holds"() {
       await page.goto(url);
       await page.waitForFunction(() => document.querySelector("#verdict").textContent.startsWith("DEGRADED2 of 3 voters serve."));
       assert.equal(await text(`#member-${parameters.stopped} .pill`), "down");
-      assert.deepEqual((await page.locator("#members .pill").allInnerTexts()).sort(), ["down", "follower", "leader"]);
+      assert.deepEqual((await page.locator("#members .pill:first-child").allInnerTexts()).sort(), ["down", "follower", "leader"]);
       await shows(`#member-${parameters.stopped} .since`, /\d\d:\d\d:\d\d, .* ago$/);
       await shows(`#member-${parameters.stopped} .why`, /the process is not running/);
       await shows("#members .alarms", /no_spare_voter/);

@@ -52,7 +52,9 @@ fn mark_elections(lines: &mut [Line]) {
     let elected = BTreeSet::from_iter(elected);
     let mut latest = None;
     for line in lines {
-        if let ServerEvent::JoinedLeader { epoch, .. } = line.record.event {
+        if let ServerEvent::JoinedLeader { epoch, .. } | ServerEvent::Elected { epoch } =
+            line.record.event
+        {
             if latest.is_some_and(|latest| epoch > latest) && !elected.contains(&epoch) {
                 line.kind = EventKind::Election;
             }
@@ -87,6 +89,16 @@ mod tests {
         };
         let time = WallTime::from_millis(ms);
         EventRecord { time, event }
+    }
+
+    #[test]
+    fn deposed_leader_knows_of_the_election_by_its_own_events() {
+        let elected = EventRecord {
+            time: WallTime::ZERO,
+            event: ServerEvent::Elected { epoch: Epoch(1) },
+        };
+        let lines = merge(sourced(Some(ServerId(1)), vec![elected, joined(10, 2)]));
+        assert_eq!(lines[1].kind, EventKind::Election);
     }
 
     #[test]

@@ -198,6 +198,11 @@ impl Survey {
 }
 
 impl Member {
+    /// Whether the member's writes or its disk have been slow for some seconds.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.slow_write_us().or(self.slow_fsync_us()).is_some()
+    }
+
     fn slow_write_us(&self) -> Option<u64> {
         sustained(&self.reported()?.process.write_us, SLOW_WRITE_US)
     }

@@ -300,6 +300,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             return one;
         };
         one["state"] = json!(seen.mode(view));
+        one["slow"] = json!(poll.survey.member(view.id).is_some_and(Member::is_slow));
         one["drained"] = json!(report.process.is_drained);
         one["zxid"] = json!(report.zxid.map(|zxid| zxid.to_string()));
         one["behind"] = json!(first.zip(*ahead).map(|(first, ahead)| first - ahead));

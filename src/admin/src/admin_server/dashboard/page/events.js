@@ -14,7 +14,13 @@ async function loadEvents() {
   const answer = await ask("events");
   events = answer.events ?? events;
   warn("events", answer.error ? [answer.error] : answer.warnings);
-  $("recent-events").replaceChildren(...events.slice(-3).reverse().map(eventRow));
+  $("recent-events").replaceChildren(...latestEvents().reverse().map(eventRow));
+}
+
+// Three events, which include the last election: the joins that follow an election would displace it at once.
+function latestEvents() {
+  const latest = events.slice(-3), election = events.findLast(event => event.kind === "election");
+  return !election || latest.includes(election) ? latest : [election, ...latest.slice(1)];
 }
 
 function eventRow({ unix_ms, kind, text }) {

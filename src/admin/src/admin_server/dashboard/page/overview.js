@@ -28,8 +28,8 @@ function member(m) {
   const place = m.self ? note("this server")
     : m.dashboard ? el("a", { href: m.dashboard, textContent: "open dashboard" })
     : m.dashboard === null ? note("dashboard is local only") : "";
-  return el("div", { className: "card member " + (tones[m.state] || ""), id: "member-" + m.id },
-    el("h2", {}, `Server ${m.id}`, pill(m.state), m.drained ? pill("drained") : "", m.voter || m.state === "observer" ? "" : note("observer"), place),
+  return el("div", { className: "card member " + (m.slow ? "warn" : tones[m.state] || ""), id: "member-" + m.id },
+    el("h2", {}, `Server ${m.id}`, pill(m.state), m.drained ? pill("drained") : "", m.slow ? pill("slow") : "", m.voter || m.state === "observer" ? "" : note("observer"), place),
     el("dl", {}, ...rows.flatMap(([name, value]) => [el("dt", { textContent: name }), el("dd", { className: name }, value)])),
     el("div", { className: "row" }, note(m.host), m.version ? note(m.version) : "", m.zxid ? note(m.zxid, "zxid") : ""));
 }

@@ -52,7 +52,7 @@ function timeAxis(from, to, most) {
 }
 
 const note = (text, name) => el("span", { className: "dim " + (name || ""), textContent: text });
-const tones = { holds: "good", leader: "leader", follower: "good", observer: "observer", drained: "warn", standalone: "good", down: "bad", looking: "warn", joining: "warn", "read-only": "warn", "not serving": "warn" };
+const tones = { holds: "good", leader: "leader", follower: "good", observer: "observer", drained: "warn", slow: "warn", standalone: "good", down: "bad", looking: "warn", joining: "warn", "read-only": "warn", "not serving": "warn" };
 const pill = state => el("span", { className: "pill " + (tones[state] || ""), textContent: state });
 
 function table(where, heads, rows) {
