@@ -202,6 +202,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
     if let Some(id) = config.member_id() {
         logging::set_my_id(id);
     }
+    tracing::info!("starting Ferrokeeper {VERSION}");
     notices.iter().for_each(log);
     if replaces_java {
         java::warn_of_differences(&config);

@@ -50,15 +50,9 @@ pub(crate) fn load(
     let opened = store.opened;
     store.files.set_tree_bytes(tree.stored_bytes());
     store.files.ensure_ballast();
+    log_loaded(&store, &tree, began);
     let pipeline = Pipeline::new(tree, rules, settings);
     let context = pipeline.context();
-    let nodes = context.tree.read().node_count();
-    tracing::info!(
-        "{nodes} nodes at zxid {} ({} transactions replayed) in {} ms",
-        context.tree.read().last_zxid(),
-        opened.replayed,
-        began.elapsed().as_millis()
-    );
     if let Some(text) = loss_at_start(opened) {
         raise_files_lost(&context.alarms, text);
     }
@@ -83,6 +77,26 @@ pub(crate) fn load(
         stop_checkpoints,
     };
     Ok((pipeline, stores, writers))
+}
+
+/// Logs how much data the server has. A member applies only what it knows to be committed, which on Java's files may be
+/// next to nothing. So the line begins with what is on disk.
+fn log_loaded(store: &Storage, tree: &Tree, began: Instant) {
+    let loaded = format!(
+        "{} nodes at zxid {} ({} transactions replayed) in {} ms",
+        tree.node_count(),
+        tree.last_zxid(),
+        store.opened.replayed,
+        began.elapsed().as_millis()
+    );
+    match store.log.handle().txns_after(tree.applied_zxid()) {
+        0 => tracing::info!("{loaded}"),
+        waiting => tracing::info!(
+            "the data on disk reaches zxid {}. Its last {waiting} transactions are applied once a leader has \
+             confirmed them. Loaded so far: {loaded}",
+            store.log.last_zxid()
+        ),
+    }
 }
 
 /// Says which writes `version-2` lacks, if any, and how to get them back.
