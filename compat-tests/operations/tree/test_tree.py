@@ -12,8 +12,9 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from harness import trees
 from harness.project import FERROKEEPER
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
+from harness.session import set_body
 from harness.waiting import PATIENCE, eventually
-from harness.wire import CREATE, DELETE, create_body
+from harness.wire import CREATE, DELETE, SET, create_body
 from security.calls import versioned
 
 SETTINGS = {
@@ -32,9 +33,9 @@ FAILED, WRONG, INCOMPLETE = 1, 2, 3
 class Site:
     """A server, a super user's client, and the tool."""
 
-    def __init__(self, sandbox, kind="ferrokeeper", settings=None):
+    def __init__(self, sandbox, kind="ferrokeeper", settings=None, flags=()):
         self.sandbox = sandbox
-        self.server = sandbox.server(SETTINGS | (settings or {}), kind)
+        self.server = sandbox.server(SETTINGS | (settings or {}), kind, flags=flags)
         self.zk = KazooClient(self.server.connect_string, timeout=600, auth_data=[("digest", SUPER_PASSWORD)])
         self.zk.start(PATIENCE)
         sandbox.on_close(self.zk.close)
@@ -105,7 +106,7 @@ def test_deleteall_is_undone_from_a_backup_without_turning_others_back(site):
         load = [FERROKEEPER, "tree", "load", "--server", site.server.connect_string]
         done = site.sandbox.run(load, stdin=pipe.stdout)
     assert done.stdout.startswith("created 7 znodes")
-    assert "cannot restore versions, zxids, times" in done.stderr
+    assert "cannot restore zxids, times" in done.stderr
     assert site.contents("/kafka") == before
     assert site.zk.get("/solr")[0] == b"new"
 
@@ -251,6 +252,32 @@ def test_overwrite_never_puts_protected_data_under_the_old_acl(site):
 
     site.load(dump, *options)
     assert site.zk.get_acls("/b")[0] == [BOB]
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_data_versions_are_restored_up_to_a_bound_and_the_rest_is_named(sandbox, kind):
+    site = Site(sandbox, kind, flags=["-Djute.maxbuffer=65536"])
+    dumped = {"": 1, "/bob": 3, "/bound": 1000, "/busy": 1001, "/large": 500, "/new": 0}
+    connection = site.server.connect(600_000)
+    for name, version in dumped.items():
+        connection.create(f"/a{name}")
+        values = [b"%d" % number for number in range(version)]
+        if name == "/large":
+            values[-1] = bytes(60_000)
+        trees.pipelined(connection, [(SET, set_body(f"/a{name}", value, -1)) for value in values])
+    site.zk.set_acls("/a/bob", [BOB])
+    dump = site.tree("dump", "/a", *SUPER).stdout
+    versions = lambda: {name: site.zk.exists(f"/b{name}").version for name in dumped}
+
+    totals, errors = site.load(dump, "--to", "/b")
+    assert versions() == dumped | {"/busy": 0, "/large": 0}
+    assert site.contents("/b") == site.contents("/a")
+    assert totals["reset_versions"] == 2
+    assert "/b/busy gets version 0 instead of 1001" in errors and "/b/large gets version 0 instead of 500" in errors
+
+    site.zk.delete("/b/busy")
+    site.load(dump, "--to", "/b", "--max-version", 1001)
+    assert versions() == dumped | {"/large": 0}
 
 
 def dump_of_a_queue(site, consumed):

@@ -83,6 +83,10 @@ pub(super) struct DumpRecord {
     pub may_have_children: bool,
     /// The number of the next sequential child when the znode was dumped.
     pub counter: Option<i64>,
+    /// The data version when the znode was dumped.
+    pub version: u32,
+    /// How many writes follow the create. The load sets this to `version` if it restores the version.
+    pub updates: u32,
     /// An ancestor that the dump lacks. Created if missing, and never changed.
     pub is_implied: bool,
 }
@@ -121,6 +125,7 @@ struct Fields {
 struct StatFields {
     num_children: Option<i32>,
     cversion: Option<i32>,
+    version: Option<i32>,
 }
 
 pub(super) struct Reader<R> {
@@ -240,6 +245,8 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         kind,
         may_have_children,
         counter: counts.map(|(cversion, children)| sequence::counter(cversion, children)),
+        version: fields.stat.version.unwrap_or(0).cast_unsigned(),
+        updates: 0,
         is_implied: false,
     }))
 }
@@ -295,6 +302,8 @@ mod tests {
                 kind,
                 may_have_children: false,
                 counter: Some(0),
+                version: 0,
+                updates: 0,
                 is_implied: false,
             };
             assert_eq!(read_all(dump.as_bytes()).unwrap(), [Line::Znode(record)]);

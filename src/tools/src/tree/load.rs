@@ -2,6 +2,9 @@
 //!
 //! Each batch is compared with the server's tree, and what is missing is written in one multi. After a lost connection
 //! or a race with another client, the batch is compared again. The same comparison makes a second run harmless.
+//!
+//! No request sets a data version. So a new znode is written once for each version, in the multi that creates it. No
+//! client can read the steps in between, and an interrupted load leaves no version half restored.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -48,6 +51,9 @@ pub struct LoadArgs {
     /// Advance a parent's sequence counter by at most this much. Each step adds about 150 bytes to the server's log
     #[arg(long, value_name = "N", default_value_t = 10_000_000)]
     max_sequence_gap: usize,
+    /// Restore the data versions of new znodes up to this number. Each version adds a small write to the server's log
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(..=10_000))]
+    max_version: u32,
     /// Only list the znodes that would be created or overwritten, and those that differ from the dump
     #[arg(long)]
     dry_run: bool,
@@ -189,6 +195,9 @@ impl Loader<'_> {
                 record.path
             )));
         }
+        if record.version <= self.arguments.max_version {
+            record.updates = record.version;
+        }
         let previous = std::mem::replace(&mut self.last_queued, record.path.clone());
         let implied = plan::new_ancestors(&self.last_queued, &previous).map(plan::implied);
         for record in implied.chain([record]) {
@@ -203,6 +212,11 @@ impl Loader<'_> {
         let mut is_retry = false;
         let mut attempts = 0;
         let steps = loop {
+            // The last attempt leaves out the version, whose writes may be what exceeds `jute.maxbuffer`.
+            if attempts + 1 == ATTEMPTS_MAX {
+                self.queue[0].updates = 0;
+                self.queued_bytes = self.queue.iter().map(request_bytes).sum();
+            }
             let batch = self.batch();
             let steps = retry(&self.client, || self.compare(&batch, is_retry))?;
             let replaced = || {
@@ -303,13 +317,20 @@ impl Loader<'_> {
             if step.action == Action::Create {
                 let acl = step.initial_acl(record);
                 let kind = create_kind(record.kind);
-                writes.push(Write::create(&self.client, path, data, &acl, kind));
+                let data_at = |version| data.filter(|_| version == record.updates);
+                writes.push(Write::create(&self.client, path, data_at(0), &acl, kind));
+                for version in 1..=record.updates {
+                    writes.push(Write::set_data(
+                        &self.client,
+                        path,
+                        data_at(version),
+                        ANY_VERSION,
+                    ));
+                }
             } else if step.sets_data {
                 writes.push(Write::set_data(&self.client, path, data, ANY_VERSION));
-            } else {
-                continue;
             }
-            paths.push(path);
+            paths.resize(writes.len(), path);
         }
         if self.arguments.dry_run || writes.is_empty() {
             return Ok(());
@@ -386,11 +407,18 @@ impl Loader<'_> {
 /// The approximate size of the znode's part of a multi.
 fn request_bytes(record: &DumpRecord) -> usize {
     const OVERHEAD: usize = 32;
+    /// Also covers the stat in the response.
+    const UPDATE_OVERHEAD: usize = 80;
+    let updates = record.updates as usize * (UPDATE_OVERHEAD + record.path.len());
     let acl = record
         .acl
         .iter()
         .map(|entry| OVERHEAD + entry.id.id.or_empty().len());
-    OVERHEAD + record.path.len() + record.data.as_ref().map_or(0, Vec::len) + acl.sum::<usize>()
+    OVERHEAD
+        + record.path.len()
+        + record.data.as_ref().map_or(0, Vec::len)
+        + acl.sum::<usize>()
+        + updates
 }
 
 fn create_kind(kind: Kind) -> CreateKind {
@@ -417,7 +445,9 @@ fn may_pass(error: WriteError) -> bool {
 fn advice(code: ErrorCode) -> String {
     let advice = match code {
         ErrorCode::NO_AUTH => "An existing ACL forbids the write: add --auth, and load again",
-        ErrorCode::INVALID_ACL => "Enable the ACL's scheme on the server, or load with --no-acls",
+        ErrorCode::INVALID_ACL => {
+            "Enable the ACL's scheme on the server, add --auth, or load with --no-acls"
+        }
         ErrorCode::UNIMPLEMENTED => "A TTL znode needs extendedTypesEnabled=true on the server",
         ErrorCode::CONNECTION_LOSS | ErrorCode::MARSHALLING_ERROR | ErrorCode::BAD_ARGUMENTS => {
             "If the znode is large, raise the server's jute.maxbuffer. Then load again"
@@ -451,6 +481,8 @@ struct Totals {
     differing: u64,
     /// Znodes that belong to the server.
     reserved: u64,
+    /// Those of the created znodes whose data version is not that of the dump.
+    reset_versions: u64,
     unreadable: Warnings,
     stale_counters: Warnings,
 }
@@ -461,6 +493,13 @@ impl Totals {
             Action::Create => {
                 self.created += 1;
                 self.parents += u64::from(record.is_implied);
+                if record.updates != record.version {
+                    self.reset_versions += 1;
+                    note(format_args!(
+                        "warning: {} gets version 0 instead of {}",
+                        record.path, record.version
+                    ));
+                }
             }
             Action::Overwrite => self.overwritten += 1,
             Action::Keep => self.kept += u64::from(!record.is_implied),
@@ -491,6 +530,7 @@ impl Totals {
             "overwritten": self.overwritten,
             "kept": self.kept,
             "differing": self.differing,
+            "reset_versions": self.reset_versions,
             "unreadable": self.unreadable.count,
             "stale_sequence_counters": self.stale_counters.count,
         })
@@ -515,8 +555,8 @@ impl Totals {
         }
         if self.created + self.overwritten > 0 {
             note(
-                "note: a load cannot restore versions, zxids, times or ephemerals. Restart the clients that rely on \
-                 those",
+                "note: a load cannot restore zxids, times or ephemerals, and restores data versions only for new znodes, \
+                 within --max-version and jute.maxbuffer. Restart the clients that rely on those",
             );
         }
     }

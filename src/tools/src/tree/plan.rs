@@ -1,8 +1,9 @@
 //! Decides what `tree load` does with each znode, and what remains to be done once its descendants are loaded. Knows no
 //! server.
 //!
-//! A znode's ACL may forbid the load to create the znode's children. Such a znode is created with one more entry, for
-//! the load's own identities, and gets its final ACL after its last descendant. So no znode is ever open to others.
+//! A znode's ACL may forbid the load to create the znode's children, or to restore its version. Such a znode is created
+//! with one more entry, for the load's own identities, and gets its final ACL after its last descendant. So no znode is
+//! ever open to others.
 //!
 //! No request sets both data and ACL. While a load replaces both, only the load has access: the old ACL must not show
 //! the new data, nor the new ACL the old data.
@@ -32,6 +33,8 @@ pub(super) fn implied(path: &str) -> DumpRecord {
         kind: Kind::Persistent,
         may_have_children: true,
         counter: None,
+        version: 0,
+        updates: 0,
         is_implied: true,
     }
 }
@@ -69,13 +72,16 @@ pub(super) struct Step {
 
 impl Step {
     pub(crate) fn missing(record: &DumpRecord) -> Step {
-        let lets_anybody_load = |entry: &Acl<'_>| {
-            entry.id.scheme.or_empty() == "world" && entry.perms & PARENT_PERMS == PARENT_PERMS
+        let lets_anybody = |perms| {
+            let mut entries = record.acl.iter();
+            entries
+                .any(|entry| entry.id.scheme.or_empty() == "world" && entry.perms & perms == perms)
         };
         Step {
             action: Action::Create,
             sets_data: false,
-            sets_acl: record.may_have_children && !record.acl.iter().any(lets_anybody_load),
+            sets_acl: record.may_have_children && !lets_anybody(PARENT_PERMS)
+                || record.updates > 0 && !lets_anybody(perm::WRITE),
         }
     }
 
@@ -123,7 +129,7 @@ impl Step {
     }
 
     pub(crate) fn initial_acl<'a>(&self, record: &'a DumpRecord) -> Vec<Acl<'a>> {
-        let temporary = || acl::entry("auth", "", PARENT_PERMS | perm::ADMIN);
+        let temporary = || acl::entry("auth", "", perm::ALL);
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
     }
