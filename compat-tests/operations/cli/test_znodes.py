@@ -57,7 +57,7 @@ def run(request, sandbox, server):
 def test_stdout_has_only_data(run):
     assert run("create -p /a/b one") == "/a/b\n"
     assert run.session.exists(f"{run.chroot}/a/b")
-    assert run("create --sequential /a/", input="two\n") == "/a/0000000001\n"
+    assert run("create --sequential /a/ -", input="two\n") == "/a/0000000001\n"
     assert run("get /a/0000000001") == "two\n"
     assert run("set /a/b -1 --if-version 0") == ""
     assert run("get /a/b") == "-1"
@@ -74,17 +74,23 @@ def test_stdout_has_only_data(run):
 def test_binary_value_passes_through_pipes(run):
     value = bytes([0, 255, 27, 10])
     assert run.json("create /a") == {"created": "/a"}
-    subprocess.run([*run.prefix, "set", "/a"], input=value, check=True)
+    subprocess.run([*run.prefix, "set", "/a", "-"], input=value, check=True)
     assert subprocess.check_output([*run.prefix, "get", "/a"]) == value
     found = run.json("get /a")
     assert (found["dataBase64"], found["stat"]) == ("AP8bCg==", run.json("stat /a")["stat"])
+
+
+def test_create_leaves_the_input_of_a_loop_alone(run):
+    loop = 'while read -r path; do "$@" create "$path"; done'
+    assert run.sandbox.run(["sh", "-c", loop, "sh", *run.prefix], input="/a\n/b\n").stdout == "/a\n/b\n"
+    assert run("get /a") == ""
 
 
 def test_exit_codes(run):
     run("create -p /a/secret --acl digest:bob:x:r")
     expected = {
         1: ["get /a/secret", "watch /a/secret"],
-        2: ["get a", "create a", "rm -r /"],
+        2: ["get a", "create a", "set /a", "rm -r /"],
         3: ["get /b", "ls /b", "stat /b", "set /b x", "rm /b", "rm -r /b", "create /b/c"],
         4: ["create /a", "rm /a", "set /a x --if-version 7", "rm /a/secret --if-version 7"],
     }
@@ -99,7 +105,7 @@ def test_watch_streams_changes(run):
     assert watch.stdout.readline() == "NodeCreated /a one\n"
     assert json.loads(once.communicate(timeout=PATIENCE)[0])["data"] == "one"
     assert once.returncode == 0
-    run("set /a", input="two\nlines")
+    run("set /a -", input="two\nlines")
     assert watch.stdout.readline() == "NodeDataChanged /a two\\nlines\n"
     run("rm /a")
     assert watch.stdout.readline() == "NodeDeleted /a\n"

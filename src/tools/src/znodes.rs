@@ -1,7 +1,7 @@
 //! `ls`, `get`, `set`, `create`, `rm`, `stat` and `watch`: the shell's most common commands, for pipes and scripts. They
 //! share the shell's requests and JSON, print only data to stdout, and work with any ZooKeeper server.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,9 +45,9 @@ pub enum ZnodeTool {
     Set {
         #[command(flatten)]
         znode: Znode,
-        /// The new value [default: stdin]
+        /// The new value, or - for stdin
         #[arg(allow_negative_numbers = true)]
-        value: Option<OsString>,
+        value: OsString,
         #[command(flatten)]
         condition: Condition,
     },
@@ -101,9 +101,9 @@ pub struct Condition {
 pub struct CreateArgs {
     #[command(flatten)]
     znode: Znode,
-    /// The value [default: stdin, or empty on a terminal]
-    #[arg(index = 2, allow_negative_numbers = true)]
-    value: Option<OsString>,
+    /// The value, or - for stdin
+    #[arg(index = 2, allow_negative_numbers = true, default_value = "")]
+    value: OsString,
     /// Create missing parents, empty and open to everybody
     #[arg(long, short)]
     parents: bool,
@@ -219,9 +219,8 @@ impl Session {
         self.output.print(String::from_utf8_lossy(bytes), json)
     }
 
-    fn set(&self, path: &str, value: &Option<OsString>, version: i32) -> Result<()> {
-        let missing = || Error::wrong("give the value after the path, or on stdin");
-        let value = read_value(value)?.ok_or_else(missing)?;
+    fn set(&self, path: &str, value: &OsStr, version: i32) -> Result<()> {
+        let value = read_value(value)?;
         let stat = self.client.set_data(path, &value, version)?;
         let json = json!({ "path": path, "stat": print::stat_json(&stat) });
         self.output.print("", json)
@@ -229,7 +228,7 @@ impl Session {
 
     fn create(&self, arguments: &CreateArgs) -> Result<()> {
         let path = &arguments.znode.path;
-        let value = read_value(&arguments.value)?.unwrap_or_default();
+        let value = read_value(&arguments.value)?;
         let kind = CreateKind {
             ephemeral: arguments.ephemeral,
             sequential: arguments.sequential,
@@ -344,13 +343,12 @@ impl Session {
     }
 }
 
-/// The argument, or stdin for `-` or no argument. `None` if there is no argument, and stdin is a terminal.
-fn read_value(argument: &Option<OsString>) -> io::Result<Option<Vec<u8>>> {
-    match argument {
-        Some(value) if value != "-" => Ok(Some(value.as_bytes().to_vec())),
-        None if io::stdin().is_terminal() => Ok(None),
-        _ => shell::read_data(io::stdin()).map(Some),
+/// Returns the argument, or stdin for `-`. Without that request, stdin may belong to the loop of a script.
+fn read_value(argument: &OsStr) -> io::Result<Vec<u8>> {
+    if argument == "-" {
+        return shell::read_data(io::stdin());
     }
+    Ok(argument.as_bytes().to_vec())
 }
 
 impl From<CallError> for Error {
