@@ -100,6 +100,8 @@ MISTAKES = {
     "nope.cfg": "nope.cfg is not a command. `ferrokeeper server nope.cfg` starts a server, and `--server nope.cfg` "
     "names a running one.\n",
     "status nope.cfg": "nope.cfg: there is no such file\n",
+    "ls --server conf/nope.cfg": "conf/nope.cfg: there is no such file\n",
+    "ls --server /etc/nope": "/etc/nope: there is no such file\n",
     "status --server a:1 b:1": "name either SERVER or --server, not both\n",
     "backup nope.cfg to": "nope.cfg file is missing\n",
     "recover nope.cfg": "nope.cfg file is missing\n",
@@ -127,6 +129,23 @@ def test_shell_takes_a_configuration_file_and_a_chroot_without_a_port(run, serve
     assert run("cli", "--quiet", f"--server={server.config}", "ls", "/").stdout == "[zookeeper]\n"
     assert run("cli", "-server", "127.0.0.1/app", "help").returncode == 0
     assert run("cli", "--output", "xml", "help").returncode == 2
+
+
+def test_version_and_help_on_a_rollback(run):
+    assert run("version").stdout == run("--version").stdout != ""
+    assert run("help", "rollback").stdout.startswith("## Back to ZooKeeper\n")
+
+
+def test_common_options_may_follow_the_command_of_the_shell(run, server):
+    shell = lambda command, *rest: run("cli", "--quiet", command, "/late", "--server", server.connect_string, *rest)
+    assert shell("create", "--", "--tls").returncode == 0
+    assert json.loads(shell("get", "--output=json").stdout)["data"] == "--tls"
+    assert shell("delete").returncode == 0
+
+
+def test_chroot_needs_no_port(run):
+    printed = run("status", "--server", "localhost/locks").stdout
+    assert printed.startswith("Client port found: 2181. Client address: localhost.")
 
 
 def test_probes_ignore_the_variables_of_the_tools(sandbox, server):

@@ -115,6 +115,9 @@ pub(crate) enum ConfigCommand {
 /// `words` starts with the program name. Also returns the `key=value` of every `-D`, in order.
 pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), Stop> {
     move_commands_first(&mut words);
+    if let Some(word) = words.get_mut(1).filter(|word| *word == "version") {
+        *word = "--version".into();
+    }
     // The shell parses its own arguments.
     if words.get(1).is_some_and(|word| word == "cli") {
         let words = words.split_off(2);

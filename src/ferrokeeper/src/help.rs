@@ -84,7 +84,10 @@ fn in_page(page: &Page, section: &str, width: usize) -> Result<String, Stop> {
 
 /// The section with this heading, or else the first with these words in its heading. Lists the others.
 fn by_heading(topic: &str, width: usize) -> Option<String> {
-    let wanted = anchor_of(topic);
+    let wanted = anchor_of(match topic {
+        "rollback" | "roll back" => "Back to ZooKeeper",
+        other => other,
+    });
     let has_words = |anchor: &str| format!("-{anchor}-").contains(&format!("-{wanted}-"));
     let mut found = Vec::from_iter(sections().filter(|(_, anchor)| has_words(anchor)));
     found.sort_by_key(|(_, anchor)| *anchor != wanted);

@@ -153,7 +153,9 @@ impl RemoteArgs {
 
 /// Parses a connect string, unless the text was evidently meant as the name of a file.
 pub(crate) fn connect_string(server: &str) -> Result<ConnectString> {
-    let is_path = server.contains('/') || server.ends_with(".cfg") || server.ends_with(".conf");
+    let extension = Path::new(server).extension().and_then(OsStr::to_str);
+    let is_path =
+        server.starts_with(['/', '.']) || matches!(extension, Some("cfg" | "conf" | "properties"));
     if is_path && !server.contains(':') {
         return Err(Error::wrong(format!("{server}: there is no such file")));
     }

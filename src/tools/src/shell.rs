@@ -22,7 +22,7 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
         .and_then(|found| RemoteArgs::from_arg_matches(&found))
         .map_err(Error::wrong)?;
     arguments.is_json = options.output.is_json();
-    // The shell parses a connect string itself, by zkCli's rules: `zk1/app` is not a missing file.
+    // The shell parses a connect string itself, by zkCli's rules: `zk1/app.conf` is not a missing file.
     let server = options.server();
     let (server, remote) = if !as_java && Path::new(server).is_file() {
         let remote = options.open(environment)?;

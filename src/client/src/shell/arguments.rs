@@ -67,6 +67,13 @@ impl Arguments {
                 arguments.next().ok_or_else(missing)
             };
             match argument.as_str() {
+                word if !parsed.command.is_empty() && !is_common_option(word) => {
+                    let ends_options = word == "--";
+                    parsed.command.push(argument);
+                    if ends_options {
+                        parsed.command.extend(arguments.by_ref());
+                    }
+                }
                 "-server" | "--server" | "--auth" | "--cacert" | "--cert" | "--key" | "-output"
                 | "--output" => {
                     let name = argument.trim_start_matches('-');
@@ -91,14 +98,19 @@ impl Arguments {
                 option if option.starts_with('-') => {
                     return Err(UsageError::Unknown(argument));
                 }
-                _ => {
-                    parsed.command.push(argument);
-                    parsed.command.extend(arguments.by_ref());
-                }
+                _ => parsed.command.push(argument),
             }
         }
         Ok(parsed)
     }
+}
+
+/// Whether all tools share this option. No command of the shell has such an option, so it may follow the command.
+fn is_common_option(word: &str) -> bool {
+    matches!(
+        word.split('=').next(),
+        Some("--server" | "--auth" | "--tls" | "--cacert" | "--cert" | "--key" | "--output")
+    )
 }
 
 /// Suggests the command that a mistyped word may have meant.
