@@ -206,7 +206,8 @@ def test_wait_is_the_only_step_between_restarts(sandbox):
         assert member.mode() in ("follower", "leader")
     verdict, headings, *rows = output.splitlines()
     assert verdict == "HEALTHY  3 of 3 voters serve."
-    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S WRITE FSYNC MEMORY DISK FREE VERSION"
+    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S WRITE FSYNC MEMORY DISK"
+    assert rows[3].startswith("VERSION  ") and rows[3].endswith(": server 1, server 2, server 3")
     assert [row.split()[:2] for row in rows[:3]] == [[str(member.sid), member.connect_string] for member in ensemble]
 
     leader = ensemble.leader()
@@ -220,6 +221,18 @@ def test_frozen_members_neither_hang_the_tool_nor_pass_for_a_quorum(sandbox):
     ensemble[2].pause()
     result = shown(sandbox, ensemble[3].connect_string, "unavailable", ["unreachable", "unreachable", "no contact"])
     assert "no response within" in result["members"][0]["error"]
+
+
+def test_frozen_member_costs_one_timeout_and_the_table_fits(sandbox):
+    ensemble = sandbox.ensemble(OURS)
+    ensemble[1].pause()
+
+    def output_after_one_timeout():
+        output = run(sandbox, "--server", ensemble[3].connect_string).stdout
+        return "server 1: no response within 3.5s" in output and output
+
+    table = eventually("a short second wait", output_after_one_timeout).splitlines()[1:5]
+    assert "unreachable" in table[1] and max(map(len, table)) <= 100
 
 
 def test_lagging_member_is_not_healthy(sandbox):

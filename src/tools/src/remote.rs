@@ -37,6 +37,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_RETRY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+const SECOND_CHANCE: Duration = Duration::from_millis(500);
 /// Where Linux distributions keep the certificates of the trusted authorities.
 const SYSTEM_AUTHORITIES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -214,6 +215,8 @@ pub(crate) struct Remote {
     pub servers: ConnectString,
     /// The members in the configuration file, if a member's file was given.
     pub membership: Option<Membership>,
+    /// The servers that have just let a whole timeout pass. A four-letter command gives them only a short second chance.
+    pub silent: Vec<Address>,
     /// For `servers`.
     pub given_tls: Option<Arc<ClientTls>>,
     /// For all other addresses.
@@ -362,6 +365,11 @@ impl Remote {
         limit: Duration,
     ) -> io::Result<String> {
         let tls = self.tls_for(std::slice::from_ref(address));
+        let (waited, limit) = if self.silent.contains(address) {
+            (limit, SECOND_CHANCE)
+        } else {
+            (Duration::ZERO, limit)
+        };
         let address = address.clone();
         let (sender, receiver) = mpsc::channel();
         // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
@@ -378,7 +386,8 @@ impl Remote {
             let _ = sender.send(response.map_err(explained));
         })?;
         receiver.recv_timeout(limit).unwrap_or_else(|_| {
-            let text = format!("no response within {limit:?}: frozen, overloaded or cut off");
+            let total = waited + limit;
+            let text = format!("no response within {total:?}: frozen, overloaded or cut off");
             Err(io::Error::new(io::ErrorKind::TimedOut, text))
         })
     }

@@ -4,6 +4,9 @@ use std::fmt;
 
 pub(crate) use client::shell::print::escaped;
 
+/// The width to which tables are fitted. JSON has all that is cut short.
+pub(crate) const WIDTH: usize = 100;
+
 /// `1 znode`, `2 znodes`.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })

@@ -7,12 +7,10 @@ use admin::slow::SlowRequests;
 use base::time::Millis;
 use jiff::SignedDuration;
 
-use crate::text::{self, Table, cell, count, escaped};
+use crate::text::{self, Table, WIDTH, cell, count, escaped};
 
 /// The table lists this many of the slowest requests.
 const ROWS_MAX: usize = 30;
-/// Longer paths, addresses, users and data are cut short. JSON has all of them.
-const WIDTH: usize = 100;
 
 pub(super) fn events(events: &[Line]) -> String {
     let mut table = Table::new(&["TIME", "KIND", "EVENT"]);

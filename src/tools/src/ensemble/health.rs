@@ -1,6 +1,7 @@
 //! `ferrokeeper ensemble` without a subcommand: prints the verdict and a row for each member, at once or when the
 //! ensemble is healthy.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -21,10 +22,17 @@ const UNAVAILABLE: u8 = 3;
 /// A member that has lost its quorum says so after this long.
 const LOSS_DETECTION: Duration = Duration::from_secs(3);
 
-pub(super) fn run(remote: &Remote, wait: Option<Duration>) -> Result<()> {
+pub(super) fn run(remote: &mut Remote, wait: Option<Duration>) -> Result<()> {
     let began = Instant::now();
     let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
     let mut earlier = Survey::take(remote);
+    if wait.is_none() && began.elapsed() >= super::report::TIMEOUT {
+        let silent = earlier
+            .members
+            .iter()
+            .filter(|member| member.report.is_err());
+        remote.silent = silent.filter_map(|member| member.address.clone()).collect();
+    }
     let (survey, timed_out) = loop {
         if let Some(progress) = &progress {
             progress.set_label(format!("waiting: {}", obstacle(&earlier)));
@@ -79,20 +87,11 @@ fn obstacle(survey: &Survey) -> String {
 
 pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     let mut table = Table::new(&[
-        "ID",
-        "ADDRESS",
-        "ROLE",
-        "STATE",
-        ">LAG",
-        ">CLIENTS",
-        ">REQ/S",
-        ">WRITE",
-        ">FSYNC",
-        ">MEMORY",
-        ">DISK FREE",
-        "VERSION",
+        "ID", "~ADDRESS", "ROLE", "STATE", ">LAG", ">CLIENTS", ">REQ/S", ">WRITE", ">FSYNC",
+        ">MEMORY", ">DISK",
     ]);
     let unknown = Report::default();
+    let mut versions: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for member in &survey.members {
         let report = member.report.as_ref().unwrap_or(&unknown);
         let process = &report.process;
@@ -108,11 +107,18 @@ pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
             cell(process.fsync_us.first().copied().map(latency)),
             cell(memory_percent(process).map(|percent| format!("{percent} %"))),
             cell(process.disk_free_bytes.map(text::bytes)),
-            cell(version(report)),
         ]);
+        if let Some(version) = version(report) {
+            versions.entry(version).or_default().push(member.name());
+        }
     }
+    let table = table.fit(text::WIDTH);
     let health = verdict.health.name().to_uppercase();
     let mut output = format!("{health}  {}\n{table}", text::escaped(&verdict.summary));
+    for (version, names) in versions {
+        output += &text::escaped(&format!("VERSION  {version}: {}", names.join(", ")));
+        output.push('\n');
+    }
     for note in notes(survey) {
         let about = note.about.join(", ");
         output += &text::escaped(&format!("{}  {about}: {}", note.severity, note.text));
@@ -347,10 +353,12 @@ mod tests {
             .with_members(membership, reports.iter().zip(1..).map(member).collect());
         let expected = "\
 DEGRADED  2 of 3 voters serve. One more failure stops the ensemble.
-ID  ADDRESS  ROLE      STATE         LAG  CLIENTS  REQ/S   WRITE  FSYNC  MEMORY  DISK FREE  VERSION
-1   -        follower  serving         2      212      -  1.4 ms  25 ms    31 %    2.0 KiB  0.1.0
-2   -        follower  syncing 41 %    -        -      -       -      -       -          -  -
-3   -        leader    serving         -        -      -       -      -       -          -  Java 3.10.0
+ID  ADDRESS  ROLE      STATE         LAG  CLIENTS  REQ/S   WRITE  FSYNC  MEMORY     DISK
+1   -        follower  serving         2      212      -  1.4 ms  25 ms    31 %  2.0 KiB
+2   -        follower  syncing 41 %    -        -      -       -      -       -        -
+3   -        leader    serving         -        -      -       -      -       -        -
+VERSION  0.1.0: server 1
+VERSION  Java 3.10.0: server 3
 warning  server 1, server 2: low\\u{1b} (`ferrokeeper help alarms disk_low`)
 ";
         assert_eq!(as_text(&survey, &survey.verdict()), expected);

@@ -25,8 +25,8 @@ use crate::time;
 
 const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
-quorum. MEMORY is the share of the limit for znodes. LAG counts transactions behind the leader. WRITE and FSYNC are
-the mean latencies of the last second that had any.
+quorum. MEMORY is the share of the limit for znodes, and DISK the free space. LAG counts transactions behind the leader.
+WRITE and FSYNC are the mean latencies of the last second that had any.
 
 Exit codes:
   0  healthy: every member serves, keeps up with the leader, and has no stalled disk or critical alarm
@@ -68,7 +68,7 @@ pub(crate) enum EnsembleTool {
 
 pub(crate) fn run(arguments: &EnsembleArgs, environment: &Environment) -> Result<()> {
     let Some(tool) = &arguments.tool else {
-        return health::run(&arguments.remote.open(environment)?, arguments.wait);
+        return health::run(&mut arguments.remote.open(environment)?, arguments.wait);
     };
     match tool {
         EnsembleTool::Drain(arguments) => drain::run(arguments, environment),

@@ -12,7 +12,7 @@ use proto::membership::Membership;
 use crate::remote::{Address, Remote};
 
 /// What a frozen member costs.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Probe for Remote {
     fn given(&self) -> Given {
