@@ -181,7 +181,10 @@ def test_parent_lists_the_locks_below_within_the_chroot(start_server, ask, tool)
         assert below[0]["holder"]["session"] == hex(root.session.id) and below[0]["holder"]["client"]
     for path, first in [("/locks", "/locks/deep/er "), (long, "holds (shared) ")]:
         lines = tool(lambda done: done.returncode == 0, chrooted, "lock", path).stdout.splitlines()
-        assert max(map(len, lines)) == 100
+        if path == long:
+            assert max(map(len, lines)) == 100
+        else:
+            assert lines[2].split()[0] == long and max(map(len, lines)) == len(long) + 75
         assert lines[1].startswith(first) and hex(root.session.id) in lines[1] and "worker" in lines[1]
     done = tool(lambda done: "/app: no such znode" in done.stderr, chrooted, "lock", "/app")
     assert (done.returncode, done.stdout) == (1, "")

@@ -11,6 +11,8 @@ use crate::text::{self, Table, WIDTH, cell, count, escaped};
 
 /// The table lists this many of the slowest requests.
 const ROWS_MAX: usize = 30;
+/// What the columns beside a lock's path may take, however long the path is.
+const HOLDER_WIDTH: usize = 75;
 
 pub(super) fn events(events: &[Line]) -> String {
     let mut table = Table::new(&["TIME", "KIND", "EVENT"]);
@@ -83,7 +85,7 @@ pub(super) fn lock(lock: &Lock) -> String {
         text += &format!("{}\n", table.fit(WIDTH));
     }
     if !lock.locks_below.is_empty() {
-        let mut table = Table::new(&["~LOCK", ">WAITING", ">QUEUED", "HOLDER", "~CLIENT", "~DATA"]);
+        let mut table = Table::new(&["LOCK", ">WAITING", ">QUEUED", "HOLDER", "~CLIENT", "~DATA"]);
         for below in &lock.locks_below {
             let holder = &below.holder;
             table.row(vec![
@@ -95,7 +97,12 @@ pub(super) fn lock(lock: &Lock) -> String {
                 cell(holder.data.as_ref()),
             ]);
         }
-        text += &format!("{}\n", table.fit(WIDTH));
+        // People paste these paths, so a long one widens the table.
+        let widths = lock
+            .locks_below
+            .iter()
+            .map(|below| below.path.len() + HOLDER_WIDTH);
+        text += &format!("{}\n", table.fit(widths.fold(WIDTH, usize::max)));
     }
     text + &lock.summary
 }
