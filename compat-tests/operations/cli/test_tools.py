@@ -170,3 +170,21 @@ def test_session_ids_are_hexadecimal(run, start_server):
         ):
             printed = run(*command).stdout
             assert hex(session.id) in printed and str(session.id) not in printed, command
+
+
+def test_bash_offers_neither_files_for_znodes_nor_hidden_options(sandbox, run):
+    (sandbox.path / "completions").write_text(run("completions", "bash").stdout)
+    # Like an interactive Bash, falls back to files unless the function switches that off.
+    script = """
+        source ./completions
+        compopt() { [[ $* == *"+o default"* ]] && files=; }
+        COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) files=$(compgen -f -- "${!#}")
+        _ferrokeeper ferrokeeper "${!#}" "${COMP_WORDS[COMP_CWORD - 1]}"
+        echo "${COMPREPLY[*]:-$files}"
+    """
+    offered = lambda line: sandbox.run(["bash", "-c", script, "bash", "ferrokeeper", *line.split()]).stdout.split()
+    for command in ("ls", "rm -r", "lock", "tree dump", "cli get", "tree load --to", "history zoo.cfg --below"):
+        assert "/etc" not in offered(f"{command} /et"), command
+    for command in ("server", "tree load", "tree dump --from", "ls --cacert", "cli set -f"):
+        assert "/etc" in offered(f"{command} /et"), command
+    assert {"--members", "--janitor", "--in-background"} & set(offered("dev --")) == {"--members"}

@@ -243,10 +243,43 @@ pub(crate) fn commands() -> Vec<(String, clap::Command)> {
     top().chain(nested).map(with_words).collect()
 }
 
+/// Returns the script that completes the commands in a shell.
+pub(crate) fn completion_script(shell: clap_complete::Shell) -> String {
+    /// Where the function for Bash has found the command. The other shells' scripts have no such line.
+    const DISPATCH: &str = r#"case "${cmd}" in"#;
+    /// Bash offers local files wherever nothing else matches, and the generator has no hint against that for operands.
+    const NO_FILES: &str = r#"case "${cmd},${prev}" in
+        *[\<\>] | *,-f | *,-file | *,--cacert | *,--cert | *,--key) ;;
+        *_ls,* | *_get,* | *_set,* | *_create,* | *_rm,* | *_stat,* | *_watch,* | *_lock,* | \
+        *_du,* | *_find,* | *_dump,* | *_cli_* | *,--to | *,--path | *,--below)
+            compopt +o default +o bashdefault 2> /dev/null ;;
+    esac"#;
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut completed(), "ferrokeeper", &mut script);
+    String::from_utf8_lossy(&script).replace(DISPATCH, &format!("{NO_FILES}\n\n    {DISPATCH}"))
+}
+
 /// The command tree for shell completion, including the client's commands.
-pub(crate) fn completed() -> clap::Command {
+fn completed() -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
-    Arguments::command().mut_subcommand("cli", |client| client.subcommands(of_client))
+    // The generator offers hidden options too.
+    let without_hidden = |dev: clap::Command| {
+        clap::Command::new("dev")
+            .about(dev.get_about().cloned().unwrap_or_default())
+            .args(dev.get_arguments().filter(|option| !option.is_hide_set()))
+    };
+    with_znode_hints(Arguments::command())
+        .mut_subcommand("cli", |client| client.subcommands(of_client))
+        .mut_subcommand("dev", without_hidden)
+}
+
+/// Marks the arguments that name a znode, so that no local files are offered for them.
+fn with_znode_hints(command: clap::Command) -> clap::Command {
+    let hinted = |argument: clap::Arg| match argument.get_value_names() {
+        Some([name]) if name == "PATH" || name == "BELOW" => argument.value_hint(ValueHint::Other),
+        _ => argument,
+    };
+    command.mut_args(hinted).mut_subcommands(with_znode_hints)
 }
 
 /// The client has the options of zkCli.sh, which clap cannot parse.

@@ -106,10 +106,8 @@ fn execute() -> Result<ExitCode, Stop> {
         Command::Trial(arguments) => tools::exit(trial::run(&arguments, &properties)),
         Command::Cli { words } => run_shell(cli::shell_arguments(&words)?, false),
         Command::Completions { shell } => {
-            let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut cli::completed(), "ferrokeeper", &mut script);
-            let _ = io::stdout().write_all(&script);
+            let script = cli::completion_script(shell.parse().map_err(Stop::invalid)?);
+            let _ = io::stdout().write_all(script.as_bytes());
             ExitCode::SUCCESS
         }
         Command::Help { words } => {
