@@ -235,9 +235,6 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         "digest_mismatches": status.metrics().digest_mismatches_count.get(),
         "auth_failed": status.context.stats.auth_failed.load(Ordering::Relaxed),
     });
-    if let Some(peer) = status.peer() {
-        out["peer_state"] = json!(peer.peer_state());
-    }
     if let Some(checkpoint) = status.backup.checkpoints.last() {
         out["checkpoint_zxid"] = json!(checkpoint.zxid.to_string());
         out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
