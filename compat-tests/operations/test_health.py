@@ -155,7 +155,7 @@ def test_stalled_disk_of_the_leader_is_not_healthy(sandbox):
 
 def test_slow_disks_count_only_if_clients_wait(sandbox):
     settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
-    ensemble = sandbox.ensemble(OURS, settings=settings, start=False)
+    ensemble = sandbox.ensemble(OURS, settings=settings, start=False, admin=True)
     for member in ensemble:
         member.set_disk_faults()
     ensemble.start()
@@ -172,6 +172,9 @@ def test_slow_disks_count_only_if_clients_wait(sandbox):
 
         return eventually(lambda: f"another result than {run(sandbox, '--server', leader.connect_string)}", attempt)
 
+    def slow_cards():
+        return [card.get("slow") for card in leader.http("GET", "/dashboard/api/overview").json()["members"]]
+
     with under_load(leader):
         first.set_disk_faults(slow_ms=300)
         is_noted = lambda result: any("the disk is slow" in note["text"] for note in result["notes"])
@@ -186,10 +189,12 @@ def test_slow_disks_count_only_if_clients_wait(sandbox):
         assert result["members"][leader.sid - 1]["write_latency_us"] >= 1_000_000
         done = run(sandbox, "--server", leader.connect_string, "--wait", f"{PATIENCE}s")
         assert done.returncode == 0 and done.stdout.startswith("SLOW")
+        eventually("slow cards on the dashboard", lambda: all(slow_cards()), interval=0.2)
 
         for member in (first, second):
             member.set_disk_faults()
         result_that(lambda result: result["health"] == "healthy")
+        eventually("no slow card on the dashboard", lambda: slow_cards() == [False] * 3, interval=0.2)
 
 
 def test_wait_is_the_only_step_between_restarts(sandbox):
@@ -201,7 +206,8 @@ def test_wait_is_the_only_step_between_restarts(sandbox):
         assert member.mode() in ("follower", "leader")
     verdict, headings, *rows = output.splitlines()
     assert verdict == "HEALTHY  3 of 3 voters serve."
-    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S WRITE FSYNC MEMORY DISK FREE VERSION"
+    assert " ".join(headings.split()) == "ID ADDRESS ROLE STATE LAG CLIENTS REQ/S WRITE FSYNC MEMORY DISK"
+    assert rows[3].startswith("VERSION  ") and rows[3].endswith(": server 1, server 2, server 3")
     assert [row.split()[:2] for row in rows[:3]] == [[str(member.sid), member.connect_string] for member in ensemble]
 
     leader = ensemble.leader()
@@ -215,6 +221,18 @@ def test_frozen_members_neither_hang_the_tool_nor_pass_for_a_quorum(sandbox):
     ensemble[2].pause()
     result = shown(sandbox, ensemble[3].connect_string, "unavailable", ["unreachable", "unreachable", "no contact"])
     assert "no response within" in result["members"][0]["error"]
+
+
+def test_frozen_member_costs_one_timeout_and_the_table_fits(sandbox):
+    ensemble = sandbox.ensemble(OURS)
+    ensemble[1].pause()
+
+    def output_after_one_timeout():
+        output = run(sandbox, "--server", ensemble[3].connect_string).stdout
+        return "server 1: no response within 3.5s" in output and output
+
+    table = eventually("a short second wait", output_after_one_timeout).splitlines()[1:5]
+    assert "unreachable" in table[1] and max(map(len, table)) <= 100
 
 
 def test_lagging_member_is_not_healthy(sandbox):

@@ -111,6 +111,9 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     ];
     out.sample(build, &labels, 1.0);
     expose_alarms(&status.context.alarms, out);
+    status.context.events.expose(out);
+    let slow = &status.context.slow_log.counts;
+    slow.expose("ferrokeeper_slow_requests_total", "cause", out);
     status.context.stats.stages.expose(out);
     expose_memory(status.memory.sample(), out);
     let clients = status.connections.all();
@@ -122,6 +125,10 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
         "ferrokeeper_nodes_near_client_limit",
         summary.long_nodes as f64,
     );
+    if let Some((free, total)) = status.disk_space() {
+        out.gauge("ferrokeeper_disk_free_bytes", free as f64);
+        out.gauge("ferrokeeper_disk_total_bytes", total as f64);
+    }
     let bytes_behind = status.backup.state.log_bytes_behind();
     out.gauge("ferrokeeper_log_bytes_behind", bytes_behind as f64);
     out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());

@@ -106,10 +106,8 @@ fn execute() -> Result<ExitCode, Stop> {
         Command::Trial(arguments) => tools::exit(trial::run(&arguments, &properties)),
         Command::Cli { words } => run_shell(cli::shell_arguments(&words)?, false),
         Command::Completions { shell } => {
-            let shell: clap_complete::Shell = shell.parse().map_err(Stop::invalid)?;
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut cli::completed(), "ferrokeeper", &mut script);
-            let _ = io::stdout().write_all(&script);
+            let script = cli::completion_script(shell.parse().map_err(Stop::invalid)?);
+            let _ = io::stdout().write_all(script.as_bytes());
             ExitCode::SUCCESS
         }
         Command::Help { words } => {
@@ -202,6 +200,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
     if let Some(id) = config.member_id() {
         logging::set_my_id(id);
     }
+    tracing::info!("starting Ferrokeeper {VERSION}");
     notices.iter().for_each(log);
     if replaces_java {
         java::warn_of_differences(&config);
