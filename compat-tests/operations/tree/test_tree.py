@@ -269,7 +269,10 @@ def test_data_versions_are_restored_up_to_a_bound_and_the_rest_is_named(sandbox,
     dump = site.tree("dump", "/a", *SUPER).stdout
     versions = lambda: {name: site.zk.exists(f"/b{name}").version for name in dumped}
 
-    totals, errors = site.load(dump, "--to", "/b")
+    _, errors = site.load(dump, "--to", "/b", "--dry-run")
+    assert "/b/bob gets version 0 instead of 3" in errors and "takes 1501 writes" in errors
+
+    totals, errors = site.load(dump, "--to", "/b", "--auth", "digest:operator:secret")
     assert versions() == dumped | {"/busy": 0, "/large": 0}
     assert site.contents("/b") == site.contents("/a")
     assert totals["reset_versions"] == 2

@@ -25,7 +25,8 @@ def test_events_survive_a_crash_a_stop_and_a_torn_file(server, file, ask):
     [first] = starts(ask(server, "events"))
     eventually("the event in the file", lambda: file.exists() and '"started"}' in file.read_text())
     server.kill()
-    file.write_bytes(b"\xff\0" + file.read_bytes() + b'\n{"unix_ms":1,"event":"unknown"}\n{"unix_ms":2,"ev')
+    damage = b'\xff\0\n{"unix_ms":99999999999999,"event":"started"}'
+    file.write_bytes(damage + file.read_bytes() + b'\n{"unix_ms":1,"event":"unknown"}\n{"unix_ms":2,"ev')
     server.start().stop()
     found = starts(ask(server.start(), "events", until=lambda answer: first in starts(answer)))
     assert len(found) == len(set(found)) == 3

@@ -124,7 +124,10 @@ impl Events {
     /// Puts the events of earlier processes before those of this one. Call once, before [`Events::save`].
     pub fn load(&self, file: &LineFile) {
         let mut earlier = Records::default();
-        file.read().for_each(|record| earlier.push(record));
+        // An event from a clock that was ahead would count as recent until its time comes.
+        file.read::<EventRecord>()
+            .filter(|record| record.time <= WallTime::now())
+            .for_each(|record| earlier.push(record));
         earlier.unsaved = 0;
         let mut records = self.records.lock();
         for record in std::mem::replace(&mut *records, earlier).all {

@@ -66,6 +66,7 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<()> {
     let mut loader = Loader {
         arguments,
         client: connect(remote)?,
+        has_credentials: remote.login.is_some() || !remote.auth.is_empty(),
         queue: VecDeque::new(),
         queued_bytes: 0,
         last_queued: String::new(),
@@ -131,6 +132,7 @@ fn connect(remote: &Remote) -> Result<Client> {
 struct Loader<'a> {
     arguments: &'a LoadArgs,
     client: Client,
+    has_credentials: bool,
     queue: VecDeque<DumpRecord>,
     queued_bytes: usize,
     last_queued: String,
@@ -195,7 +197,9 @@ impl Loader<'_> {
                 record.path
             )));
         }
-        if record.version <= self.arguments.max_version {
+        // Otherwise the writes need a temporary ACL, which no later load could finish after an interruption.
+        let may_update = self.has_credentials || plan::is_writable_by_all(&record);
+        if may_update && record.version <= self.arguments.max_version {
             record.updates = record.version;
         }
         let previous = std::mem::replace(&mut self.last_queued, record.path.clone());
@@ -483,6 +487,8 @@ struct Totals {
     reserved: u64,
     /// Those of the created znodes whose data version is not that of the dump.
     reset_versions: u64,
+    /// The writes that restore data versions.
+    updates: u64,
     unreadable: Warnings,
     stale_counters: Warnings,
 }
@@ -493,6 +499,7 @@ impl Totals {
             Action::Create => {
                 self.created += 1;
                 self.parents += u64::from(record.is_implied);
+                self.updates += u64::from(record.updates);
                 if record.updates != record.version {
                     self.reset_versions += 1;
                     note(format_args!(
@@ -548,6 +555,12 @@ impl Totals {
                 self.parents
             ));
         }
+        if self.updates > 0 {
+            note(format_args!(
+                "note: restoring the data versions takes {}, which --max-version 0 saves",
+                text::count(self.updates, "write")
+            ));
+        }
         if self.reserved > 0 {
             note(
                 "note: /zookeeper belongs to the server, so the configuration and quotas are not loaded",
@@ -556,7 +569,7 @@ impl Totals {
         if self.created + self.overwritten > 0 {
             note(
                 "note: a load cannot restore zxids, times or ephemerals, and restores data versions only for new znodes, \
-                 within --max-version and jute.maxbuffer. Restart the clients that rely on those",
+                 within --max-version and jute.maxbuffer, and for protected ones only with --auth. Restart the clients that rely on those",
             );
         }
     }

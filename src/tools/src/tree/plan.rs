@@ -72,16 +72,11 @@ pub(super) struct Step {
 
 impl Step {
     pub(crate) fn missing(record: &DumpRecord) -> Step {
-        let lets_anybody = |perms| {
-            let mut entries = record.acl.iter();
-            entries
-                .any(|entry| entry.id.scheme.or_empty() == "world" && entry.perms & perms == perms)
-        };
         Step {
             action: Action::Create,
             sets_data: false,
-            sets_acl: record.may_have_children && !lets_anybody(PARENT_PERMS)
-                || record.updates > 0 && !lets_anybody(perm::WRITE),
+            sets_acl: record.may_have_children && !lets_anybody(record, PARENT_PERMS)
+                || record.updates > 0 && !is_writable_by_all(record),
         }
     }
 
@@ -133,6 +128,15 @@ impl Step {
         let acl = record.acl.iter().cloned();
         acl.chain(self.sets_acl.then(temporary)).collect()
     }
+}
+
+pub(super) fn is_writable_by_all(record: &DumpRecord) -> bool {
+    lets_anybody(record, perm::WRITE)
+}
+
+fn lets_anybody(record: &DumpRecord, perms: i32) -> bool {
+    let mut entries = record.acl.iter();
+    entries.any(|entry| entry.id.scheme.or_empty() == "world" && entry.perms & perms == perms)
 }
 
 pub(super) fn exclusive_acl() -> Vec<Acl<'static>> {
