@@ -1,5 +1,7 @@
 """A pytest plugin for Kazoo's suite, with which all clients connect to the secure port."""
 
+import os
+
 import pytest
 from kazoo.client import KazooClient
 from kazoo.testing.common import ManagedZooKeeper
@@ -24,3 +26,6 @@ def over_tls(monkeypatch, tmp_path):
     monkeypatch.setattr(ManagedZooKeeper, "address", ManagedZooKeeper.secure_address)
     # An x509 identity would change what the suite expects of ACLs.
     monkeypatch.setenv("JDK_JAVA_OPTIONS", "-Dzookeeper.ssl.clientAuth=none")
+    # Kazoo loads the system's authorities for every connection attempt, which takes 0.1 s. After a server's restart,
+    # the clients that earlier tests have left running would starve the client under test.
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
