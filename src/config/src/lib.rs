@@ -269,6 +269,9 @@ pub struct Ensemble {
     pub failure_timeout: Duration,
     /// `earlyCommits`: a follower that forms a quorum with the leader commits after its own fsync.
     pub early_commits: bool,
+    /// The zxid counter at which an epoch ends. Where `testingonly.initialZxid` makes Java's epochs begin later, ours end
+    /// that much earlier, because the log allows no gap.
+    pub counter_end: u32,
     /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
     /// member, as in ZooKeeper.
     pub seamless_elections: bool,

@@ -48,6 +48,8 @@ pub struct Settings {
     pub leader_serves: bool,
     /// `election.seamless`, on a member.
     pub seamless_elections: bool,
+    /// The zxid counter at which a leader's epoch ends.
+    pub counter_end: u32,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
     /// The longest wait of a handshake, and for how long after the loss of a leader handshakes wait at all.
@@ -120,6 +122,7 @@ pub fn settings(config: &Config) -> Settings {
         audit: config.audit_enabled,
         leader_serves: config.ensemble.leader_serves,
         seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
+        counter_end: config.ensemble.counter_end,
         eager_acl_check: config.eager_acl_check,
         handshake_wait: HANDSHAKE_WAIT,
         slow_threshold: config.slow_request_threshold,

@@ -90,6 +90,7 @@ pub fn settings() -> Settings {
         session_timeout_max: millis(20_000),
         frame_bytes_max: 1 << 20,
         outstanding_max: 1000,
+        counter_end: u32::MAX,
         enforced_schemes: Vec::new(),
 
         group_commit: GroupCommitSettings {

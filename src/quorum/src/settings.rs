@@ -109,7 +109,7 @@ pub(crate) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         finalize_wait: FINALIZE_WAIT,
         observer_election_delay: random_delay(ensemble.observer_election_max),
         observer_dial_delay_max: ensemble.observer_reconnect_max,
-        counter_end: u32::MAX,
+        counter_end: ensemble.counter_end,
         reconfig_enabled: config.reconfig_enabled,
         serves_observers: ensemble.observer_master_port.is_some(),
         early_commits: ensemble.early_commits,

@@ -145,6 +145,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("leader.maxConcurrentSnapSyncs").aka(&["maxConcurrentSnapSyncs"]),
         prop("leader.maxConcurrentDiffSyncs").aka(&["maxConcurrentDiffSyncs"]),
         prop("forceSnapshotSync"),
+        prop("testingonly.initialZxid"),
         prop("leader.ackLoggingFrequency"),
     ]),
     ("Elections", &[
@@ -395,7 +396,6 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("com.sun.management.jmxremote.port")
             .named(&["com.sun.management.jmxremote.port"]).no_effect("there is no JVM and so no JMX"),
         prop("controllerPort").no_effect(TESTING),
-        prop("testingonly.initialZxid").no_effect(TESTING),
         prop("test.allowDiscontinuousProposals").no_effect(TESTING),
         prop("log.dir").silent(),
         prop("log.file").silent(),

@@ -78,7 +78,8 @@ impl PrepProcessor {
         let members = queue.members.take();
         // The thread that resends the writes of the last role must not wait for the disk.
         queue.single_writer.note(GroupSource::Many);
-        queue.prep = Some(Prep::of_epoch(epoch, members));
+        let counter_end = self.context.settings.counter_end;
+        queue.prep = Some(Prep::of_epoch(epoch, counter_end, members));
     }
 
     /// Drops the transactions that were prepared in the role that has `ended` and are not proposed yet. Transactions

@@ -79,10 +79,10 @@ impl Prep {
     }
 
     /// For a leader at the start of its epoch.
-    pub(super) fn of_epoch(epoch: Epoch, members: Option<Members>) -> Prep {
+    pub(super) fn of_epoch(epoch: Epoch, counter_end: u32, members: Option<Members>) -> Prep {
         Prep {
             members,
-            end: Some(Zxid::new(epoch, u32::MAX)),
+            end: Some(Zxid::new(epoch, counter_end)),
             ..Prep::standalone(Zxid::new(epoch, 0))
         }
     }
