@@ -25,6 +25,9 @@ const PIECE_BYTES: usize = 8 << 10;
 const WRITE_BYTES: usize = 256 << 10;
 /// In a simulation, writes go on for this long after each piece.
 const PIECE_TIME: Duration = Duration::from_micros(5);
+/// A purge pauses this long between its steps, until it has taken `PACED_PURGE_MAX`.
+const PURGE_PAUSE: Duration = Duration::from_millis(4);
+const PACED_PURGE_MAX: Duration = Duration::from_secs(5);
 /// How long transactions that were lost from the log may take to reach the tree.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -125,7 +128,7 @@ impl<'a> Snapshots<'a> {
             if !self.files.is_history_too_large(newest)? {
                 break;
             }
-            self.purge(oldest_kept, log_generation);
+            self.purge(oldest_kept, log_generation, || false);
         }
         Ok(())
     }
@@ -286,13 +289,19 @@ impl<'a> Snapshots<'a> {
             |zxid: &Zxid| *zxid <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
         if let Some(oldest_kept) = candidates.find(suffices) {
             hooks::reached("purge");
-            self.purge(oldest_kept, log_generation);
+            let began = Instant::now();
+            let pause = || {
+                began.elapsed() < PACED_PURGE_MAX
+                    && self.checkpointer.context.disk_space.warning().is_none()
+                    && !self.stop.stops_within(PURGE_PAUSE)
+            };
+            self.purge(oldest_kept, log_generation, pause);
         }
         Ok(())
     }
 
     /// Does nothing while a learner needs that part of the log, unless the alternative is to reject writes.
-    fn purge(&self, oldest_kept: Zxid, log_generation: u64) {
+    fn purge(&self, oldest_kept: Zxid, log_generation: u64, pause: impl Fn() -> bool) {
         let purge = Purge {
             up_to: oldest_kept,
             is_pressing: self.checkpointer.context.disk_space.is_low(),
@@ -300,7 +309,7 @@ impl<'a> Snapshots<'a> {
         // A later snapshot is not ours, and replaces nothing.
         if Some(oldest_kept) <= self.files.newest_snapshot()
             && (self.checkpointer.may_purge)(purge)
-            && let Err(e) = self.files.purge(oldest_kept, log_generation)
+            && let Err(e) = self.files.purge(oldest_kept, log_generation, pause)
         {
             tracing::warn!("cannot purge old files: {e}");
         }

@@ -22,7 +22,7 @@ use crate::disk::layout::{Layout, Locks};
 use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
 use crate::quarantine::Reason;
-use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
+use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java, os};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
@@ -140,14 +140,28 @@ impl Files {
         })
     }
 
-    /// Deletes the snapshots before `oldest_kept`, and their logs.
-    pub fn purge(&self, oldest_kept: Zxid, generation: u64) -> Result<(), StorageError> {
+    /// Deletes the snapshots before `oldest_kept`, and their logs. Their blocks are freed in steps, for as long as `pause`
+    /// returns `true`.
+    pub fn purge(
+        &self,
+        oldest_kept: Zxid,
+        generation: u64,
+        pause: impl Fn() -> bool,
+    ) -> Result<(), StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         self.change(generation, |_| {
             log.forget(oldest_kept);
-            java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
             Ok(())
-        })
+        })?;
+        for path in java::obsolete(&config.data_dir, &config.data_log_dir, oldest_kept)?.concat() {
+            let file = File::options().read(true).write(true).open(&path);
+            self.change(generation, |_| {
+                os::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
+            })?;
+            // After an error the blocks are freed all the same, but at once.
+            let _ = file.and_then(|file| os::reclaim::in_steps(file, &path, &pause));
+        }
+        Ok(())
     }
 
     /// Writes the small files and the newest log again if they have vanished. Returns what had vanished.

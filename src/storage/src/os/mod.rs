@@ -1,7 +1,8 @@
-//! Helpers for the operating system: directories, memory and thread priorities. They know nothing about the data.
+//! Helpers for the operating system: files, memory and thread priorities. They know nothing about the data.
 
 pub(crate) mod memory;
 pub(crate) mod priority;
+pub(crate) mod reclaim;
 
 use std::fs;
 use std::io::{self, ErrorKind};

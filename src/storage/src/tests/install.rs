@@ -62,7 +62,7 @@ fn background_work_on_a_tree_that_was_replaced_is_dropped() {
         .files
         .add_snapshot(staged, Zxid(3), generation)
         .unwrap();
-    storage.files.purge(Zxid(3), generation).unwrap();
+    storage.files.purge(Zxid(3), generation, || true).unwrap();
     assert!(
         storage
             .state

@@ -225,7 +225,7 @@ impl Storage {
 
     fn purge(&self, oldest_kept: i64) {
         self.files
-            .purge(Zxid(oldest_kept), self.generation())
+            .purge(Zxid(oldest_kept), self.generation(), || true)
             .unwrap();
     }
 

@@ -1,0 +1,102 @@
+//! Frees the blocks of a deleted file in steps.
+//!
+//! A file system that is mounted with `discard` tells the disk of all blocks that it frees, and the log's syncs wait
+//! meanwhile: about 50 ms for a file of 64 MiB. So a purge keeps a file open when it deletes the file, and then truncates
+//! the file a little at a time. A backup must never notice that, so a file that anybody else can still read is only closed.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use base::atomic_file;
+
+const STEP_BYTES: u64 = 2 << 20;
+/// The crate `libc` lacks this command of `fcntl`.
+const F_SETSIG: libc::c_int = 10;
+
+/// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and returns `false` if the
+/// rest must be freed at once.
+pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    let mut len = metadata.len();
+    if len <= STEP_BYTES || metadata.nlink() > 0 || may_be_open_elsewhere(&file) || !pause() {
+        return Ok(());
+    }
+    // A power failure must not bring back the name of a truncated file.
+    atomic_file::sync_parent(path)?;
+    while len > 0 && pause() {
+        len = len.saturating_sub(STEP_BYTES);
+        file.set_len(len)?;
+    }
+    Ok(())
+}
+
+/// Asks for a write lease, which Linux grants only if no other descriptor or mapping refers to the file. The lease ends
+/// when the file is closed.
+fn may_be_open_elsewhere(file: &File) -> bool {
+    let fd = file.as_raw_fd();
+    // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the default ends the process.
+    // SAFETY: `fd` is open, and both commands take an integer.
+    unsafe {
+        libc::fcntl(fd, F_SETSIG, libc::SIGURG) != 0
+            || libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) != 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::cell::RefCell;
+    use std::fs;
+
+    use super::*;
+
+    const BYTES: u64 = 3 * STEP_BYTES;
+
+    /// Deletes a large file after `share` has had its path. Returns the file's different sizes at the pauses, in steps.
+    fn sizes_while_deleted<T>(share: impl FnOnce(&Path) -> T, goes_on: bool) -> Vec<u64> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log.1");
+        let file = File::create(&path).unwrap();
+        file.set_len(BYTES).unwrap();
+        let _shared = share(&path);
+        fs::remove_file(&path).unwrap();
+        // A duplicate is the same open file, and so does not prevent the lease.
+        let duplicate = file.try_clone().unwrap();
+        let sizes = RefCell::new(Vec::new());
+        let record = || {
+            let len = duplicate.metadata().unwrap().len();
+            sizes.borrow_mut().push(len / STEP_BYTES);
+            goes_on
+        };
+        in_steps(file, &path, record).unwrap();
+        record();
+        let mut sizes = sizes.into_inner();
+        sizes.dedup();
+        sizes
+    }
+
+    #[test]
+    fn deleted_file_shrinks_in_steps() {
+        assert_eq!(sizes_while_deleted(|_| (), true), [3, 2, 1, 0]);
+    }
+
+    #[test]
+    fn urgent_purge_only_closes_the_file() {
+        assert_eq!(sizes_while_deleted(|_| (), false), [3]);
+    }
+
+    #[test]
+    fn file_with_another_link_is_not_truncated() {
+        let link = |path: &Path| fs::hard_link(path, path.with_file_name("backup")).unwrap();
+        assert_eq!(sizes_while_deleted(link, true), [3]);
+    }
+
+    #[test]
+    fn file_that_a_backup_reads_is_not_truncated() {
+        let open = |path: &Path| File::open(path).unwrap();
+        assert_eq!(sizes_while_deleted(open, true), [3]);
+    }
+}
