@@ -1,4 +1,4 @@
-/* What Debian 12's libstdc++ asks of the C library and Debian 11's does not have; see docker/release. */
+/* What Debian 12's libstdc++ asks of the C library and Debian 11's does not have; see docker/compile. */
 #include <stdlib.h>
 #include <unistd.h>
 

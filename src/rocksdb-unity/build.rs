@@ -51,7 +51,7 @@ const NOT_CORE: &[&str] = &[
     "utilities/transactions/write",
 ];
 
-/// Path prefixes of the only sources that the `hot-only` feature optimises. This code runs for every write, and for
+/// Path prefixes of the only sources that a quick build optimises. This code runs for every write, and for
 /// every key of a scan, flush or compaction. The rest runs once per block, file or database.
 const HOT: &[&str] = &[
     "db/arena_wrapped_db_iter.cc",
@@ -148,21 +148,29 @@ fn run() -> Result<(), String> {
     env::set_current_dir(&directory).map_err(|error| format!("{directory}: {error}"))?;
     let compiler = with_clang(&compiler).unwrap_or(compiler);
 
+    println!("cargo:rustc-link-search=native={directory}");
+    let stamp = stamp(&compiler)?;
+    let has_library = |dir: &Path| read(&dir.join(STAMP)).is_ok_and(|found| found == stamp);
+    if has_library(Path::new(&directory)) {
+        return Ok(());
+    }
     // Without a stamp, no other build takes the objects that this one is about to replace.
     write_if_changed(Path::new(STAMP), "")?;
-    let stamp = stamp(&compiler)?;
     let is_copied = other_builds(Path::new(&directory))
-        .filter(|other| read(&other.join(STAMP)).is_ok_and(|other| other == stamp))
+        .filter(|other| has_library(other))
         .any(|other| copy_library(&other).is_ok());
     if !is_copied {
         compile_library(compiler, sources)?;
     }
-    write_if_changed(Path::new(STAMP), &stamp)?;
-    println!("cargo:rustc-link-search=native={directory}");
-    Ok(())
+    write_if_changed(Path::new(STAMP), &stamp)
 }
 
-/// Describes all that the objects depend on. The profile is no part of that.
+/// Whether only the sources in [`HOT`] are optimised.
+fn is_hot_only() -> bool {
+    !env::var("OPT_LEVEL").is_ok_and(|level| level == "3")
+}
+
+/// Describes all that the objects depend on.
 fn stamp(compiler: &cc::Build) -> Result<String, String> {
     let tool = compiler.clone().opt_level(0).get_compiler();
     let version = tool
@@ -176,7 +184,7 @@ fn stamp(compiler: &cc::Build) -> Result<String, String> {
         String::from_utf8_lossy(&version.stdout),
         checksum(include_str!("build.rs")),
         cfg!(feature = "core-only"),
-        cfg!(feature = "hot-only"),
+        is_hot_only(),
     ))
 }
 
@@ -292,7 +300,7 @@ struct Source {
 impl Source {
     fn is_hot(&self) -> bool {
         let name = self.name.trim_start_matches("rocksdb/");
-        !cfg!(feature = "hot-only") || HOT.iter().any(|start| name.starts_with(start))
+        !is_hot_only() || HOT.iter().any(|start| name.starts_with(start))
     }
 }
 
@@ -361,6 +369,8 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
         .std("c++20")
         // Huge pages for the heap reduce Clang's memory stalls.
         .env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")
+        // Clang's LLVM is not rustc's, so the two cannot share profile data.
+        .inherit_rustflags(false)
         .debug(false)
         .warnings(false)
         .include(package.join("rocksdb/include"))

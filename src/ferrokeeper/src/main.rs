@@ -53,7 +53,7 @@ fn huge_pages_from_now_on() {
     unsafe { mi_option_set(ARENA_EAGER_COMMIT, 1) };
 }
 
-/// `docker/release` adds the commit and date. Defined here because this file recompiles in seconds, unlike the library.
+/// `docker/compile` adds the commit and date. Defined here because this file recompiles in seconds, unlike the library.
 const VERSION: &str = match option_env!("FERROKEEPER_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),

@@ -17,11 +17,10 @@
 //! The feature `core-only` leaves out transactions, backups, checkpoints, repair and other utilities. If a program uses
 //! one of them, the linker names the missing function.
 //!
-//! The feature `hot-only` optimises only the code that runs for every write, and for every key of a scan, flush or
-//! compaction: a third of the sources. Point lookups become slow, so avoid the feature if the program does many of
-//! them.
+//! If this crate's `opt-level` is 3, all of RocksDB is optimised. Otherwise only the code is that runs for every write, and
+//! for every key of a scan, flush or compaction: a third of the sources. Point lookups are then slow.
 //!
-//! The library is the same in every profile, and is compiled once for each target directory.
+//! Each of the two libraries is compiled once for a target directory, and shared by the profiles.
 //!
 //! `clang++` is used if installed, because it is faster. Set `CXX` to choose another compiler.
 //!
