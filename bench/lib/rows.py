@@ -133,9 +133,9 @@ def across_zones(name, workload, role):
 
 
 def large_values(name, title, args):
-    bounds = (Bound(THROUGHPUT, JAVA, at_least=1.5), Bound(CPU, JAVA, at_most=0.6))
+    bounds = (Bound(THROUGHPUT, JAVA, at_least=1.5), Bound(CPU, JAVA, at_most=0.6), Bound(P99, JAVA, at_most=1))
     # Longer, so that a round includes several checkpoints.
-    return Row(f"ensemble/{name}", title, args, bounds=bounds, kinds=WITH_ETCD, length=2)
+    return Row(f"ensemble/{name}", title, args, bounds=bounds, kinds=(*WITH_ETCD, FLOOR), length=2)
 
 
 def common_rows(group):
