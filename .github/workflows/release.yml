@@ -5,36 +5,69 @@ on:
 permissions:
   contents: read
 jobs:
-  build:
-    strategy:
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    runs-on: ${{ matrix.runner }}
+  # Neither job has a cache, so that a release depends on its sources alone.
+  x86-64:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+      volumes: [/tmp]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # The upgrade test builds the previous release.
+      - run: git config --global --add safe.directory '*'
+      - name: Check that the tag, the version and the changelog agree
+        run: |
+          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -Ex "## ${GITHUB_REF_NAME#v} \([0-9-]{10}\)" src/handbook/changelog.md
+      - run: rustup component add clippy llvm-tools rustfmt
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: compat-tests/qualify
+      - uses: actions/upload-artifact@v4
+        with:
+          name: x86-64
+          path: target/qualified
+  aarch64:
+    runs-on: ubuntu-24.04-arm
     # docker/release needs Debian 12. The runner shares its Docker engine with the container.
-    container: rust:1.95.0-bookworm
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add rustfmt
       - run: .ci/apt-install busybox-static clang docker.io libclang-dev libgssapi-krb5-2
-      # Without a cache, so that a release depends on its sources alone.
-      - run: docker/release target/dist
+      - run: docker/release
+      - run: tar --extract --file target/packages/*-linux-*.tar.gz --strip-components=1 --directory /opt
+      - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
-          path: target/dist/ferrokeeper*
+          name: aarch64
+          path: target/packages/ferrokeeper*
   publish:
-    needs: build
+    needs: [x86-64, aarch64]
     runs-on: ubuntu-24.04
     permissions:
+      attestations: write
       contents: write
+      id-token: write
     steps:
       - uses: actions/download-artifact@v4
         with:
           merge-multiple: true
-      - run: sha256sum ferrokeeper* > SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag ferrokeeper* SHA256SUMS
+      - run: sha256sum ferrokeeper* soak.svg testing.md > SHA256SUMS
+      - uses: actions/attest-build-provenance@v2
+        with:
+          subject-checksums: SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag ./*
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

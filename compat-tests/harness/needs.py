@@ -91,6 +91,15 @@ NEEDS = {
         succeeds("MIT's GSSAPI library", "/sbin/ldconfig -p | grep -q libgssapi_krb5.so.2", "libgssapi-krb5-2"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
     ],
+    "dist": [
+        program("clang++", "clang", "libclang-dev"),
+        # Debian's package fits the Rust that the workflows pin. For another one, `docker/train` says what to install.
+        succeeds(
+            "llvm-profdata",
+            'ls "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v llvm-profdata-22',
+            "llvm-22",
+        ),
+    ],
     "aarch64": [program("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu"), program("qemu-aarch64", "qemu-user")],
     "systemd": [program("systemd-analyze", "systemd")],
     "micromamba": [program("micromamba")],

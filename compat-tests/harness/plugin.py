@@ -11,6 +11,7 @@ pytest.register_assert_rewrite("clients", "ensemble", "operations", "packages", 
 
 from harness import needs  # noqa: E402
 from harness.costs import Costs, cpu_seconds  # noqa: E402
+from harness.journal import Journal, JournalWriter, name_of  # noqa: E402
 from harness.project import IS_JAVA, SEED  # noqa: E402
 from harness.sandbox import Sandbox  # noqa: E402
 
@@ -31,6 +32,9 @@ MARKERS = {
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=TIERS, action="append", help="default: standard and extended")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
+    parser.addoption(
+        "--journal", metavar="FILE", help="records each outcome, and leaves out the tests that have passed"
+    )
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
 
 
@@ -40,6 +44,8 @@ def pytest_configure(config):
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Tally(config))
         config.pluginmanager.register(Costs())
+        if file := config.getoption("journal"):
+            config.pluginmanager.register(JournalWriter(Journal(file)))
     # Closes the sandboxes, as Ctrl-C does.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -68,6 +74,9 @@ def pytest_collection_modifyitems(config, items):
     if others and not items:
         raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
     config.hook.pytest_deselected(items=others)
+    if file := config.getoption("journal"):
+        passed = Journal(file).passed()
+        items[:] = [item for item in items if name_of(item.nodeid) not in passed]
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
 

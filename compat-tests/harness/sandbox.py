@@ -78,7 +78,7 @@ class Sandbox:
         self.on_close(kill_group, process)
         return process
 
-    def run(self, command, *, check=True, input=None, **options):
+    def run(self, command, *, check=True, input=None, patience=HANGS_AFTER_S, **options):
         """Runs a command to its end, and returns a CompletedProcess with the output as text.
 
         The output passes through files, not pipes, so a child that outlives the command does not block the test.
@@ -95,7 +95,7 @@ class Sandbox:
             )
             try:
                 # pytest-timeout stops its timer at the first subtest that fails.
-                process.wait(HANGS_AFTER_S)
+                process.wait(patience)
             finally:
                 stdout.seek(0)
                 stderr.seek(0)

@@ -3,9 +3,9 @@
 import pytest
 
 from harness import java
-from harness.project import FERROKEEPER, ROOT, TESTS, lock
+from harness.project import FERROKEEPER, ROOT, TESTS
 from harness.sandbox import Sandbox
-from packages.docker import Docker, start_engine
+from packages.docker import Docker, running_engine
 
 
 @pytest.fixture(scope="session")
@@ -19,12 +19,7 @@ def package():
 
 @pytest.fixture(scope="session")
 def docker_environment():
-    """The variables that select the engine: the machine's if one is running, otherwise one that is started here."""
-    environment = {"DOCKER_BUILDKIT": "0"}
-    # Two engines would use the same bridge.
-    with lock("docker"), Sandbox("docker") as sandbox:
-        if sandbox.run(["docker", "info"], check=False).returncode != 0:
-            environment["DOCKER_HOST"] = start_engine(sandbox)
+    with running_engine() as environment:
         yield environment
 
 

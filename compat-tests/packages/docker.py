@@ -1,5 +1,6 @@
 """A Docker engine, and the containers, networks and compose projects of one test."""
 
+import contextlib
 import json
 import os
 import re
@@ -7,6 +8,8 @@ import subprocess
 
 from kazoo.client import KazooClient
 
+from harness.project import lock
+from harness.sandbox import Sandbox
 from harness.waiting import PATIENCE, eventually
 
 # Seconds between polls that start a process.
@@ -14,6 +17,17 @@ POLL_INTERVAL = 0.2
 ONE_LEADER = ["follower", "follower", "leader"]
 # Variables for the members of an ensemble, so that a starved machine causes no election.
 LONG_FAILURE_TIMEOUT = {"SERVER_JVMFLAGS": "-Dzookeeper.election.failureTimeoutMs=60000"}
+
+
+@contextlib.contextmanager
+def running_engine():
+    """Yields the variables that select the engine: the machine's if one runs, otherwise one that is started here."""
+    environment = {"DOCKER_BUILDKIT": "0"}
+    # Two engines would use the same bridge.
+    with lock("docker"), Sandbox("docker") as sandbox:
+        if sandbox.run(["docker", "info"], check=False).returncode != 0:
+            environment["DOCKER_HOST"] = start_engine(sandbox)
+        yield environment
 
 
 def start_engine(sandbox):

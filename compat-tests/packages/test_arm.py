@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.java,
     pytest.mark.openssl,
     pytest.mark.xdist_group("aarch64"),
-    pytest.mark.timeout(6000),
+    pytest.mark.timeout(9000),
 ]
 
 CONDA_PACKAGES = ["rust=1.94", "rust-std-aarch64-unknown-linux-gnu=1.94"]
@@ -38,10 +38,11 @@ def emulated(module_sandbox):
         "PATH": f"{toolchain}:{os.environ['PATH']}",
         # Another compiler would replace what the release build has compiled for the host.
         "CARGO_TARGET_DIR": TARGET / "aarch64",
+        "CARGO_BUILD_BUILD_DIR": TARGET / "aarch64",
         # Build scripts use the system's libclang, which conda-forge's linker does not find.
         "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER": "cc",
     }
-    sandbox.run([ROOT / "docker/release", "--target", "aarch64", sandbox.path], env=variables)
+    sandbox.run([ROOT / "docker/release", "--target", "aarch64", sandbox.path], env=variables, patience=None)
     [archive] = sandbox.path.glob("*.tar.gz")
     home = sandbox.directory("archive")
     sandbox.run(["tar", "--extract", "--file", archive, "--strip-components=1", "--directory", home])

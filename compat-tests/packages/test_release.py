@@ -1,7 +1,13 @@
-"""The files that docker/release makes. Each is unpacked into a root directory without other files, and serves there."""
+"""The files that docker/release makes. Each is unpacked into a root directory without other files, and serves there.
 
+RELEASE names a directory with such files. Without that the tests build them, which takes half an hour on two cores.
+"""
+
+import os
 import platform
 import re
+from hashlib import sha256
+from pathlib import Path
 
 import pytest
 
@@ -12,7 +18,7 @@ from packages.docker import POLL_INTERVAL, Docker
 from packages.installed import InstalledServer, assert_reads_its_write
 
 # These tests call cargo, and wait while another test's cargo locks the target directory.
-pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.timeout(9000)]
 
 
 @pytest.mark.xdist_group("cargo")
@@ -27,9 +33,14 @@ def test_links_with_gnu_ld(sandbox):
 
 class Release:
     def __init__(self, docker):
-        self.directory = docker.sandbox.directory("release")
-        self.image = docker.tag("release")
-        docker.run([ROOT / "docker/release", self.directory], env={"IMAGE": self.image, "CARGO_TARGET_DIR": TARGET})
+        if directory := os.environ.get("RELEASE"):
+            self.directory = Path(directory)
+            self.image = f"ferrokeeper:{self.file('*.deb').name.split('_')[1]}"
+        else:
+            self.directory = docker.sandbox.directory("release")
+            self.image = docker.tag("release")
+            variables = {"IMAGE": self.image, "CARGO_TARGET_DIR": TARGET}
+            docker.run([ROOT / "docker/release", self.directory], env=variables, patience=None)
 
     def file(self, pattern):
         [file] = self.directory.glob(pattern)
@@ -75,10 +86,13 @@ def assert_serves(sandbox, root, program, config):
 
 
 @pytest.mark.docker
+@pytest.mark.dist
+@pytest.mark.openssl
 @pytest.mark.xdist_group("docker")
 class TestRelease:
     def test_checksums(self, sandbox, release):
-        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 3
+        has_profile_data = platform.machine() == "x86_64"
+        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 3 + has_profile_data
         sandbox.run(["sha256sum", "--check", "SHA256SUMS"], cwd=release.directory)
 
     @pytest.mark.root
@@ -86,10 +100,21 @@ class TestRelease:
         unpack_archive(sandbox, release, root)
         version = sandbox.run(["chroot", root, "/bin/ferrokeeper", "--version"]).stdout.strip()
         if (ROOT / ".git").exists():
-            commit = sandbox.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT).stdout.strip()
-            assert re.search(rf" \({commit}.*, 20\d\d-\d\d-\d\d\)$", version)
+            [commit] = re.findall(r" \(([0-9a-f]+).*, 20\d\d-\d\d-\d\d\)$", version)
+            sandbox.run(["git", "diff", "--exit-code", "--stat", commit, "HEAD", "--", "src/*.rs"], cwd=ROOT)
         else:
             assert re.match(r"\S+ \d+\.\d+\.\d+", version)
+
+    def test_all_files_have_one_program_without_paths_of_this_machine(self, sandbox, docker, release):
+        root = sandbox.directory("root")
+        unpack_archive(sandbox, release, root)
+        sandbox.run(["dpkg-deb", "--extract", release.file("ferrokeeper_*.deb"), root])
+        sandbox.run(["cmp", root / "bin/ferrokeeper", root / "usr/bin/ferrokeeper"])
+        program = (root / "bin/ferrokeeper").read_bytes()
+        docker("load", "--quiet", "--input", release.file("ferrokeeper-*-image-*.tar.gz"))
+        options = ["--rm", "--network=none", "--entrypoint=sha256sum"]
+        assert docker("run", *options, release.image, "/usr/bin/ferrokeeper").split()[0] == sha256(program).hexdigest()
+        assert [path for path in (f"{ROOT}/src/", f"{TARGET}/", "/registry/src/") if path.encode() in program] == []
 
     @pytest.mark.root
     def test_archive_serves(self, sandbox, release, root):

@@ -3,6 +3,8 @@
 SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds.
 """
 
+import re
+
 import pytest
 
 from harness import cases
@@ -31,6 +33,7 @@ def cargo_test(run, subtests):
     def cargo_test(command, *arguments, **options):
         done = run("cargo", command, "--locked", "--no-fail-fast", *arguments, check=False, **options)
         cases.report(subtests, (case for case in cases.from_libtest(done.stdout) if case.outcome != "skipped"), done)
+        return done.stdout
 
     return cargo_test
 
@@ -68,22 +71,25 @@ def test_models(cargo_test):
 
 
 @cargo_lock
-def test_simulators(cargo_test):
+def test_simulators(cargo_test, record_property):
     """Thousands of seeds pass."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
-    cargo_test("sim-test", "--", "--skip=injected_", priority=10)
+    output = cargo_test("sim-test", "--", "--show-output", "--skip=injected_", priority=10)
+    for kind in ("protocol", "server"):
+        record_property(f"{kind}_seeds", sum(map(int, re.findall(rf"^(\d+) {kind} seeds$", output, re.M))))
 
 
 @cargo_lock
 @pytest.mark.release
-def test_fuzz(run):
-    run(ROOT / "compat-tests/fuzz/run", "check")
+def test_fuzz(run, record_property):
+    record_property("fuzz_targets", run(ROOT / "compat-tests/fuzz/run", "check").stdout.count("DONE"))
 
 
 @cargo_lock
 @pytest.mark.release
-def test_simulators_find_injected_bugs(cargo_test):
-    cargo_test("sim-test", "--", "injected_", priority=10)
+def test_simulators_find_injected_bugs(cargo_test, record_property):
+    output = cargo_test("sim-test", "--", "--show-output", "injected_", priority=10)
+    record_property("injected_bugs", len(set(re.findall(r"^(\w+): seed \d+$", output, re.M))))
 
 
 @pytest.mark.standard

@@ -46,7 +46,7 @@ class Round:
             self.nemesis.run(seconds, self.weights)
             self.wait_recovered()
             self.check_processes()
-            print(f"faults: {dict(self.nemesis.counts)}")
+            print(f"{self.nemesis.counts.total()} faults: {dict(self.nemesis.counts)}")
             self.workload.finish()
             print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
             self.check_excluded_reads()

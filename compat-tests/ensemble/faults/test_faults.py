@@ -12,6 +12,7 @@ FAULT_SECONDS   how long each round injects faults at least (default: 60); a rou
 """
 
 import os
+import re
 import shutil
 import sys
 
@@ -34,15 +35,19 @@ SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
 @mixes(extended=["ferrokeeper"], release=["java,ferrokeeper,ferrokeeper"])
 @pytest.mark.parametrize(("profile", "seconds"), [("all", SECONDS), ("zones", SECONDS / 3)], ids=["all", "zones"])
 @pytest.mark.parametrize("early_commits", ["false", "true"], ids=["default", "early"])
-def test_faults(sandbox, subtests, mix, profile, seconds, early_commits):
+def test_faults(sandbox, subtests, record_property, mix, profile, seconds, early_commits):
     kinds = mix.participants(3)
     for kind in set(kinds) - {"ferrokeeper"}:
         java.classpath(kind)  # The round cannot download anything.
     env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "TMPDIR": sandbox.path}
+    faults = 0
     for seed in range(SEED, SEED + ROUNDS):
         with subtests.test(f"seed {seed}"):
             directory = sandbox.directory(f"seed-{seed}")
             arguments = [directory, profile, early_commits, seed, seconds, *kinds]
             command = [sys.executable, "-m", "ensemble.faults.run_round", *arguments]
-            print(sandbox.run([*UNSHARE, *command], cwd=TESTS, env=env).stdout)
+            report = sandbox.run([*UNSHARE, *command], cwd=TESTS, env=env).stdout
+            print(report)
+            faults += int(re.search(r"^(\d+) faults: ", report, re.M)[1])
             shutil.rmtree(directory)
+    record_property("faults", faults)

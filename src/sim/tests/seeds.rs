@@ -1,5 +1,6 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
 //! The command is `cargo sim-test`. The tests whose names begin with `injected_` are in the release tier.
+//! The qualification of a release counts the seeds and bugs that these tests print.
 //!
 //! No test pins the seed that once found a bug, because a seed takes another course after any change of the server.
 //! Such a bug gets a scripted test, or becomes an injected bug.
@@ -66,6 +67,7 @@ fn servers_as_they_ship_lose_nothing() {
         "purge",
     ];
     widen_until_reached(&SEARCH, seeds, found, &branches, seeds / 100);
+    println!("{seeds} server seeds");
 }
 
 /// Runs the seeds from `next` on, until each of `branches` has been reached in `times` worlds.
@@ -141,6 +143,7 @@ fn protocol_passes_under_faults() {
         accidents += outcome.accidents;
     }
     assert!(accidents > seeds / 4, "{accidents} accidents");
+    println!("{seeds} protocol seeds");
 }
 
 #[test]
@@ -149,9 +152,11 @@ fn protocol_passes_with_reconfigs_under_faults() {
         operator: true,
         ..Options::default()
     };
-    for seed in 0..count("SIM_SEEDS", 4000) {
+    let seeds = count("SIM_SEEDS", 4000);
+    for seed in 0..seeds {
         assert_eq!(run(seed, options).violation, None, "seed {seed}");
     }
+    println!("{seeds} protocol seeds");
 }
 
 /// Each injected protocol bug must be detected within this many seeds. The rarest, `EarlyCommitsForgotten`, needs a
@@ -167,6 +172,7 @@ fn injected_protocol_bugs_are_detected() {
             ..Options::default()
         };
         let noticed = (0..SEEDS_MAX).find(|seed| run(*seed, options).violation.is_some());
-        assert!(noticed.is_some(), "{bug:?} goes unnoticed");
+        let seed = noticed.unwrap_or_else(|| panic!("{bug:?} goes unnoticed"));
+        println!("{bug:?}: seed {seed}");
     }
 }
