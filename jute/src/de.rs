@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, SeqAccess, Visitor};
 
 use crate::error::Error;
 use crate::text::decode_utf8;
@@ -66,7 +66,7 @@ impl<'de> Deserializer<'de> {
         Ok(bytes)
     }
 
-    /// Reads the element count of a vector or map. Any negative count means empty.
+    /// Reads the element count of a vector. Any negative count means empty.
     #[inline]
     fn count(&mut self) -> Result<usize, Error> {
         Ok(usize::try_from(self.int()?).unwrap_or(0))
@@ -187,15 +187,6 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     #[inline]
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let left = self.count()?;
-        visitor.visit_map(Elements {
-            deserializer: self,
-            left,
-        })
-    }
-
-    #[inline]
     fn deserialize_tuple<V: Visitor<'de>>(
         self,
         length: usize,
@@ -248,6 +239,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         deserialize_f32: "f32",
         deserialize_f64: "f64",
         deserialize_char: "char",
+        deserialize_map: "map",
     }
 }
 
@@ -278,16 +270,20 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
     }
 }
 
-/// The elements of a vector or the entries of a map. The count comes from the sender and is not trusted: elements are
-/// read one at a time.
+/// The elements of a vector. The count comes from the sender and is not trusted: elements are read one at a time.
 struct Elements<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
     left: usize,
 }
 
-impl<'de> Elements<'_, 'de> {
+impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
+    type Error = Error;
+
     #[inline]
-    fn next<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
         if self.left == 0 {
             return Ok(None);
         }
@@ -301,48 +297,8 @@ impl<'de> Elements<'_, 'de> {
     }
 
     #[inline]
-    fn reserve(&self) -> usize {
-        self.left
-            .min(self.deserializer.input.len())
-            .min(SIZE_HINT_MAX)
-    }
-}
-
-impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
-    type Error = Error;
-
-    #[inline]
-    fn next_element_seed<T: DeserializeSeed<'de>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, Error> {
-        self.next(seed)
-    }
-
-    #[inline]
     fn size_hint(&self) -> Option<usize> {
-        Some(self.reserve())
-    }
-}
-
-impl<'de> MapAccess<'de> for Elements<'_, 'de> {
-    type Error = Error;
-
-    #[inline]
-    fn next_key_seed<K: DeserializeSeed<'de>>(
-        &mut self,
-        seed: K,
-    ) -> Result<Option<K::Value>, Error> {
-        self.next(seed)
-    }
-
-    #[inline]
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        seed.deserialize(&mut *self.deserializer)
-    }
-
-    #[inline]
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.reserve())
+        let possible = self.left.min(self.deserializer.input.len());
+        Some(possible.min(SIZE_HINT_MAX))
     }
 }

@@ -10,7 +10,6 @@
 //! | ustring | [`Text`]; `&str` or `String` where null is an error |
 //! | buffer | [`Buffer`] |
 //! | vector | `Vec<T>` (null reads as empty), `Option<Vec<T>>` (null is kept) |
-//! | map | any map type, written in its own order |
 //! | record | a struct |
 //!
 //! A length from the sender never determines an allocation size: lengths are checked against the remaining input first,

@@ -86,7 +86,7 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = ser::Impossible<(), Error>;
-    type SerializeMap = Self;
+    type SerializeMap = ser::Impossible<(), Error>;
     type SerializeStruct = Self;
     type SerializeStructVariant = ser::Impossible<(), Error>;
 
@@ -166,12 +166,6 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
     }
 
     #[inline]
-    fn serialize_map(self, length: Option<usize>) -> Result<Self, Error> {
-        self.length(length.ok_or(Error::Unsupported("a map of unknown length"))?)?;
-        Ok(self)
-    }
-
-    #[inline]
     fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
         Ok(self)
     }
@@ -184,6 +178,10 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
     #[inline]
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
         Ok(self)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, Error> {
+        Err(Error::Unsupported("map"))
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, _: &'static str) -> Result<(), Error> {
@@ -268,26 +266,6 @@ impl<B: BufMut> ser::SerializeTupleStruct for &mut Serializer<'_, B> {
 
     #[inline]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut **self)
-    }
-
-    #[inline]
-    fn end(self) -> Result<(), Error> {
-        Ok(())
-    }
-}
-
-impl<B: BufMut> ser::SerializeMap for &mut Serializer<'_, B> {
-    type Ok = ();
-    type Error = Error;
-
-    #[inline]
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(&mut **self)
-    }
-
-    #[inline]
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         value.serialize(&mut **self)
     }
 

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeMap;
-
 use jute::{Buffer, Error, Text, Trailing};
 use serde::{Deserialize, Serialize};
 
@@ -190,18 +188,6 @@ fn a_trailing_field_may_be_missing() {
         assert_eq!(jute::from_slice::<Request>(bytes).unwrap(), request);
         assert_eq!(jute::to_vec(&request).unwrap(), bytes);
     }
-}
-
-#[test]
-fn maps_are_count_prefixed_pairs() {
-    let map = BTreeMap::from([(1, "a".to_owned()), (2, "b".to_owned())]);
-    let bytes = jute::to_vec(&map).unwrap();
-    assert_eq!(
-        bytes,
-        b"\0\0\0\x02\0\0\0\x01\0\0\0\x01a\0\0\0\x02\0\0\0\x01b"
-    );
-    let read: BTreeMap<i32, String> = jute::from_slice(&bytes).unwrap();
-    assert_eq!(read, map);
 }
 
 #[test]
