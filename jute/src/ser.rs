@@ -230,66 +230,27 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
     }
 }
 
-impl<B: BufMut> ser::SerializeSeq for &mut Serializer<'_, B> {
-    type Ok = ();
-    type Error = Error;
+/// Implements one of serde's traits for compound values. Jute writes the parts of each in order, without names.
+macro_rules! compound {
+    ($kind:ident, $method:ident $(, $name:ty)?) => {
+        impl<B: BufMut> ser::$kind for &mut Serializer<'_, B> {
+            type Ok = ();
+            type Error = Error;
 
-    #[inline]
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut **self)
-    }
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
+                value.serialize(&mut **self)
+            }
 
-    #[inline]
-    fn end(self) -> Result<(), Error> {
-        Ok(())
-    }
+            #[inline]
+            fn end(self) -> Result<(), Error> {
+                Ok(())
+            }
+        }
+    };
 }
 
-impl<B: BufMut> ser::SerializeTuple for &mut Serializer<'_, B> {
-    type Ok = ();
-    type Error = Error;
-
-    #[inline]
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut **self)
-    }
-
-    #[inline]
-    fn end(self) -> Result<(), Error> {
-        Ok(())
-    }
-}
-
-impl<B: BufMut> ser::SerializeTupleStruct for &mut Serializer<'_, B> {
-    type Ok = ();
-    type Error = Error;
-
-    #[inline]
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut **self)
-    }
-
-    #[inline]
-    fn end(self) -> Result<(), Error> {
-        Ok(())
-    }
-}
-
-impl<B: BufMut> ser::SerializeStruct for &mut Serializer<'_, B> {
-    type Ok = ();
-    type Error = Error;
-
-    #[inline]
-    fn serialize_field<T: Serialize + ?Sized>(
-        &mut self,
-        _: &'static str,
-        value: &T,
-    ) -> Result<(), Error> {
-        value.serialize(&mut **self)
-    }
-
-    #[inline]
-    fn end(self) -> Result<(), Error> {
-        Ok(())
-    }
-}
+compound!(SerializeSeq, serialize_element);
+compound!(SerializeTuple, serialize_element);
+compound!(SerializeTupleStruct, serialize_field);
+compound!(SerializeStruct, serialize_field, &'static str);
