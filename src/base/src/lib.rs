@@ -11,6 +11,7 @@ pub mod java_text;
 pub mod locks;
 pub mod memory;
 mod named_enum;
+pub mod proc_file;
 pub mod threads;
 pub mod time;
 pub mod time_slice;

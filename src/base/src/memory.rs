@@ -252,9 +252,7 @@ pub fn available_bytes() -> Option<u64> {
 }
 
 fn machine_bytes(meminfo: &str) -> Option<u64> {
-    let mut lines = meminfo.lines();
-    let total = lines.find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kilobytes: u64 = total.split_ascii_whitespace().next()?.parse().ok()?;
+    let kilobytes = crate::proc_file::number_in(meminfo, "MemTotal:", 0)?;
     kilobytes.checked_mul(1024)
 }
 

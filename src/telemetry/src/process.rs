@@ -17,7 +17,7 @@ pub fn open_file_descriptors() -> i64 {
 
 /// The file descriptor limit, or -1 if unknown.
 pub fn max_file_descriptors() -> i64 {
-    number_after("/proc/self/limits", "Max open files").map_or(-1, |max| max as i64)
+    base::proc_file::number("/proc/self/limits", "Max open files", 0).map_or(-1, |max| max as i64)
 }
 
 /// The lines of `envi`, in Java's order. Not cached, because they are seldom needed.
@@ -78,14 +78,7 @@ pub fn host_name() -> String {
 }
 
 fn kilobytes(file: &str, key: &str) -> u64 {
-    number_after(file, key).unwrap_or(0)
-}
-
-/// The first number in the line of `file` that begins with `key`.
-fn number_after(file: &str, key: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-    line.split_whitespace().next()?.parse().ok()
+    base::proc_file::number(file, key, 0).unwrap_or(0)
 }
 
 /// Resource usage of this process, as reported by the kernel.
@@ -112,7 +105,7 @@ impl Usage {
             .collect();
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
         let ticks = ticks_per_second();
-        let booted = number_after("/proc/stat", "btime ").unwrap_or(0) as f64;
+        let booted = base::proc_file::number("/proc/stat", "btime ", 0).unwrap_or(0) as f64;
         Usage {
             cpu_seconds: (field(14) + field(15)) as f64 / ticks,
             start_unix_s: booted + field(22) as f64 / ticks,

@@ -40,8 +40,6 @@ pub(crate) fn limit_memory(mib: Option<u32>) -> io::Result<()> {
 
 /// Reads a size from a file in /proc.
 fn mib_in(file: &str, key: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let (_, rest) = text.split_once(key)?;
-    let kib: u64 = rest.split_whitespace().next()?.parse().ok()?;
+    let kib = base::proc_file::number(file, key, 0)?;
     Some(kib >> 10)
 }

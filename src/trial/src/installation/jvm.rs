@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use base::proc_file;
 use tools::java_command_line::CommandLine;
 
 #[derive(Default)]
@@ -19,13 +20,13 @@ pub(super) fn find(config: &Path) -> Option<Jvm> {
     let config = config.canonicalize().ok()?;
     let owner = data_owner(&config);
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
-        number_in(&process.path().join("status"), "Uid:", 0)
+        proc_file::number(process.path().join("status"), "Uid:", 0)
             .filter(|user| *user == 0 || Some(*user) == owner)?;
         let line = server_command_line(&process.path())?;
         let file = process.path().join("cwd").join(line.arguments.first()?);
         (file.canonicalize().ok()? == config).then(|| Jvm {
             flags: line.flags,
-            descriptors_max: number_in(&process.path().join("limits"), "Max open files", 1),
+            descriptors_max: proc_file::number(process.path().join("limits"), "Max open files", 1),
         })
     })
 }
@@ -35,13 +36,6 @@ fn data_owner(config: &Path) -> Option<u64> {
     let data_dir = entries.iter().rfind(|entry| entry.key == "dataDir")?;
     let files = Path::new(&data_dir.value).join("version-2");
     Some(files.metadata().ok()?.uid().into())
-}
-
-/// Reads a cell of a table in `/proc`.
-fn number_in(file: &Path, row: &str, column: usize) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let cells = text.lines().find_map(|line| line.strip_prefix(row))?;
-    cells.split_whitespace().nth(column)?.parse().ok()
 }
 
 fn server_command_line(process: &Path) -> Option<CommandLine> {
