@@ -38,7 +38,7 @@ pub fn is_quorum(membership: &Membership, agrees: &dyn Fn(ServerId) -> bool) -> 
 
 impl Quorum {
     pub fn new(membership: &Membership) -> Quorum {
-        let voters: Vec<ServerId> = membership.voters().map(|voter| voter.id).collect();
+        let voters: Vec<ServerId> = membership.voter_ids().collect();
         let groups = if membership.is_hierarchical() {
             Groups::Weighted(groups(membership))
         } else {

@@ -108,7 +108,7 @@ fn requester(ctx: &WriteContext<'_>) -> String {
 
 fn log_proposal(members: &Members, next: &Membership, requester: &str) {
     let last = members.last_seen();
-    let voters = |of: &Membership| ServerId::list(of.voters().map(|voter| voter.id));
+    let voters = |of: &Membership| ServerId::list(of.voter_ids());
     tracing::info!(
         "reconfig by {requester} {}. Version {:x} has the voters {}, and version {:x} is proposed with the voters {}",
         change::describe(last, next),
@@ -117,7 +117,7 @@ fn log_proposal(members: &Members, next: &Membership, requester: &str) {
         next.version,
         voters(next),
     );
-    let new_voters = next.voters().map(|voter| voter.id);
+    let new_voters = next.voter_ids();
     let absent = ServerId::list(
         new_voters.filter(|id| !last.servers.contains_key(id) && !members.is_synced(*id)),
     );

@@ -44,6 +44,10 @@ impl Membership {
             .filter(|server| server.role == Role::Participant)
     }
 
+    pub fn voter_ids(&self) -> impl Iterator<Item = ServerId> {
+        self.voters().map(|voter| voter.id)
+    }
+
     pub fn observers(&self) -> impl Iterator<Item = &ServerLine> {
         self.servers
             .values()
@@ -257,7 +261,7 @@ impl Membership {
                 return Err(MembershipError::SeveralGroups(*id));
             }
         }
-        let mut voters = self.voters().map(|voter| voter.id);
+        let mut voters = self.voter_ids();
         match voters.find(|id| self.is_hierarchical() && !grouped.contains(id)) {
             Some(id) => Err(MembershipError::NoGroup(id)),
             None => Ok(()),

@@ -50,7 +50,7 @@ impl Links {
         if port.is_none() || !peer.is_observer() || masters.visits_leader {
             return Some(Destination::Leader(addresses(leader, None)));
         }
-        let voters = committed.voters().map(|voter| voter.id).collect();
+        let voters = committed.voter_ids().collect();
         let order = masters.next(&voters, random_below).iter();
         let followers = order.map(|id| addresses(&committed.servers[id], port));
         Some(Destination::Followers(followers.collect()))

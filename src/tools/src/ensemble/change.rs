@@ -274,7 +274,7 @@ pub(super) fn check_no_groups(membership: &Membership) -> Result<(), String> {
 /// The voters after a change, and how many of them may fail.
 pub(super) fn describe_voters(membership: &Membership) -> String {
     let count = membership.voters().count();
-    let ids = ServerId::list(membership.voters().map(|voter| voter.id));
+    let ids = ServerId::list(membership.voter_ids());
     let spare = count.saturating_sub(1) / 2;
     let advice = if count.is_multiple_of(2) {
         ". An odd number is better"
@@ -290,7 +290,7 @@ pub(super) fn result_json(id: ServerId, membership: &Membership) -> Value {
         .servers
         .get(&id)
         .map(|line| line.role.to_string());
-    let voters: Vec<_> = membership.voters().map(|voter| voter.id).collect();
+    let voters: Vec<_> = membership.voter_ids().collect();
     json!({
         "id": id,
         "role": role,

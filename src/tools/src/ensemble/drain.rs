@@ -120,7 +120,7 @@ fn check_spare(
     {
         return Ok(());
     }
-    let voters = membership.voters().map(|voter| voter.id);
+    let voters = membership.voter_ids();
     let missing = ServerId::list(voters.filter(|other| *other != id && !is_available(*other)));
     Err(if missing.is_empty() {
         format!(

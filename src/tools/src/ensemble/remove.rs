@@ -85,7 +85,7 @@ fn check(
     change::check_no_groups(current)?;
     let mut next = current.clone();
     next.servers.remove(&id);
-    let voters = || next.voters().map(|voter| voter.id);
+    let voters = || next.voter_ids();
     if voters().next().is_none() {
         bail!("server {id} is the only voter: add another one first");
     }

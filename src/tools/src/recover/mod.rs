@@ -201,7 +201,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         accepted_epoch: epochs.accepted().unwrap_or(Epoch::ZERO).max(current_epoch),
         current_epoch,
         last,
-        voters: config.membership.voters().map(|voter| voter.id).collect(),
+        voters: config.membership.voter_ids().collect(),
         record: epochs.record().clone(),
     };
     let others = server::members::ask_all(config, id).map_err(Error::failed)?;

@@ -163,7 +163,7 @@ impl Leader {
             return self.id;
         }
         let acked = |id: ServerId| self.acked(id).unwrap_or(Zxid::NONE);
-        let voters = config.voters().map(|voter| voter.id);
+        let voters = config.voter_ids();
         let others = voters.filter(|id| *id != self.id && acked(*id) >= at);
         others.max_by_key(|id| acked(*id)).unwrap_or(self.id)
     }
