@@ -36,7 +36,7 @@ impl Write {
         let ephemeral = i32::from(kind.ephemeral);
         let sequential = i32::from(kind.sequential);
         match kind.ttl {
-            // A `CreateTtlRequest` has one more field.
+            // The schema's `CreateTTLRequest` has one more field.
             Some(ttl) => Write::new(
                 OpCode::CREATE_TTL,
                 (request(5 + sequential), ttl.millis_i64()),

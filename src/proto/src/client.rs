@@ -173,18 +173,6 @@ pub struct CreateRequest<'a> {
     pub flags: i32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateTtlRequest<'a> {
-    #[serde(borrow)]
-    pub path: Text<'a>,
-    #[serde(borrow)]
-    pub data: Buffer<'a>,
-    #[serde(borrow)]
-    pub acl: Option<Vec<Acl<'a>>>,
-    pub flags: i32,
-    pub ttl: i64,
-}
-
 pub type CreateResponse<'a> = PathRecord<'a>;
 
 pub type DeleteRequest<'a> = VersionedPath<'a>;

@@ -13,8 +13,9 @@ pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
 /// Records that are in the schema, but have no type here: they are unused, or written field by field.
-const UNUSED: [&str; 17] = [
+const UNUSED: [&str; 18] = [
     "CreateTxnV0",
+    "CreateTTLRequest",
     "CreateTTLTxn",
     "CreateContainerTxn",
     "SetSASLRequest",

@@ -22,7 +22,6 @@ macro_rules! with_every_record {
             client::SetSaslResponse = "SetSASLResponse",
             client::WhoAmIResponse = "WhoAmIResponse",
             client::CreateRequest = "CreateRequest",
-            client::CreateTtlRequest = "CreateTTLRequest",
             client::CreateResponse = "CreateResponse",
             client::DeleteRequest = "DeleteRequest",
             client::DeleteContainerRequest = "DeleteContainerRequest",
