@@ -216,7 +216,6 @@ fn explain(error: ServerError) -> u8 {
         ServerError::Admin(server::OpenError::Admin { .. }) => {
             ("Unable to start AdminServer", ADMIN_SERVER)
         }
-        ServerError::Refused(_) => ("Unable to access datadir", UNEXPECTED),
         _ => ("Unexpected exception", UNEXPECTED),
     };
     report_fatal(what, &format!("{error}{}", error.advice()));

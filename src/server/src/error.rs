@@ -1,4 +1,4 @@
-//! Why a server cannot start, or a tool cannot do its work.
+//! Why a server cannot start.
 
 use std::net::SocketAddr;
 
@@ -11,9 +11,6 @@ pub enum ServerError {
     Storage(#[from] StorageError),
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// A tool cannot perform the requested operation.
-    #[error("{0}")]
-    Refused(String),
     #[error("cannot listen on {address}: {error}")]
     Listen {
         address: SocketAddr,
