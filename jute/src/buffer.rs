@@ -14,11 +14,6 @@ impl<'a> Buffer<'a> {
     pub const NULL: Buffer<'static> = Buffer(None);
 
     #[inline]
-    pub fn is_null(&self) -> bool {
-        self.0.is_none()
-    }
-
-    #[inline]
     pub fn as_bytes(&self) -> Option<&[u8]> {
         self.0.as_deref()
     }
