@@ -226,12 +226,6 @@ pub struct GetDataResponse<'a> {
 
 pub type GetChildrenRequest<'a> = WatchedPath<'a>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetChildrenResponse<'a> {
-    #[serde(borrow)]
-    pub children: Vec<Text<'a>>,
-}
-
 pub type GetChildren2Request<'a> = WatchedPath<'a>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
 /// Records that are in the schema, but have no type here: they are unused, or written field by field.
-const UNUSED: [&str; 18] = [
+const UNUSED: [&str; 19] = [
     "CreateTxnV0",
     "CreateTTLRequest",
     "CreateTTLTxn",
@@ -24,6 +24,7 @@ const UNUSED: [&str; 18] = [
     "SetACLResponse",
     "SyncResponse",
     "ExistsResponse",
+    "GetChildrenResponse",
     "GetEphemeralsResponse",
     "GetAllChildrenNumberResponse",
     "GetMaxChildrenRequest",

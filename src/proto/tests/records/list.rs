@@ -34,7 +34,6 @@ macro_rules! with_every_record {
             client::GetDataRequest = "GetDataRequest",
             client::GetDataResponse = "GetDataResponse",
             client::GetChildrenRequest = "GetChildrenRequest",
-            client::GetChildrenResponse = "GetChildrenResponse",
             client::GetChildren2Request = "GetChildren2Request",
             client::GetChildren2Response = "GetChildren2Response",
             client::GetAclRequest = "GetACLRequest",
