@@ -204,54 +204,8 @@ injected_bugs! {
     }
 }
 
-impl InjectedBug {
-    /// Whether only tests with reconfigurations detect this bug.
-    pub fn needs_reconfig(self) -> bool {
-        use InjectedBug::{
-            MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
-        };
-        matches!(
-            self,
-            MembersByOldQuorum | MembersByNewQuorum | MembersForgotten | OverlapByNewQuorum
-        )
-    }
-
-    /// Looks up a bug by name, among those that the simulators detect.
-    pub fn named(name: &str) -> Option<InjectedBug> {
-        let mut all = InjectedBug::OF_PROTOCOL
-            .iter()
-            .chain(InjectedBug::OF_SERVERS);
-        all.find(|bug| format!("{bug:?}") == name).copied()
-    }
-}
-
 #[cfg(any(test, feature = "testing"))]
-mod switch {
-    use std::cell::Cell;
-
-    use super::InjectedBug;
-
-    thread_local! {
-        static ENABLED: Cell<Option<InjectedBug>> = const { Cell::new(None) };
-    }
-
-    /// Injects this bug, or none, into the servers on this thread.
-    pub fn inject(bug: Option<InjectedBug>) {
-        ENABLED.set(bug);
-    }
-
-    /// The bug that is injected on this thread.
-    pub fn injected() -> Option<InjectedBug> {
-        ENABLED.get()
-    }
-
-    pub fn is_enabled(bug: InjectedBug) -> bool {
-        ENABLED.get() == Some(bug)
-    }
-}
-
-#[cfg(any(test, feature = "testing"))]
-pub use switch::{inject, injected, is_enabled};
+pub use crate::testing::bug_switch::{inject, injected, is_enabled};
 
 #[cfg(not(any(test, feature = "testing")))]
 #[inline]
