@@ -1,4 +1,4 @@
-//! The files of stopped servers, for tests.
+//! The files of stopped servers, and memberships, for tests.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,6 +9,7 @@ use base::ids::Zxid;
 use config::{Config, SystemProperties};
 use datatree::ops::{self, Unwatched};
 use datatree::tree::Tree;
+use proto::membership::Membership;
 use storage::{Storage, group};
 
 pub(crate) type Txns = [(Zxid, Vec<u8>)];
@@ -62,4 +63,10 @@ pub(crate) fn renumbered(txn: &[u8], zxid: Zxid) -> (Zxid, Vec<u8>) {
         zxid,
         [&txn[..12], &zxid.0.to_be_bytes(), &txn[20..]].concat(),
     )
+}
+
+/// Voters with the ids from 1 to `count`, on the hosts `zk1` and so on.
+pub(crate) fn voters(count: i64) -> Membership {
+    let lines = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888\n"));
+    lines.collect::<String>().parse().expect("valid lines")
 }

@@ -314,8 +314,8 @@ fn is_unsafe_to_promote(version: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::change::voters;
     use super::*;
+    use crate::testing::voters;
 
     fn line(text: &str) -> ServerLine {
         server_line::parse(ServerId(4), text, true).unwrap()

@@ -303,10 +303,3 @@ pub(super) fn server_id(text: &str) -> Result<ServerId, &'static str> {
     let id = text.parse().ok().filter(|id| *id >= 0).map(ServerId);
     id.ok_or("an id is the number in myid, as `ferrokeeper ensemble` shows it")
 }
-
-/// Voters with the ids from 1 to `count`, on the hosts `zk1` and so on.
-#[cfg(test)]
-pub(super) fn voters(count: i64) -> Membership {
-    let lines = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888\n"));
-    lines.collect::<String>().parse().expect("valid lines")
-}

@@ -252,8 +252,8 @@ fn report(
 
 #[cfg(test)]
 mod tests {
-    use super::change::voters;
     use super::*;
+    use crate::testing::voters;
 
     #[test]
     fn member_that_the_quorum_needs_is_not_drained() {

@@ -147,8 +147,8 @@ impl Template {
 
 #[cfg(test)]
 mod tests {
-    use super::super::change::voters;
     use super::*;
+    use crate::testing::voters;
 
     fn template(zoo_cfg: &str) -> Template {
         let model = voters(1).servers[&ServerId(1)].clone();

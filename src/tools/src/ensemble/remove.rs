@@ -102,8 +102,8 @@ fn check(
 
 #[cfg(test)]
 mod tests {
-    use super::change::voters;
     use super::*;
+    use crate::testing::voters;
 
     #[test]
     fn removal_must_leave_a_serving_quorum() {
