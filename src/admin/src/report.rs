@@ -13,7 +13,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::time::Instant;
 
-use base::ids::{Epoch, ServerId, Zxid};
+use base::ids::{Epoch, ServerId, Zxid, parse_hex};
 use base::time::Millis;
 use proto::additions::identity::EnsembleId;
 use proto::four_letter::NOT_SERVING;
@@ -215,7 +215,7 @@ impl Report {
         let summary = Summary {
             version: value("Zookeeper version").map(str::to_owned),
             role: Some(Role::parse(value("Mode")?)?),
-            zxid: parse_zxid(value("Zxid")?)?,
+            zxid: Zxid(parse_hex(value("Zxid")?)?),
             nodes: number("Node count"),
             connections: number("Connections"),
             outstanding: number("Outstanding"),
@@ -270,17 +270,12 @@ impl From<Summary> for Report {
     }
 }
 
-fn parse_zxid(text: &str) -> Option<Zxid> {
-    let bits = u64::from_str_radix(text.trim_start_matches("0x"), 16).ok()?;
-    Some(Zxid(bits.cast_signed()))
-}
-
 fn text<S: Serializer>(value: &Option<impl Display>, out: S) -> Result<S::Ok, S::Error> {
     value.as_ref().map(ToString::to_string).serialize(out)
 }
 
 fn zxid<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Zxid>, D::Error> {
-    let zxid = parse_zxid(&String::deserialize(input)?).map(Some);
+    let zxid = parse_hex(&String::deserialize(input)?).map(Zxid).map(Some);
     zxid.ok_or_else(|| D::Error::custom("a zxid is hexadecimal, as 0x100000007"))
 }
 

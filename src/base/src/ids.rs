@@ -7,6 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::injected_bug::{InjectedBug, is_enabled};
 
+/// Parses the 64 bits of an id from hexadecimal, with or without `0x`.
+pub fn parse_hex(text: &str) -> Option<i64> {
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
+}
+
 /// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
 /// layout.
 #[derive(
@@ -155,9 +161,7 @@ impl SessionId {
     /// Parses a session id as hexadecimal, with or without `0x`, or else as decimal. Kazoo and Java's AdminServer show
     /// decimal ids, which are negative or too long to be taken for hexadecimal.
     pub fn parse(text: &str) -> Option<SessionId> {
-        let hex = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16);
-        let id = hex.map(|bits| bits as i64).or_else(|_| text.parse());
-        id.ok().map(SessionId)
+        parse_hex(text).or_else(|| text.parse().ok()).map(SessionId)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use base::ids::{SessionId, Zxid};
+use base::ids::{SessionId, Zxid, parse_hex};
 use client::path::{self, PathError};
 use client::tls::Properties;
 use config::{Config, SystemProperties};
@@ -21,13 +21,8 @@ impl Environment<'_> {
     }
 }
 
-pub(crate) fn hex(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
-    u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
-}
-
 pub(crate) fn zxid(text: &str) -> Result<Zxid, String> {
-    hex(text)
+    parse_hex(text)
         .map(Zxid)
         .ok_or_else(|| "a zxid is hexadecimal, as 0x100000007".to_owned())
 }

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use base::ids::{SessionId, Zxid};
+use base::ids::{SessionId, Zxid, parse_hex};
 use base::time::WallTime;
 use clap::Args;
 use config::Config;
@@ -301,7 +301,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
 
 /// The first zxid of the log file that follows `path`.
 fn next_log(dir: &Path, path: &Path) -> Option<Zxid> {
-    let first_zxid = |name: &str| arguments::hex(name.rsplit_once("/log.")?.1).map(Zxid);
+    let first_zxid = |name: &str| parse_hex(name.rsplit_once("/log.")?.1).map(Zxid);
     let own = first_zxid(&path.to_string_lossy())?;
     let names = java::files(dir);
     names

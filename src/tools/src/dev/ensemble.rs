@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use admin::report::{Report, Role};
-use base::ids::{Epoch, SessionId};
+use base::ids::{Epoch, SessionId, parse_hex};
 use nix::sys::signal::Signal;
 use proto::four_letter::Command;
 
@@ -13,7 +13,6 @@ use super::directory::Directory;
 use super::member::{LOG_FILE, Member, POLL_INTERVAL};
 use super::narration::{Baseline, narrate};
 use super::proxy::{MEMBER_IP, Proxy};
-use crate::arguments;
 use crate::error::{Error, Result, bail, in_file};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -148,7 +147,7 @@ impl Ensemble {
             }
         }
         let words = dumps.split([' ', '\t', '\n', ':']);
-        let ids = words.filter_map(|word| arguments::hex(word.strip_prefix("0x")?));
+        let ids = words.filter_map(|word| parse_hex(word.strip_prefix("0x")?));
         Ok(ids.map(SessionId).collect())
     }
 
