@@ -9,10 +9,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use base::ids::Zxid;
+use base::ids::{SessionId, Zxid};
 use base::locks::{Mutex, Rank};
 use connection::client::Client;
 use datatree::access::{NEEDS_SUPER_USER, User};
+use datatree::ops::create;
 use datatree::tree::acl;
 use jute::Buffer;
 use pipeline::AdminRequest;
@@ -250,17 +251,6 @@ impl Download {
     }
 }
 
-/// What the records of all kinds of create begin with.
-#[derive(Deserialize)]
-struct Created<'a> {
-    #[serde(borrow)]
-    _path: jute::Text<'a>,
-    #[serde(borrow)]
-    _data: Buffer<'a>,
-    #[serde(borrow)]
-    acl: Option<Vec<proto::Acl<'a>>>,
-}
-
 /// The log also has znodes that were gone before this process loaded the tree.
 fn sees_txn(reader: User<'_>, mut txn: &[u8]) -> Result<bool, jute::Error> {
     let header: TxnHeader = jute::read(&mut txn)?;
@@ -278,7 +268,7 @@ fn sees_txn(reader: User<'_>, mut txn: &[u8]) -> Result<bool, jute::Error> {
 fn sees_record(reader: User<'_>, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
     let list = match op {
         OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
-            jute::read::<Created<'_>>(&mut record)?.acl
+            create::read(op, SessionId::NONE, &mut record)?.acl
         }
         OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
         _ => return Ok(true),

@@ -163,7 +163,7 @@ fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
 pub struct AnyCreateTxn<'a> {
     pub path: Text<'a>,
     pub data: Buffer<'a>,
-    acl: Option<Vec<Acl<'a>>>,
+    pub acl: Option<Vec<Acl<'a>>>,
     pub kind: Kind,
     parent_cversion: i32,
 }
