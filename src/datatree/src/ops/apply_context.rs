@@ -90,7 +90,7 @@ impl<O: ChangeListener> Apply<'_, O> {
         if !self.listener.is_watching() {
             return;
         }
-        let parent = path::split(path).map_or("", |(parent, _)| parent);
+        let parent = path::parent_of(path);
         let Some(parent_node) = self.tree.get(parent) else {
             return;
         };
@@ -149,7 +149,7 @@ impl<O: ChangeListener> Apply<'_, O> {
         let acl = self.tree.acl(self.tree.node(id)).clone();
         self.tree.delete(id, self.zxid);
         quota::deleted(self.tree, path, data_len);
-        let parent = path::split(path).map_or("", |(parent, _)| parent);
+        let parent = path::parent_of(path);
         if let Some(parent_node) = self.tree.get(parent) {
             let change = Change::Deleted {
                 path,

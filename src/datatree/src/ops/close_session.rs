@@ -11,7 +11,7 @@ use super::apply_context::{Applied, Apply};
 use super::outstanding::Effect;
 use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, put};
-use crate::tree::path;
+use crate::tree::path::parent_of;
 
 /// Size of the length prefix of a string or list.
 const LENGTH_BYTES: usize = 4;
@@ -68,10 +68,6 @@ fn one_of_each_parent_first(paths: Vec<String>) -> Vec<String> {
     let (mut first, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_first);
     first.extend(others);
     first
-}
-
-fn parent_of(path: &str) -> &str {
-    path::split(path).map_or("", |(parent, _)| parent)
 }
 
 pub(super) fn apply<'a>(

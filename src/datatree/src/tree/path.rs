@@ -75,6 +75,11 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((&path[..at], &path[at + 1..]))
 }
 
+/// The parent as [`split`] returns it, or "" if there is no slash.
+pub(crate) fn parent_of(path: &str) -> &str {
+    split(path).map_or("", |(parent, _)| parent)
+}
+
 /// Whether `path` is `parent`, a slash and `name`.
 #[inline]
 pub(super) fn is_joined(path: &[u8], parent: &str, name: &str) -> bool {
