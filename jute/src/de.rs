@@ -263,11 +263,6 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
         self.left -= 1;
         seed.deserialize(&mut *self.deserializer).map(Some)
     }
-
-    #[inline]
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.left)
-    }
 }
 
 /// The elements of a vector. The count comes from the sender and is not trusted: elements are read one at a time.
