@@ -7,7 +7,6 @@ use std::time::Duration;
 use base::ids::{SessionId, Zxid};
 use base::time::AsMillis;
 use bytes::{Bytes, BytesMut};
-use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use net::peer_stream::PeerStream;
 use net::within;
@@ -17,7 +16,7 @@ use proto::four_letter::Command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::codec::{Decoder, Encoder};
+use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
 
 use crate::four_letter;
 use crate::tls::ClientTls;
@@ -57,7 +56,7 @@ pub(super) struct Connection {
     /// The host as the connect string names it, and the address that was reached.
     pub server: (String, IpAddr),
     stream: PeerStream,
-    codec: FrameCodec,
+    codec: LengthDelimitedCodec,
     input: BytesMut,
     /// When bytes were last received.
     last_received: Instant,
@@ -90,7 +89,9 @@ impl Connection {
         let mut connection = Connection {
             server: (host.to_owned(), address.ip()),
             stream: open(address, host, tls).await?,
-            codec: FrameCodec::new(FRAME_BYTES_MAX),
+            codec: LengthDelimitedCodec::builder()
+                .max_frame_length(FRAME_BYTES_MAX)
+                .new_codec(),
             input: BytesMut::new(),
             last_received: Instant::now(),
             read_timeout: identity.timeout,
@@ -121,7 +122,7 @@ impl Connection {
     pub(super) async fn frame(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(frame) = self.codec.decode(&mut self.input)? {
-                return Ok(frame);
+                return Ok(frame.freeze());
             }
             self.read().await?;
         }
@@ -153,7 +154,8 @@ impl Connection {
     /// Keeps reading while the send buffer is full, to detect whether the server is alive.
     async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
-        self.codec.encode(packet, &mut out)?;
+        self.codec
+            .encode(Bytes::copy_from_slice(packet), &mut out)?;
         let mut writer = self.stream.clone();
         let mut written = std::pin::pin!(writer.write_all(&out));
         loop {
