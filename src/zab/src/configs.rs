@@ -141,7 +141,7 @@ impl Configs {
     fn announce(&self, out: &mut Vec<Output>) {
         out.push(Output::Configure {
             committed: self.committed().clone(),
-            last_seen: self.newer().cloned(),
+            last_seen: self.newer().cloned().map(Box::new),
         });
     }
 }

@@ -279,7 +279,7 @@ pub enum Output {
     /// `/zookeeper/config` holds the text of the committed configuration, with its version as the mzxid.
     Configure {
         committed: Membership,
-        last_seen: Option<Membership>,
+        last_seen: Option<Box<Membership>>,
     },
     /// Leader: the followers that have this leader's initial history. A new configuration may only be proposed if they
     /// and this server form a quorum of it.
@@ -303,6 +303,9 @@ pub enum Output {
     /// Stop the server, because continuing is unsafe.
     Stop(String),
 }
+
+// Each write makes several outputs. Moving a larger one is a call of `memmove`.
+const _: () = assert!(size_of::<Output>() <= 128);
 
 /// The form in which a leader sends committed transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

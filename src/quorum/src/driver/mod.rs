@@ -253,7 +253,7 @@ impl QuorumPeer {
             Output::Configure {
                 committed,
                 last_seen,
-            } => self.configure(core, &committed, last_seen.as_ref()),
+            } => self.configure(core, &committed, last_seen.as_deref()),
             Output::Synced(servers) => self
                 .replica
                 .change_members(&|members| members.set_synced(servers.clone())),

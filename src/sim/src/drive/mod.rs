@@ -198,7 +198,7 @@ impl World {
                     Output::Configure {
                         committed,
                         last_seen,
-                    } => configured(node, committed, last_seen.as_ref()),
+                    } => configured(node, committed, last_seen.as_deref()),
                     output => format!("server {node} => {}", brief(output)),
                 });
                 if self.accidents > 0 {
