@@ -58,8 +58,7 @@ def summary(passed, missing):
         "**This qualification is incomplete.**" if missing else "**The qualification has passed.**",
         f"The program is `{build['version']}`, built on {build['date']} with Rust {build['rustc']} and tested on",
         f"{build['machine']}. Its SHA-256 begins with `{build['sha256']['ferrokeeper'][:16]}`.",
-        "A second build in another directory",
-        "had the same bytes." if "reproduce" in passed else "has not confirmed that yet.",
+        "A build in another directory had the same bytes." if "reproduce" in passed else "It is not reproduced yet.",
     ]
     for outcome in passed.values():
         if version := outcome.properties.get("previous_version"):

@@ -1,4 +1,4 @@
-"""Qualifies a release. Without a PART, runs all that has not passed yet, in this order:
+"""Qualifies a release. Without a PART, runs all that has not passed yet, with the soak beside the tests:
 
   build       docker/release, with the training
   standard    these three run a tier on the program from the archive, and take arguments of pytest
@@ -24,6 +24,7 @@ import sys
 import tarfile
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import needs
@@ -37,7 +38,10 @@ SOAK_HOURS_MIN = 2
 # What the release is made of. A test or a page may be corrected between two parts.
 SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "docker", ":!*.md", ":!src/handbook/pictures")
 # These would make a test check less, or another server.
-OVERRIDES = ("SERVER", "SUITE_ARGS", "PYTEST_ADDOPTS", "ZK_VERSION", "JVMFLAGS")
+OVERRIDES = re.compile(
+    "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
+    "|(SIM|FAULT|CRASH|DIFFERENTIAL|MALFORMED|OUTAGE)_.*"
+)
 
 
 class Refusal(Exception):
@@ -174,21 +178,30 @@ class Qualification:
         else:
             getattr(self, part)(*arguments)
 
+    def run_all(self):
+        self.run("build")
+        with ThreadPoolExecutor() as pool:
+            soak = pool.submit(self.run, "soak")
+            for part in (*TIERS, "reproduce"):
+                self.run(part)
+            soak.result()
+        self.publish()
+
 
 def check_conditions(journal, retries):
     if output("git", "status", "--porcelain", "--untracked-files=no"):
         raise Refusal("the tree has changes: commit them first")
-    if overrides := [name for name in OVERRIDES if os.environ.get(name)]:
+    if overrides := [name for name in os.environ if OVERRIDES.fullmatch(name)]:
         raise Refusal(f"unset {', '.join(overrides)}")
     if (failed := journal.ever_failed() - journal.passed().keys() - {"build"}) and not retries:
         raise Refusal(f"{min(failed)} has failed. Find the cause, and then pass --retry")
 
 
 def main():
-    parts = ("build", *TIERS, "reproduce", "soak", "publish")
+    parts = ("build", *TIERS, "reproduce", "soak", "publish", "page")
     parser = argparse.ArgumentParser("qualify", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--retry", action="store_true", help="continue after a failure, which the evidence then lists")
-    parser.add_argument("part", metavar="PART", nargs="?", choices=(*parts, "page"))
+    parser.add_argument("part", metavar="PART", nargs="?", choices=parts)
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     options = parser.parse_args()
     # The wrapper has set this for our own imports, and the suites of clients have modules of the same names.
@@ -197,8 +210,10 @@ def main():
     try:
         if options.part != "page":
             check_conditions(qualification.journal, options.retry)
-        for part in [options.part] if options.part else parts:
-            qualification.run(part, *options.arguments)
+        if options.part:
+            qualification.run(options.part, *options.arguments)
+        else:
+            qualification.run_all()
     except Refusal as refusal:
         sys.exit(f"qualify: no release: {refusal}")
 

@@ -17,8 +17,8 @@
 //! The feature `core-only` leaves out transactions, backups, checkpoints, repair and other utilities. If a program uses
 //! one of them, the linker names the missing function.
 //!
-//! If this crate's `opt-level` is 3, all of RocksDB is optimised. Otherwise only the code is that runs for every write, and
-//! for every key of a scan, flush or compaction: a third of the sources. Point lookups are then slow.
+//! If this crate's `opt-level` is 3, all of RocksDB is optimised. Otherwise only a third of the sources is: the code that
+//! runs for every write, and for every key of a scan, flush or compaction. Point lookups are then slow.
 //!
 //! Each of the two libraries is compiled once for a target directory, and shared by the profiles.
 //!
