@@ -293,6 +293,7 @@ impl<'a> Snapshots<'a> {
             let pause = || {
                 began.elapsed() < PACED_PURGE_MAX
                     && self.checkpointer.context.disk_space.warning().is_none()
+                    && self.files.spare_bytes() > self.files.tree_bytes()
                     && !self.stop.stops_within(PURGE_PAUSE)
             };
             self.purge(oldest_kept, log_generation, pause);

@@ -21,8 +21,9 @@ use crate::disk::budget::DiskBudget;
 use crate::disk::layout::{Layout, Locks};
 use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
+use crate::os::reclaim;
 use crate::quarantine::Reason;
-use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java, os};
+use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
 const SYNC_BYTES: u64 = 2 << 20;
@@ -149,17 +150,20 @@ impl Files {
         pause: impl Fn() -> bool,
     ) -> Result<(), StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
+        let obsolete =
+            java::obsolete(&config.data_dir, &config.data_log_dir, oldest_kept)?.concat();
+        let large = obsolete
+            .iter()
+            .filter_map(|path| Some((reclaim::open(path)?, path)));
+        let open = Vec::from_iter(large.take(reclaim::FILES_MAX));
         self.change(generation, |_| {
             log.forget(oldest_kept);
+            java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
             Ok(())
         })?;
-        for path in java::obsolete(&config.data_dir, &config.data_log_dir, oldest_kept)?.concat() {
-            let file = File::options().read(true).write(true).open(&path);
-            self.change(generation, |_| {
-                os::remove(&path).map_err(|e| StorageError::io("removing", &path, e))
-            })?;
+        for (file, path) in open {
             // After an error the blocks are freed all the same, but at once.
-            let _ = file.and_then(|file| os::reclaim::in_steps(file, &path, &pause));
+            let _ = reclaim::in_steps(file, path, &pause);
         }
         Ok(())
     }

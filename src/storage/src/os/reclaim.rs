@@ -2,31 +2,51 @@
 //!
 //! A file system that is mounted with `discard` tells the disk of all blocks that it frees, and the log's syncs wait
 //! meanwhile: about 50 ms for a file of 64 MiB. So a purge keeps a file open when it deletes the file, and then truncates
-//! the file a little at a time. A backup must never notice that, so a file that anybody else can still read is only closed.
+//! the file a little at a time. A backup must not notice that, so a file with another link or reader is only closed.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use base::atomic_file;
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 
+/// How many files of one purge are kept open. A usual purge has one snapshot and five logs.
+pub(crate) const FILES_MAX: usize = 8;
 const STEP_BYTES: u64 = 2 << 20;
 /// The crate `libc` lacks this command of `fcntl`.
 const F_SETSIG: libc::c_int = 10;
+
+/// Opens a file that is about to be deleted, if the file is large. Only ext4 and XFS qualify, because an overlay or a
+/// network file system may not know of all readers.
+pub(crate) fn open(path: &Path) -> Option<File> {
+    let kind = statfs(path).ok()?.filesystem_type();
+    if path.metadata().ok()?.len() <= STEP_BYTES
+        || ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind)
+    {
+        return None;
+    }
+    // Without this flag the call would wait for another process's lease.
+    File::options()
+        .write(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(path)
+        .ok()
+}
 
 /// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and returns `false` if the
 /// rest must be freed at once.
 pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
-    let mut len = metadata.len();
-    if len <= STEP_BYTES || metadata.nlink() > 0 || may_be_open_elsewhere(&file) || !pause() {
+    if metadata.nlink() > 0 || !pause() {
         return Ok(());
     }
     // A power failure must not bring back the name of a truncated file.
     atomic_file::sync_parent(path)?;
-    while len > 0 && pause() {
+    let mut len = metadata.len();
+    while len > 0 && pause() && is_only_open_here(&file) {
         len = len.saturating_sub(STEP_BYTES);
         file.set_len(len)?;
     }
@@ -35,13 +55,13 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
 
 /// Asks for a write lease, which Linux grants only if no other descriptor or mapping refers to the file. The lease ends
 /// when the file is closed.
-fn may_be_open_elsewhere(file: &File) -> bool {
+fn is_only_open_here(file: &File) -> bool {
     let fd = file.as_raw_fd();
     // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the default ends the process.
     // SAFETY: `fd` is open, and both commands take an integer.
     unsafe {
-        libc::fcntl(fd, F_SETSIG, libc::SIGURG) != 0
-            || libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) != 0
+        libc::fcntl(fd, F_SETSIG, libc::SIGURG) == 0
+            && libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) == 0
     }
 }
 
