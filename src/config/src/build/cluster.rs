@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::ids::ServerId;
 
-use crate::settings::{COUNT, INT, LONG, NATURAL, Reader};
+use crate::settings::{COUNT, INT, NATURAL, Reader};
 use crate::{Config, ConfigError, ElectionPort, Ensemble, Membership, Role};
 
 /// The key that the error about a missing server id names.
@@ -48,7 +48,7 @@ pub(super) fn ensemble(
         sync_limit_ticks,
         failure_timeout: r.positive_duration("election.failureTimeoutMs", 2000),
         early_commits: r.boolean("earlyCommits", false),
-        counter_end: u32::MAX - r.int("testingonly.initialZxid", 0, LONG, COUNT) as u32,
+        counter_end: u32::MAX - r.int("testingonly.initialZxid", 0, 0..=0xffff_fff0, COUNT) as u32,
         seamless_elections: r.boolean("election.seamless", true),
         connect_limit: tick * connect_ticks,
         role: role(server_id, membership, r),
