@@ -63,7 +63,7 @@ class JournalWriter:
             phases = [each for each in reports if not isinstance(each, pytest.SubtestReport)]
             outcome = Outcome(
                 name_of(report.nodeid),
-                passed=all(each.passed for each in reports),
+                passed=all(each.passed for each in reports) and any(each.when == "call" for each in phases),
                 seconds=round(sum(each.duration for each in phases), 2),
                 cases=len(reports) - len(phases) or 1,
                 properties=dict(report.user_properties),

@@ -32,7 +32,7 @@ class System:
         return self.root / name.lstrip("/")
 
     def run(self, *command, **options):
-        environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+        environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "FERROKEEPER": ""}
         return self.sandbox.run([*self.enter, *command], env=environment, **options)
 
     def output(self, *command):

@@ -30,13 +30,14 @@ from pathlib import Path
 from harness import needs
 from harness.journal import Journal, Outcome
 from harness.plugin import TIERS
-from harness.project import ROOT, TARGET, TESTS
+from harness.project import ROOT, TARGET, TESTS, lock
 from packages.docker import running_engine
 from qualification import evidence
 
 SOAK_HOURS_MIN = 2
-# What the release is made of. A test or a page may be corrected between two parts.
-SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "docker", ":!*.md", ":!src/handbook/pictures")
+# What the release is made of. A test may be corrected between two parts, and the generated pages may change.
+SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "bench/Cargo.toml", "docker")
+SOURCES += tuple(f":!src/handbook/{name}" for name in ("testing.md", "performance.md", "pictures"))
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
@@ -147,7 +148,7 @@ class Qualification:
         self.built()
         if float(hours) < SOAK_HOURS_MIN:
             raise Refusal(f"a release needs a soak of at least {SOAK_HOURS_MIN} hours")
-        with self.recorded("soak") as properties:
+        with lock("soak"), self.recorded("soak") as properties:
             run(TESTS / "soak", str(hours), self.directory, FERROKEEPER=self.program)
             properties |= json.loads((self.directory / "soak.json").read_text())
 
@@ -182,8 +183,12 @@ class Qualification:
         self.run("build")
         with ThreadPoolExecutor() as pool:
             soak = pool.submit(self.run, "soak")
-            for part in (*TIERS, "reproduce"):
-                self.run(part)
+            try:
+                for part in (*TIERS, "reproduce"):
+                    self.run(part)
+            except Refusal as refusal:
+                print(f"qualify: {refusal}. Waiting for the soak, whose result still counts")
+                raise
             soak.result()
         self.publish()
 
