@@ -16,6 +16,7 @@ import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
+import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryForever;
 import org.apache.zookeeper.AddWatchMode;
 import org.apache.zookeeper.CreateMode;
@@ -30,11 +31,13 @@ import org.apache.zookeeper.client.ConnectStringParser;
 import org.apache.zookeeper.client.HostProvider;
 import org.apache.zookeeper.client.StaticHostProvider;
 
-/** Writers and LeaderLatches that record what they experience. Takes commands from stdin: see applications.py. */
+/** Writers, latches and mutexes that record what they experience. Takes commands from stdin: see applications.py. */
 public class Applications {
     static final List<Writer> writers = new ArrayList<>();
-    /** The changes of all latches, in the order in which this process learned of them. */
+    /** The changes of all latches and mutexes, in the order in which this process learned of them. */
     static final List<String> leadership = new CopyOnWriteArrayList<>();
+    /** Each use of a mutex takes one permit, and a pause takes all. */
+    static final Semaphore mutexPermits = new Semaphore(Integer.MAX_VALUE, true);
     static volatile boolean isStopping;
 
     public static void main(String[] args) throws Exception {
@@ -63,6 +66,15 @@ public class Applications {
             case "latch":
                 startLatch(words[1], words[2], words[3], Integer.parseInt(words[4]));
                 break;
+            case "mutex":
+                startMutex(words[1], words[2], words[3], Integer.parseInt(words[4]));
+                break;
+            case "pause-mutexes":
+                mutexPermits.acquire(Integer.MAX_VALUE);
+                break;
+            case "resume-mutexes":
+                mutexPermits.release(Integer.MAX_VALUE);
+                break;
             case "start":
                 writers.forEach(Thread::start);
                 break;
@@ -88,24 +100,50 @@ public class Applications {
         return "null";
     }
 
-    static void startLatch(String name, String path, String servers, int sessionMs) throws Exception {
+    static CuratorFramework connectCurator(String servers, int sessionMs) throws Exception {
         CuratorFramework client = CuratorFrameworkFactory.builder()
             .connectString(servers).sessionTimeoutMs(sessionMs).connectionTimeoutMs(sessionMs)
             .retryPolicy(new RetryForever(100)).ensembleTracker(false).build();
         client.start();
         client.blockUntilConnected();
-        LeaderLatch latch = new LeaderLatch(client, path, name);
+        return client;
+    }
+
+    static void record(String path, String name, boolean holds) {
+        leadership.add(String.format("[\"%s\",\"%s\",%b]", path, name, holds));
+    }
+
+    static void startMutex(String name, String path, String servers, int sessionMs) throws Exception {
+        CuratorFramework client = connectCurator(servers, sessionMs);
+        InterProcessMutex mutex = new InterProcessMutex(client, path);
+        new Thread(() -> {
+            try {
+                while (true) {
+                    mutexPermits.acquire();
+                    mutex.acquire();
+                    record(path, name, true);
+                    Thread.sleep(50);
+                    // A write waits for a leader, so the mutex is held through elections.
+                    client.setData().forPath(path, name.getBytes());
+                    record(path, name, false);
+                    mutex.release();
+                    mutexPermits.release();
+                }
+            } catch (Exception e) {
+                throw new IllegalStateException(e);
+            }
+        }).start();
+    }
+
+    static void startLatch(String name, String path, String servers, int sessionMs) throws Exception {
+        LeaderLatch latch = new LeaderLatch(connectCurator(servers, sessionMs), path, name);
         latch.addListener(new LeaderLatchListener() {
             public void isLeader() {
-                record(true);
+                record(path, name, true);
             }
 
             public void notLeader() {
-                record(false);
-            }
-
-            void record(boolean isLeader) {
-                leadership.add(String.format("[\"%s\",\"%s\",%b]", path, name, isLeader));
+                record(path, name, false);
             }
         });
         latch.start();

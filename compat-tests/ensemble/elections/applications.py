@@ -1,5 +1,6 @@
-"""Drives Applications.java: writers with the stock Java client, and Curator's LeaderLatch. The benchmark does too."""
+"""Drives Applications.java: writers with the stock Java client, and Curator's locks. The benchmark does too."""
 
+import contextlib
 import json
 
 from ensemble.elections.audit import Writes, holders
@@ -32,6 +33,16 @@ class JavaApplications(JavaClient):
     def add_latch(self, name, path, members, session_ms):
         """Returns when the participant is in the latch's queue."""
         self.command("latch", name, path, connect_string(members), session_ms)
+
+    def add_mutex(self, name, path, members, session_ms):
+        """Takes an InterProcessMutex again and again. The recipe is exclusive only if the session never expires."""
+        self.command("mutex", name, path, connect_string(members), session_ms)
+
+    @contextlib.contextmanager
+    def mutexes_paused(self):
+        self.command("pause-mutexes")
+        yield
+        self.command("resume-mutexes")
 
     def start(self):
         self.command("start")
