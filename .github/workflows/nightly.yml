@@ -16,6 +16,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0 # The upgrade test builds the previous release.
       - uses: ./.github/actions/setup
       - run: compat-tests/run release
   explore:

@@ -30,10 +30,10 @@ def server_lines(config):
 
 
 class Scenario:
-    def __init__(self, sandbox, ensemble):
+    def __init__(self, sandbox, ensemble, profile=SCENARIO):
         self.ensemble = ensemble
         self.members = list(ensemble)  # the servers in the current configuration
-        self.workload = Workload(SCENARIO, ensemble.directory, SEED, self.ports, self.is_java_leader)
+        self.workload = Workload(profile, ensemble.directory, SEED, self.ports, self.is_java_leader)
         sandbox.on_close(self.workload.close)
         self.workload.start()
         self.progress(1)

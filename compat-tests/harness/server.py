@@ -50,12 +50,12 @@ def four_letter(address, word, patience=5):
     return b"".join(chunks).decode(errors="replace")
 
 
-def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None):
+def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None, binary=FERROKEEPER):
     """The command line of a server on the file `config`. Both implementations take -D options as `flags`."""
     if kind not in KINDS:
         raise ValueError(f"no such kind of server: {kind}; there are {', '.join(KINDS)}")
     if kind == "ferrokeeper":
-        return [FERROKEEPER, *flags, "server", str(config)]
+        return [binary, *flags, "server", str(config)]
     logging = java.logging_flag(Path(config).parent)
     classpath = classpath or java.classpath(kind)
     if jvm == java.TEST_JVM and kind != "debian" and classpath == java.classpath(kind):
@@ -138,6 +138,7 @@ class Server:
         self.disk_faults = self.directory / "disk-faults"
         self.kind, self.settings, self.flags, self.env = kind, dict(settings or {}), list(flags), dict(env or {})
         self.memory_mib, self.jvm, self.classpath, self.stand_in = memory_mib, jvm, classpath, stand_in
+        self.binary = FERROKEEPER  # A test may choose another release for the next start.
         self.port = port or free_port()
         self.admin_port = free_port() if admin else None
         self.process = None
@@ -230,7 +231,7 @@ class Server:
         classpath = self.classpath
         if self.kind != "ferrokeeper" and not classpath:
             classpath = java.classpath(self.kind, admin=self.admin_port is not None)
-        command = server_command(self.kind, self.config, self.flags, self.jvm, classpath)
+        command = server_command(self.kind, self.config, self.flags, self.jvm, classpath, self.binary)
         if self.stand_in and self.kind == "ferrokeeper":
             command = [self.stand_in, *self.flags, MAIN_CLASS, self.config]
         if self.disk_faults.exists():

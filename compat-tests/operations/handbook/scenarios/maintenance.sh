@@ -6,6 +6,7 @@ expect_voters 1 2 3
 cat zk{1,2,3}/pid > pids
 follow operations rolling-restart
 cat zk{1,2,3}/pid >> pids
+# These two only check the commands, and restart the same binary. ensemble/upgrade changes the version.
 follow operations upgrade
 cat zk{1,2,3}/pid >> pids
 follow operations downgrade

@@ -1,0 +1,60 @@
+"""Finds and builds the previous release. FERROKEEPER_PREVIOUS=PATH names a binary instead."""
+
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from harness.project import ROOT, cached
+
+# The baseline before the first release.
+BASELINE = "c847b411ffef6f115f0ae70ba3a05e23d949b41e"
+# The beginnings of the variables that describe the build under test, and must not reach another build.
+BUILD_VARIABLES = ("CARGO_BUILD_TARGET", "CARGO_PROFILE_", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS", "FERROKEEPER_")
+ALTERNATIVE = "or set FERROKEEPER_PREVIOUS to the binary of the previous release"
+
+
+class Release(NamedTuple):
+    binary: str
+    commit: str | None  # unknown for a given binary
+
+
+def previous_release():
+    if given := os.environ.get("FERROKEEPER_PREVIOUS"):
+        return Release(str((ROOT / given).resolve(strict=True)), None)
+    commit = previous_commit()
+    directory = cached("previous-release", commit, lambda directory: build(commit, directory))
+    return Release(str(directory / "ferrokeeper"), commit)
+
+
+def previous_commit():
+    if git("rev-parse", "--is-shallow-repository") == "true":
+        raise RuntimeError(f"the clone is shallow: run `git fetch --unshallow --tags`, {ALTERNATIVE}")
+    earlier = ("--list", "v*", "--merged", "HEAD", "--no-contains", "HEAD")
+    tags = git("-c", "versionsort.suffix=-", "tag", "--sort=-version:refname", *earlier).split()
+    return git("rev-parse", "--verify", f"{tags[0] if tags else BASELINE}^{{commit}}")
+
+
+def build(commit, directory):
+    """Builds with the quick profile, and keeps only the binary.
+
+    The build shares no directory with another. Cargo compares file times, and would take newer crates for these.
+    """
+    with tempfile.TemporaryDirectory(dir=directory) as source:
+        git("archive", f"--output={source}/source.tar", commit)
+        subprocess.run(["tar", "-xf", "source.tar"], cwd=source, check=True)
+        target = Path(source) / "target"
+        env = {name: value for name, value in os.environ.items() if not name.startswith(BUILD_VARIABLES)}
+        env |= {"CARGO_TARGET_DIR": target, "CARGO_BUILD_BUILD_DIR": target}
+        subprocess.run(
+            ["cargo", "build", "--release", "--locked", "-p", "ferrokeeper"], cwd=source, env=env, check=True
+        )
+        (target / "release/ferrokeeper").rename(directory / "ferrokeeper")
+
+
+def git(*arguments):
+    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True)
+    if done.returncode:
+        raise RuntimeError(f"git {' '.join(arguments)}: {done.stderr}Use a clone with the whole history, {ALTERNATIVE}")
+    return done.stdout.strip()

@@ -1,0 +1,77 @@
+"""A rolling upgrade from the previous release to the binary under test, and the rollback, on the same data directories.
+
+FERROKEEPER_PREVIOUS=PATH names the previous release's binary, which is otherwise built from the history.
+"""
+
+import filecmp
+import signal
+
+import pytest
+
+from ensemble.upgrade.packets import DATA_OFFSET, Kind, kind_of
+from ensemble.upgrade.previous import previous_release
+from ensemble.upgrade.rollout import Fallback, Rollout
+from harness.project import FERROKEEPER
+
+# The timeout includes the build of the previous release, beside other tests.
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.java,
+    pytest.mark.slow,
+    pytest.mark.timeout(5400),
+    pytest.mark.xdist_group("upgrade"),
+]
+
+
+@pytest.fixture(scope="module")
+def previous():
+    release = previous_release()
+    assert not filecmp.cmp(release.binary, FERROKEEPER, shallow=False), "the previous release is the binary under test"
+    return release
+
+
+def test_upgrade_and_rollback(sandbox, previous, record_property):
+    rollout = Rollout(sandbox, previous.binary)
+    rollout.roll(FERROKEEPER)
+    rollout.roll(previous.binary)
+    for name, count in rollout.finish().items():
+        record_property(name, count)
+    record_property("previous_commit", previous.commit or "")
+    record_property("previous_version", sandbox.run([previous.binary, "--version"]).stdout.strip())
+
+
+def invert_lease_flag(packet):
+    """Gives `is_mixed`, which follows two longs, the opposite meaning."""
+    if kind_of(packet) != Kind.LEASE:
+        return packet
+    changed = bytearray(packet)
+    changed[DATA_OFFSET + 16] ^= 1
+    return bytes(changed)
+
+
+def renumber_tree_check(packet):
+    kind, unused = kind_of(packet), 1999
+    return {Kind.TREECHECK: unused, unused: Kind.TREECHECK}.get(kind, kind).to_bytes(4) + packet[4:]
+
+
+@pytest.mark.parametrize(
+    ("change", "symptom"),
+    [
+        pytest.param(invert_lease_flag, "closes its connections", id="lease-field"),
+        pytest.param(renumber_tree_check, "sent no TREECHECK", id="treecheck-number"),
+    ],
+)
+def test_planted_change_of_a_packet_fails_the_upgrade(sandbox, previous, change, symptom):
+    rollout = Rollout(sandbox, previous.binary, change)
+    taps = rollout.taps.values()
+    with pytest.raises(Fallback, match=symptom):
+        rollout.roll(FERROKEEPER)
+    assert any(tap.changed_on_arrival for tap in taps)
+
+    # Among new members the same check passes, so no test of a single binary would find the change.
+    for member in (rollout.middle, rollout.last):
+        rollout.switch(member, FERROKEEPER, signal.SIGTERM, leader=rollout.first)
+    before = sum(tap.changed_on_wire for tap in taps)
+    rollout.check_additions()
+    assert sum(tap.changed_on_wire for tap in taps) > before
+    rollout.finish()
