@@ -145,7 +145,7 @@ class Workload:
         assert not stuck, f"{stuck} did not stop"
 
     def finish(self):
-        """Stops the clients, closes their sessions, checks all invariants, and prints statistics."""
+        """Stops the clients, closes their sessions, checks all invariants, and returns each checker's statistics."""
         self.stop()
         survivors = [client for client in self.clients if client.has_survived()]
         reader = Session(self.addresses, 60_000)
@@ -162,8 +162,10 @@ class Workload:
                 assert not reader.exists(client.ephemeral), f"the znode of {client.name} outlived its session"
         self.record_tree(reader)
         reader.close()
-        for checker in CHECKERS:
-            print(f"{checker.__name__.rpartition('.')[2]}: {checker.check(self.history.records)}")
+        statistics = {checker: checker.check(self.history.records) for checker in CHECKERS}
+        for checker, counts in statistics.items():
+            print(f"{checker.__name__.rpartition('.')[2]}: {counts}")
+        return statistics
 
     def record_ephemerals(self, reader, sessions):
         """Waits until only these sessions have ephemeral znodes."""
