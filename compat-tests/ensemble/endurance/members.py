@@ -1,0 +1,127 @@
+"""The soak's ensemble: TLS for clients and between members, and a wall clock and a disk that faults can change."""
+
+import contextlib
+import socket
+import ssl
+import struct
+import subprocess
+
+from harness import trees
+from harness.authority import Authority
+from harness.ensemble import Ensemble, Member
+from harness.server import preload_library
+from harness.session import Session, check
+from harness.waiting import PATIENCE, eventually
+from harness.wire import Lost
+
+NEVER_RESTARTED, RESTARTED = (1, 2), 3
+EPOCH_TXNS = 20_000
+SNAPSHOT_TXNS = 500
+# Beyond a day, because a daily snapshot is then due.
+CLOCK_OFFSET_MAX_S = 25 * 3600
+SETTINGS = {
+    "election.failureTimeoutMs": None,  # the server's default
+    # Up to this limit a server uses no huge pages, with which its memory varies by 20 MiB from round to round.
+    "memory.limit": "512m",
+    "snapCount": SNAPSHOT_TXNS,
+    "testingonly.initialZxid": 0xFFFF_FFFF - EPOCH_TXNS,
+    "sslQuorum": "true",
+    "sslQuorumReloadCertFiles": "true",
+    "client.certReload": "true",
+}
+
+
+class Clock:
+    """The wall clock of the processes that start with `env`."""
+
+    def __init__(self, directory):
+        self.file = directory / "clock"
+        self.file.touch()
+        self.env = {"LD_PRELOAD": str(preload_library("clock")), "FAULT_CLOCK": str(self.file)}
+        self.set(0)
+
+    def set(self, offset_s):
+        self.offset_s = offset_s
+        with open(self.file, "r+b") as file:
+            file.write(struct.pack("=i", offset_s))
+
+
+class BackdatingAuthority(Authority):
+    """Issues certificates that are already valid for a member whose clock is behind."""
+
+    def __init__(self, sandbox):
+        self.clock = Clock(sandbox.directory("clock"))
+        self.clock.set(-CLOCK_OFFSET_MAX_S)
+        super().__init__(sandbox)
+        self.client_store = self.issue("client", "IP:127.0.0.1")
+
+    def openssl(self, *arguments):
+        command = ["openssl", *arguments]
+        return subprocess.check_output(
+            command, cwd=self.directory, env=self.clock.env, stderr=subprocess.PIPE, text=True
+        )
+
+
+class SoakMember(Member):
+    def __init__(self, *arguments, authority):
+        super().__init__(*arguments)
+        self.authority, self.key_store = authority, self.directory / "keys.pem"
+        self.renew_certificate()
+        self.settings = authority.server_settings(self.key_store) | {
+            "ssl.quorum.keyStore.location": self.key_store,
+            "ssl.quorum.trustStore.location": authority.certificate,
+        }
+        self.secure_port = self.settings["secureClientPort"]
+        self.clock = Clock(self.directory)
+        self.env = self.clock.env
+        self.set_disk_faults()
+
+    def renew_certificate(self):
+        """Replaces the key store, and returns the new certificate."""
+        self.authority.issue(f"server{self.sid}", "IP:127.0.0.1").replace(self.key_store)
+        store = self.key_store.read_text()
+        return ssl.PEM_cert_to_DER_cert(store[store.index(ssl.PEM_HEADER) :])
+
+    def served_certificate(self, port):
+        """The certificate that a handshake on this port shows, or None."""
+        context = self.authority.client_context(self.authority.client_store)
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), PATIENCE) as plain:
+            with context.wrap_socket(plain) as secure:
+                return secure.getpeercert(binary_form=True)
+
+
+class SoakEnsemble(Ensemble):
+    member = SoakMember
+
+    def start(self):
+        """Starts all members at once. Any of them may lead."""
+        for member in self:
+            member.spawn()
+        self.wait_serving()
+        return self
+
+    def session(self, without=None):
+        """A context manager for a session that moves among the members."""
+        return contextlib.closing(Session(lambda: [member.address for member in self if member is not without], 60_000))
+
+    def epoch(self):
+        return eventually("an epoch", lambda: max(0, self.leader().zxid() >> 32))
+
+
+def start(sandbox, authority):
+    return sandbox.ensemble(["ferrokeeper"] * 3, settings=SETTINGS, cls=SoakEnsemble, authority=authority)
+
+
+def send_all(session, requests, *allowed_errors):
+    """Pipelines a list of (opcode, body), repeats the list if the connection is lost, and returns the replies."""
+
+    def attempt():
+        if not session.connection:
+            session.connect()
+        try:
+            return trees.pipelined(session.connection, requests)
+        except Lost:
+            session.lose()
+
+    responses = eventually("responses to a batch of requests", attempt)
+    return [reply for error, reply in responses if not check(error, *allowed_errors)]

@@ -1,0 +1,192 @@
+"""The program behind `compat-tests/soak HOURS [DIRECTORY]`.
+
+A round runs the checked clients through some faults, each beside another load. The round then empties the tree, purges
+the files and lets the members rest, so that every sample is taken in the same state.
+"""
+
+import contextlib
+import json
+import random
+import shutil
+import signal
+import sys
+import time
+import traceback
+from collections import defaultdict
+from pathlib import Path
+
+from ensemble.endurance import chart, drift, faults, loads, measures, members
+from ensemble.histories.checkers import linearizability
+from ensemble.workload import NEMESIS, Workload
+from harness import trees
+from harness.project import CACHE, SEED
+from harness.sandbox import Sandbox
+from harness.server import ferrokeeper
+from harness.wire import DELETE, NO_NODE, text
+
+FAULTS = (
+    faults.kill,
+    faults.freeze,
+    faults.stalled_disk,
+    faults.new_certificates,
+    faults.clock_step,
+    faults.exhausted_counter,
+)
+FAULTS_PER_ROUND = 3
+# These steps need the largest buffers, which should have their full size before the early window.
+FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
+# Slow enough to share the machine with other tests.
+PROFILE = NEMESIS._replace(pace_s=0.1)
+# After 10 s without work, a server releases its free memory and ends its spare threads.
+REST_S = 12
+
+
+class Soak:
+    def __init__(self):
+        self.random = random.Random(SEED)
+        self.faults, self.loads = shuffled(FAULTS, self.random), shuffled(list(loads.LOADS), self.random)
+        self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, faults.purge)}
+        self.operations = self.undecided_keys = 0
+        self.minutes = []  # at the end of each round
+        self.samples = defaultdict(lambda: defaultdict(list))  # by measure and server id
+        self.begun = time.monotonic()
+
+    def hours(self):
+        return (time.monotonic() - self.begun) / 3600
+
+    def run(self, sandbox, hours):
+        self.authority = members.BackdatingAuthority(sandbox)
+        self.ensemble = members.start(sandbox, self.authority)
+        pids = {sid: self.ensemble[sid].process.pid for sid in members.NEVER_RESTARTED}
+        self.round(FIRST_ROUND)
+        while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
+            self.round([(next(self.faults), next(self.loads)) for _ in range(FAULTS_PER_ROUND)])
+            for sid, pid in pids.items():
+                self.ensemble[sid].must_run()
+                assert self.ensemble[sid].process.pid == pid, f"member {sid} was restarted"
+        assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
+        for log in self.ensemble.directory.glob("*/run*.log"):
+            assert b"panicked at" not in log.read_bytes(), f"a panic in {log}"
+
+    def round(self, steps):
+        plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
+        with Sandbox("soak-round") as sandbox:
+            try:
+                with open(sandbox.path / "checks.log", "w") as log, contextlib.redirect_stdout(log):
+                    self.run_clients(sandbox, steps)
+                trees.compare(self.ensemble)
+                self.empty_tree()
+                self.inject(faults.purge)
+                self.sample(sandbox)
+            except Exception as error:
+                error.add_note(f"The round had {plan}. Its history is in {sandbox.path}.")
+                raise
+        latest = lambda name: "/".join(f"{series[-1]:g}" for series in self.samples[name].values())
+        values = ", ".join(f"{name} {latest(name)}" for name in drift.MEASURES)
+        print(f"round {len(self.minutes)}, {self.minutes[-1]:.1f} min: {values}; {plan}")
+
+    def run_clients(self, sandbox, steps):
+        addresses = [member.address for member in self.ensemble]
+        workload = Workload(PROFILE, sandbox.path, self.random.getrandbits(32), lambda: addresses, lambda _: False)
+        with contextlib.closing(workload):
+            workload.start()
+            workload.progress(1)
+            for fault, load in steps:
+                with loads.running(load, sandbox, self.ensemble, self.authority):
+                    time.sleep(self.random.uniform(0.1, 0.5))
+                    self.inject(fault)
+                workload.progress(1)
+            registers = workload.finish()[linearizability]
+        assert not registers["stale reads excluded"], "a read after a sync is from an earlier epoch"
+        self.undecided_keys += registers["undecided"]
+        self.operations += len(workload.history.records)
+
+    def inject(self, fault):
+        fault(self.ensemble, self.random)
+        self.ensemble.wait_serving()
+        self.fault_counts[fault.__name__] += 1
+
+    def empty_tree(self):
+        """Deletes the clients' znodes, which are at most two levels deep."""
+        with self.ensemble.session() as session:
+            session.sync()
+            roots = [f"/{name}" for name in session.children("/") if name != "zookeeper"]
+            leaves = [f"{root}/{name}" for root in roots for name in session.children(root)]
+            any_version = (-1).to_bytes(4, signed=True)
+            members.send_all(session, [(DELETE, text(path) + any_version) for path in leaves + roots], NO_NODE)
+
+    def sample(self, sandbox):
+        control = members.start(sandbox, self.authority)
+        time.sleep(REST_S)
+        resources = {member.sid: measures.resources(member) for member in self.ensemble}
+        latencies = measures.latencies(self.ensemble, control)
+        for sid in resources:
+            for name, value in (resources[sid] | latencies[sid]).items():
+                self.samples[name][sid].append(value)
+        self.minutes.append(round(self.hours() * 60, 2))
+
+    def result(self, errors):
+        """The contents of soak.json. `measures` is empty if an error ended the soak before a verdict was possible."""
+        failures, judged = list(errors), {}
+        for name, measure in drift.MEASURES.items() if len(self.minutes) >= drift.SAMPLES_MIN else ():
+            # Only the disk outlasts a restart.
+            sids = self.samples[name] if name == "disk" else members.NEVER_RESTARTED
+            drifts = {sid: drift.judge(name, self.samples[name][sid]) for sid in sids}
+            judged[name] = {"unit": measure.unit, "members": {sid: each._asdict() for sid, each in drifts.items()}}
+            failures += (f"drift in the {name} of member {sid}" for sid, each in drifts.items() if each.drifts)
+        return {
+            "verdict": "failed" if failures else "passed",
+            "failures": failures,
+            "version": ferrokeeper("--version").strip(),
+            "hours": round(self.hours(), 3),
+            "seed": SEED,
+            "rounds": len(self.minutes),
+            "faults": self.fault_counts,
+            "operations_checked": self.operations,
+            "undecided_keys": self.undecided_keys,
+            "measures": judged,
+            "samples": {"minutes": self.minutes, **self.samples},
+        }
+
+
+def shuffled(items, random):
+    """Yields all items again and again, each time in another order."""
+    while True:
+        yield from random.sample(items, len(items))
+
+
+def main(hours, directory=CACHE):
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    result_file, chart_file = Path(directory, "soak.json"), Path(directory, "soak.svg")
+    Path(directory).mkdir(parents=True, exist_ok=True)
+    for file in (result_file, chart_file):
+        file.unlink(missing_ok=True)
+    soak, errors = Soak(), []
+    with Sandbox("soak") as sandbox:
+        print(f"SEED={SEED}; the members run in {sandbox.path}")
+        try:
+            soak.run(sandbox, float(hours))
+        except (Exception, KeyboardInterrupt) as error:
+            traceback.print_exc()
+            errors.append(repr(error))
+        result = soak.result(errors)
+        sandbox.keep = bool(result["failures"])
+    if sandbox.keep:
+        print(f"kept in {shutil.move(sandbox.path, directory)}")
+    result_file.write_text(json.dumps(result, separators=(",", ":")) + "\n")
+    if result["measures"]:
+        chart_file.write_text(chart.draw(result))
+    for name, measure in result["measures"].items():
+        for sid, each in measure["members"].items():
+            print(
+                f"{name} of member {sid}: {each['early']:g} early, {each['late']:g} late, {each['allowed']:g} allowed"
+            )
+    totals = f"{sum(soak.fault_counts.values())} faults, {soak.operations} checked operations"
+    print(
+        *result["failures"], f"{result['verdict']} after {result['hours']} hours: {totals}; see {result_file}", sep="\n"
+    )
+    return 1 if result["failures"] else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

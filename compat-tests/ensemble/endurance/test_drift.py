@@ -1,0 +1,33 @@
+"""The soak's verdict, on synthetic series."""
+
+import pytest
+
+from ensemble.endurance.drift import MEASURES, SAMPLES_MIN, judge
+
+ROUNDS = range(180)  # about two hours
+STEADY = {
+    "flat": [20 for _ in ROUNDS],
+    "buffers that fill in the warm-up": [min(n, 30) for n in ROUNDS],
+    "sawtooth": [20 + 10 * (n % 5) for n in ROUNDS],
+    "spike at the end": [20] * 175 + [500] * 5,
+    "falling": [200 - n for n in ROUNDS],
+}
+DRIFTING = {
+    "slow leak": [20 + n / 20 for n in ROUNDS],
+    "leak below a sawtooth": [20 + 10 * (n % 5) + n / 20 for n in ROUNDS],
+    "leak after a peak in the warm-up": [500 if n < 30 else n for n in ROUNDS],
+    "late step": [20] * 160 + [30] * 20,
+    "step with a dip at the end": [20] * 90 + [30] * 89 + [20],
+    "shortest soak": [20 + 3 * n for n in range(SAMPLES_MIN)],
+}
+
+
+@pytest.mark.parametrize("shape", STEADY | DRIFTING)
+def test_only_lasting_growth_is_drift(shape):
+    for measure in MEASURES:
+        assert judge(measure, (STEADY | DRIFTING)[shape]).drifts == (shape in DRIFTING), measure
+
+
+def test_too_few_samples_get_no_verdict():
+    with pytest.raises(AssertionError, match="too few"):
+        judge("memory", [20] * (SAMPLES_MIN - 1))
