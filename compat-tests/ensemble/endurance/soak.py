@@ -37,7 +37,7 @@ FAULTS_PER_ROUND = 3
 FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
 # Slow enough to share the machine with other tests.
 PROFILE = NEMESIS._replace(pace_s=0.1)
-# After 10 s without work, a server releases its free memory and ends its spare threads.
+# After 10 s without work, a server is at rest, and ends its spare threads.
 REST_S = 12
 
 
@@ -117,13 +117,24 @@ class Soak:
 
     def sample(self, sandbox):
         control = members.start(sandbox, self.authority)
-        time.sleep(REST_S)
+        self.rest()
         resources = {member.sid: measures.resources(member) for member in self.ensemble}
         latencies = measures.latencies(self.ensemble, control)
         for sid in resources:
             for name, value in (resources[sid] | latencies[sid]).items():
                 self.samples[name][sid].append(value)
         self.minutes.append(round(self.hours() * 60, 2))
+
+    def rest(self):
+        """Lets the members release their free memory, which they do in a checkpoint at rest.
+
+        That needs a write which the purge's snapshot has not covered. The checkpoint that is due once a minute can cover
+        one such write, but not two in a row.
+        """
+        for _ in range(2):
+            with self.ensemble.session() as session:
+                members.send_all(session, [faults.WRITE])
+            time.sleep(REST_S)
 
     def result(self, errors):
         """The contents of soak.json. `measures` is empty if an error ended the soak before a verdict was possible."""
