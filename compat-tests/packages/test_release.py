@@ -1,6 +1,6 @@
 """The files that docker/release makes. Each is unpacked into a root directory without other files, and serves there.
 
-RELEASE names a directory with such files. Without that the tests build them, which takes half an hour on two cores.
+RELEASE names a directory with such files. Without that the tests build them, in 30 to 50 minutes on two cores.
 """
 
 import os
