@@ -21,16 +21,19 @@ WRONG_RESPONSE = re.compile("unexpected answers|not the next in order|was due|mo
 @contextlib.contextmanager
 def running(name, sandbox, ensemble, authority):
     """Runs a load beside a fault. The generator exits if it loses a connection, and must then succeed after the fault."""
-    command = [FERROKEEPER, "bench", *LOADS[name].split(), "--warmup", 0, "--seconds", 30, "--session-timeout", 10_000]
+    command = [FERROKEEPER, "bench", *LOADS[name].split(), "--warmup", 0, "--seconds", 30]
     command += ["--server", ",".join(f"127.0.0.1:{member.secure_port}" for member in ensemble)]
     command += ["--cacert", authority.certificate, "--cert", authority.client_store]
-    process = sandbox.spawn(command, log="load")
+    start = lambda timeout_ms: sandbox.spawn([*command, "--session-timeout", timeout_ms], log="load")
+    # The sessions of an interrupted run should expire before the members rest.
+    process = start(10_000)
     yield
     status = process.wait(PATIENCE)
     # An epoch can end at any time, and take connections with it.
     for _ in range(3):
         if status != 0:
             ensemble.wait_serving()
-            status = sandbox.spawn(command, log="load").wait(PATIENCE)
+            # The generator sends no pings while it opens its sessions, which takes long on a busy machine.
+            status = start(60_000).wait(PATIENCE)
     output = (sandbox.path / "load.log").read_text()
     assert status == 0 and not WRONG_RESPONSE.search(output), f"the load of {name} failed:\n{output}"
