@@ -10,8 +10,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use base::atomic_file;
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
+
+use crate::error::{StorageError, fatal};
 
 /// How many files of one purge are kept open. A usual purge has one snapshot and five logs.
 pub(crate) const FILES_MAX: usize = 8;
@@ -37,14 +38,17 @@ pub(crate) fn open(path: &Path) -> Option<File> {
 }
 
 /// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and returns `false` if the
-/// rest must be freed at once.
+/// rest must be freed at once. A failed fsync stops the server.
 pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !pause() {
         return Ok(());
     }
     // A power failure must not bring back the name of a truncated file.
-    atomic_file::sync_parent(path)?;
+    let directory = path.with_file_name(".");
+    if let Err(e) = File::open(&directory)?.sync_all() {
+        fatal(&StorageError::io("syncing", &directory, e));
+    }
     let mut len = metadata.len();
     while len > 0 && pause() && is_only_open_here(&file) {
         len = len.saturating_sub(STEP_BYTES);
