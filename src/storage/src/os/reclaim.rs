@@ -44,7 +44,7 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
     if metadata.nlink() > 0 || !pause() {
         return Ok(());
     }
-    // A power failure must not bring back the name of a truncated file.
+    // A power failure must not bring back the name of a truncated file. Unlike a failed fsync, a failed open is harmless.
     let directory = path.with_file_name(".");
     if let Err(e) = File::open(&directory)?.sync_all() {
         fatal(&StorageError::io("syncing", &directory, e));
