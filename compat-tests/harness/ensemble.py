@@ -32,7 +32,7 @@ class Member(Server):
         self.ensemble, self.sid, self.role = ensemble, sid, role
         self.quorum_port, self.election_port = free_ports(2)
         # For trees.py: digest mismatches that were counted while a snapshot was completed.
-        self.excused_run = self.excused = self.forgotten = 0
+        self.excused_at, self.excused, self.forgotten = None, 0, 0
 
     def __str__(self):
         return f"server {self.sid} ({self.kind}, {self.role}, client port {self.port})"
@@ -207,6 +207,11 @@ class Ensemble:
         for server in self.running():
             server.wait_logged()
         return zxid
+
+    def check_no_panic(self):
+        for log in self.directory.glob("*/run*.log"):
+            panic = re.search(r".*panicked at.*(\n.*){0,5}", log.read_text(errors="replace"))
+            assert not panic, f"{log}: {panic.group()}"
 
     def kill(self):
         for server in self:

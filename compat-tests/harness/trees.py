@@ -9,7 +9,8 @@ from harness.waiting import PATIENCE, eventually
 from harness.wire import NO_NODE, Lost, text
 
 CONFIG = "/zookeeper/config"
-RECEIVED_SNAPSHOT = re.compile(r"Getting a snapshot from leader|\bSNAP\b")
+JAVA_RECEIVED_SNAPSHOT = "Getting a snapshot from leader"
+RECEIVED_SNAPSHOT = re.compile(rf"{JAVA_RECEIVED_SNAPSHOT}|\bSNAP\b")
 BATCH = 200  # outstanding requests
 
 
@@ -171,9 +172,10 @@ def compare_digests(ensemble):
         # Mismatches from catching up, before the first comparison of this process, are tolerated. A snapshot from the
         # leader is fuzzy, and transactions that are replayed on top of it count as mismatches. Java 3.8 also logs wrong
         # digests for a DIFF, and reads them at its next start. For the same reasons, a Java server's digest history
-        # up to that point is ignored.
-        if server.excused_run != server.runs:
-            server.excused_run = server.runs
+        # up to that point is ignored. Only Java is excused again after a later snapshot.
+        snapshots = server.log().count(JAVA_RECEIVED_SNAPSHOT) if server.kind != "ferrokeeper" else 0
+        if server.excused_at != (server.runs, snapshots):
+            server.excused_at = server.runs, snapshots
             caught_up = server.runs > 1 or RECEIVED_SNAPSHOT.search(server.log())
             server.excused = mismatches if caught_up else 0
             server.forgotten = server.zxid() if caught_up and server.kind != "ferrokeeper" else 0
