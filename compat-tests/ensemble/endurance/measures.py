@@ -31,7 +31,7 @@ def resources(member):
 
 
 def descriptors(process):
-    """Counts all but one descriptor for each existing table of RocksDB, whose number rises until each compaction."""
+    """Counts the open descriptors, minus one for each RocksDB table file, since those accumulate until a compaction."""
     targets = []
     for link in (process / "fd").iterdir():
         with contextlib.suppress(FileNotFoundError):

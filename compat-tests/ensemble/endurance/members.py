@@ -10,7 +10,7 @@ from harness import trees
 from harness.authority import Authority
 from harness.ensemble import Ensemble, Member
 from harness.server import preload_library
-from harness.session import Session, check
+from harness.session import SESSION_MOVED, Session, check
 from harness.waiting import PATIENCE, eventually
 from harness.wire import Lost
 
@@ -118,10 +118,11 @@ def send_all(session, requests, *allowed_errors):
     def attempt():
         if not session.connection:
             session.connect()
-        try:
-            return trees.pipelined(session.connection, requests)
-        except Lost:
-            session.lose()
+        with contextlib.suppress(Lost):
+            responses = trees.pipelined(session.connection, requests)
+            if all(error != SESSION_MOVED for error, _ in responses):
+                return responses
+        session.lose()
 
     responses = eventually("responses to a batch of requests", attempt)
     return [reply for error, reply in responses if not check(error, *allowed_errors)]

@@ -17,11 +17,13 @@ from pathlib import Path
 
 from ensemble.endurance import chart, drift, faults, loads, measures, members
 from ensemble.histories.checkers import linearizability
+from ensemble.histories.history import select
 from ensemble.workload import NEMESIS, Workload
 from harness import trees
 from harness.project import CACHE, SEED
 from harness.sandbox import Sandbox
 from harness.server import ferrokeeper
+from harness.waiting import PATIENCE
 from harness.wire import DELETE, NO_NODE, text
 
 FAULTS = (
@@ -36,9 +38,9 @@ FAULTS_PER_ROUND = 3
 # These steps need the largest buffers, which should have their full size before the early window.
 FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
 # Slow enough to share the machine with other tests.
-PROFILE = NEMESIS._replace(pace_s=0.1)
+PROFILE = NEMESIS._replace(pace_s=0.1, session_ms=40_000, expiry_s=PATIENCE)
 # After 10 s without work, a server is at rest, and ends its spare threads.
-REST_S = 12
+REST_S = 15
 
 
 class Soak:
@@ -46,7 +48,7 @@ class Soak:
         self.random = random.Random(SEED)
         self.faults, self.loads = shuffled(FAULTS, self.random), shuffled(list(loads.LOADS), self.random)
         self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, faults.purge)}
-        self.operations = self.undecided_keys = 0
+        self.operations = 0
         self.minutes = []  # at the end of each round
         self.samples = defaultdict(lambda: defaultdict(list))  # by measure and server id
         self.begun = time.monotonic()
@@ -57,16 +59,14 @@ class Soak:
     def run(self, sandbox, hours):
         self.authority = members.BackdatingAuthority(sandbox)
         self.ensemble = members.start(sandbox, self.authority)
-        pids = {sid: self.ensemble[sid].process.pid for sid in members.NEVER_RESTARTED}
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
             self.round([(next(self.faults), next(self.loads)) for _ in range(FAULTS_PER_ROUND)])
-            for sid, pid in pids.items():
-                self.ensemble[sid].must_run()
-                assert self.ensemble[sid].process.pid == pid, f"member {sid} was restarted"
+            for member in self.ensemble:
+                member.must_run()
+                assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
         assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
-        for log in self.ensemble.directory.glob("*/run*.log"):
-            assert b"panicked at" not in log.read_bytes(), f"a panic in {log}"
+        self.ensemble.check_no_panic()
 
     def round(self, steps):
         plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
@@ -75,6 +75,9 @@ class Soak:
                 with open(sandbox.path / "checks.log", "w") as log, contextlib.redirect_stdout(log):
                     self.run_clients(sandbox, steps)
                 trees.compare(self.ensemble)
+                # A member whose clock is a day ahead writes a snapshot after each write, and so never rests.
+                for member in self.ensemble:
+                    member.clock.set(0)
                 self.empty_tree()
                 self.inject(faults.purge)
                 self.sample(sandbox)
@@ -98,8 +101,9 @@ class Soak:
                 workload.progress(1)
             registers = workload.finish()[linearizability]
         assert not registers["stale reads excluded"], "a read after a sync is from an earlier epoch"
-        self.undecided_keys += registers["undecided"]
-        self.operations += len(workload.history.records)
+        assert registers["undecided"] < registers["keys"], f"the checker has reached no verdict: {registers}"
+        if not registers["undecided"]:
+            self.operations += len(select(workload.history.records, "set", "read"))
 
     def inject(self, fault):
         fault(self.ensemble, self.random)
@@ -154,7 +158,6 @@ class Soak:
             "rounds": len(self.minutes),
             "faults": self.fault_counts,
             "operations_checked": self.operations,
-            "undecided_keys": self.undecided_keys,
             "measures": judged,
             "samples": {"minutes": self.minutes, **self.samples},
         }

@@ -3,7 +3,6 @@
 Usage: run_round DIR PROFILE EARLY_COMMITS SEED SECONDS KIND...
 """
 
-import re
 import sys
 import time
 from pathlib import Path
@@ -76,9 +75,7 @@ class Round:
         """Ferrokeeper may exit only after a disk fault, and must never panic."""
         for server, status, had_disk_fault in self.nemesis.exits:
             assert server.kind != "ferrokeeper" or had_disk_fault, f"{server} exited with status {status}"
-        for log in self.ensemble.directory.glob("*/run*.log"):
-            panic = re.search(r".*panicked at.*(\n.*){0,5}", log.read_text(errors="replace"))
-            assert not panic, f"{log}: {panic.group()}"
+        self.ensemble.check_no_panic()
 
     def check_excluded_reads(self):
         """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""

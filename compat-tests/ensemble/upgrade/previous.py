@@ -39,7 +39,7 @@ def previous_commit():
 def build(commit, directory):
     """Builds with the quick profile, and keeps only the binary.
 
-    The build shares no directory with another. Cargo compares file times, and would take newer crates for these.
+    The build has its own directory. Cargo compares file times, and would otherwise reuse crates compiled from HEAD.
     """
     with tempfile.TemporaryDirectory(dir=directory) as source:
         git("archive", f"--output={source}/source.tar", commit)

@@ -28,7 +28,8 @@ PROFILE = SCENARIO._replace(
 MUTEX, CONTENDERS = "/mutex", {"a", "b", "c"}
 # A starved machine can stretch a hand-over until the members close their connections, as they must.
 HAND_OVER_ATTEMPTS = 5
-# The members' own measure of time. The rarest periodic packet comes once in 8 pings, or at worst once in `syncLimit`.
+# How long to wait for each kind of packet, counted in pings so that a slow machine gets more time.
+# The rarest periodic packet comes once in 8 pings, or at worst once in `syncLimit`.
 PINGS_MAX = 160
 FROM_FOLLOWER = (Kind.TREECHECK, Kind.HANDOVER, Kind.SESSIONS)
 FROM_LEADER = (*FROM_FOLLOWER, Kind.LEASE, Kind.EARLYCOMMIT)
@@ -106,8 +107,7 @@ class Rollout:
         records = self.scenario.workload.history.records
         verdict = linearizability.check(records)
         assert verdict["keys"] and not verdict["undecided"] and not verdict["stale reads excluded"], verdict
-        for log in self.ensemble.directory.glob("*/run*.log"):
-            assert "panicked at" not in log.read_text(errors="replace"), log
+        self.ensemble.check_no_panic()
         return {
             **self.counts,
             "faults": sum(self.counts[name] for name in ("kills", "freezes", "partitions")),
