@@ -88,7 +88,7 @@ def test_fuzz(run, record_property):
 @cargo_lock
 @pytest.mark.release
 def test_simulators_find_injected_bugs(cargo_test, record_property):
-    output = cargo_test("sim-test", "--", "--show-output", "injected_", priority=10)
+    output = cargo_test("sim-test", "--", "--show-output", "injected_")
     record_property("injected_bugs", len(set(re.findall(r"^(\w+): seed \d+$", output, re.M))))
 
 
