@@ -93,6 +93,13 @@ impl Admin {
         Ok(replies)
     }
 
+    /// Logs a transaction that changes nothing, by deleting a missing znode. Returns its zxid.
+    pub(crate) fn spend_zxid(&mut self) -> Result<i64> {
+        let delete = Request::new(2, vec![Field::str("/never-created"), Field::Int(-1)]);
+        self.call(&[delete])?;
+        Ok(self.zxid)
+    }
+
     /// All paths, parents first, siblings sorted.
     pub(crate) fn paths(&mut self) -> Result<Vec<Vec<u8>>> {
         let mut all: Vec<Vec<u8>> = vec![b"/".to_vec()];

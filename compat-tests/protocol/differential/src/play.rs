@@ -103,24 +103,40 @@ impl<'a> Player<'a> {
         let mut steps = Vec::new();
         self.await_members()?;
         for step in &script.steps {
-            self.step(step);
+            self.step(step)?;
             steps.push(self.finish_step()?);
         }
         steps.push(self.dump()?);
         for client in 0..count {
-            self.close_session(client);
+            self.close_session(client)?;
             steps.push(self.finish_step()?);
         }
         for (client, session) in std::mem::take(&mut self.left_behind) {
             self.clients[client].session = Some(session);
-            self.close_session(client);
+            self.close_session(client)?;
             steps.push(self.finish_step()?);
         }
         steps.push(self.dump()?);
         Ok(Transcript { steps })
     }
 
-    fn step(&mut self, step: &Step) {
+    /// An ensemble that Ferrokeeper leads logs one transaction for a reconnect, and Java's logs none. Failed writes make
+    /// up for that, so that later zxids can still be compared.
+    fn step(&mut self, step: &Step) -> Result<()> {
+        if self.admins.len() == 1 || !matches!(step.action, Action::Reconnect(_, Password::Own)) {
+            self.act(step);
+            return Ok(());
+        }
+        let before = self.admins[0].spend_zxid()?;
+        self.act(step);
+        self.seen = self.admins[0].spend_zxid()?;
+        if self.seen == before + 1 {
+            self.seen = self.admins[0].spend_zxid()?;
+        }
+        self.await_members()
+    }
+
+    fn act(&mut self, step: &Step) {
         let client = step.client;
         let connected = self.clients[client].connection.is_some();
         match &step.action {
@@ -430,17 +446,18 @@ impl<'a> Player<'a> {
     }
 
     /// Closes the client's session, so that no session expires during a later script.
-    fn close_session(&mut self, client: usize) {
+    fn close_session(&mut self, client: usize) -> Result<()> {
         if self.clients[client].session.is_none() {
-            return;
+            return Ok(());
         }
         if self.clients[client].connection.is_none() {
             self.step(&Step {
                 client,
                 action: Action::Reconnect(Hello::USUAL, Password::Own),
-            });
+            })?;
         }
         self.send(client, &[Request::new(-11, vec![])]);
+        Ok(())
     }
 
     fn dump(&mut self) -> Result<Vec<Entry>> {
