@@ -120,8 +120,8 @@ impl<'a> Player<'a> {
         Ok(Transcript { steps })
     }
 
-    /// An ensemble that Ferrokeeper leads logs one transaction for a reconnect, and Java's logs none. Failed writes make
-    /// up for that, so that later zxids can still be compared.
+    /// An ensemble that Ferrokeeper leads logs up to two transactions for a reconnect, and Java's logs none. Failed
+    /// writes make up for that, so that later zxids can still be compared.
     fn step(&mut self, step: &Step) -> Result<()> {
         if self.admins.len() == 1 || !matches!(step.action, Action::Reconnect(_, Password::Own)) {
             self.act(step);
@@ -130,7 +130,7 @@ impl<'a> Player<'a> {
         let before = self.admins[0].spend_zxid()?;
         self.act(step);
         self.seen = self.admins[0].spend_zxid()?;
-        if self.seen == before + 1 {
+        while self.seen <= before + 2 {
             self.seen = self.admins[0].spend_zxid()?;
         }
         self.await_members()
