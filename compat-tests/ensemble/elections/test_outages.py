@@ -88,6 +88,33 @@ def test_leader_that_restarts_after_a_hand_over_gets_no_old_vote(start_ensemble)
         assert next_vote() != old_leader.sid
 
 
+def test_follower_finds_its_leader_again_although_connections_arrive_late(sandbox, start_ensemble):
+    """Each dial of the follower makes the leader, whose id is larger, replace the connection that is on its way."""
+    ensemble = start_ensemble(["ferrokeeper"] * 3, start=False)
+    follower, leader, first_leader = ensemble
+    relays = MemberRelays(sandbox, ensemble, follower)
+    ensemble.start().wait_equal_zxid()
+    # After any but the first election, the leader's last message to the follower is a vote.
+    first_leader.kill()
+    assert ensemble.leader() is leader
+    first_leader.start()
+    slow = relays.routes[leader, follower.election_port]
+
+    def late(chunks, _is_request):
+        # The data of a replaced connection arrives in one segment with its end, as after a retransmission.
+        slow.links[-1].outgoing.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        time.sleep(0.5)
+        return chunks
+
+    slow.tap = late
+    elections = lambda: follower.log().count("FOLLOWING server")
+    before = elections()
+    slow.disconnect()
+    relays.routes[follower, leader.quorum_port].disconnect()
+    eventually("the follower to find its leader again", lambda: elections() > before)
+    follower.wait_serving().connect().create("/key")
+
+
 @pytest.mark.namespaces
 @pytest.mark.nftables
 def test_members_do_not_wait_for_the_backoff_of_tcp(sandbox):

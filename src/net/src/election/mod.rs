@@ -193,7 +193,12 @@ impl ElectionNet {
         self.shared.peers.lock().disconnect(peer);
     }
 
+    /// Drops the old votes that would be resent on a new connection.
+    ///
     /// Call when a role ends. A former leader that restarts would take the old votes for a quorum, and lead nobody.
+    ///
+    /// Also call when this server starts to serve. A peer would respond to the old vote on each new connection. Over a
+    /// slow link that response needs another dial, which replaces the next connection, and so on forever.
     pub fn drop_stale_messages(&self) {
         self.shared.peers.lock().drop_stale_messages();
     }
