@@ -58,8 +58,8 @@ use crate::workload::{History, Leave, MS, Role, Time};
 const STEP: Time = 2 * MS;
 /// Time limits: from the last fault until a write succeeds through every server, and from then until all clients and
 /// sessions are gone.
-const RECOVERY_MS_MAX: u64 = 60_000;
-const LEAVING_MS_MAX: u64 = 30_000;
+const RECOVERY_MAX: Time = 60_000 * MS;
+const LEAVING_MAX: Time = 30_000 * MS;
 
 const CLIENT_PORT: u16 = 2181;
 const QUORUM_PORT: u16 = 2888;
@@ -253,7 +253,7 @@ impl World {
 
     /// Enters the next phase when the current one is complete. Returns true when the run is over.
     fn advance(&mut self) -> Result<bool, Violation> {
-        let (waiting, limit_ms) = match self.phase {
+        let (waiting, limit) = match self.phase {
             Phase::Faults => {
                 let waits = self.scenario.kind != Kind::Faults && !self.side_workloads.is_empty();
                 let is_disturbed = self.round.is_some()
@@ -284,7 +284,7 @@ impl World {
                     self.leave();
                     self.enter(Phase::Leaving);
                 }
-                (waiting, RECOVERY_MS_MAX)
+                (waiting, RECOVERY_MAX)
             }
             Phase::Leaving => {
                 let waiting = self.pending_work();
@@ -292,10 +292,10 @@ impl World {
                     ephemerals::all_gone(&self.truth)?;
                     return Ok(true);
                 }
-                (waiting, LEAVING_MS_MAX)
+                (waiting, LEAVING_MAX)
             }
         };
-        liveness::in_time(waiting, self.since / MS, self.now / MS, limit_ms)?;
+        liveness::in_time(waiting, self.since, self.now, limit)?;
         Ok(false)
     }
 
