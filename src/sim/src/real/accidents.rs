@@ -2,7 +2,8 @@
 //! ensemble or of a recovered clone, and a lost quorum that an operator recovers. The ordinary checkers stay in force, so
 //! no acknowledged write may be lost and no two trees may differ.
 //!
-//! An accident happens only while all other servers have their data. The protocol simulator combines accidents.
+//! An accident happens only while all other servers have their data. The protocol simulator combines accidents. The
+//! exception is a torn log without its ack mark, which can hit any number of servers.
 
 use std::path::{Path, PathBuf};
 
@@ -12,10 +13,12 @@ use proto::additions::identity::MemberRecord;
 
 use super::side_workloads::{SideWorkload, administrator};
 use super::system::{sockets, threads};
-use super::{ELECTION_PORT, MS, Phase, QUORUM_PORT, Time, World, directories};
+use super::{ELECTION_PORT, MS, Node, Phase, QUORUM_PORT, Time, World, directories};
 use crate::checkers::{Verdict, violated};
 
 const NAME: &str = "accidents";
+/// How long the operator waits for a leader after the last fault.
+const OPERATOR_DELAY: Time = 20_000 * MS;
 
 /// What a server's disk holds.
 #[derive(Default)]
@@ -86,7 +89,30 @@ impl World {
                 data => data,
             };
         }
+        self.recover_from_cut_logs();
         Ok(())
+    }
+
+    /// A voter that has cut a torn log without the ack mark may have lost acknowledged writes, and does not vote. If that
+    /// leaves no majority, the operator follows the alarm `lost_data`, and recovers on the member with the newest data.
+    fn recover_from_cut_logs(&mut self) {
+        for node in &mut self.nodes {
+            node.has_cut_log &= !node.serves();
+        }
+        let is_due = self.phase == Phase::Recovery && self.now == self.since + OPERATOR_DELAY;
+        if !is_due || self.nodes.iter().any(Node::serves) {
+            return;
+        }
+        let voters = self.voters();
+        let intact = voters.iter().filter(|at| !self.nodes[**at].has_cut_log);
+        if intact.count() > voters.len() / 2 {
+            return;
+        }
+        reached("accident: cut logs without a majority");
+        (0..self.nodes.len()).for_each(|at| self.kill_with_power_failures(at, 0));
+        let history = |at: &usize| directories::history(&self.nodes[*at].dir);
+        let survivor = voters.into_iter().max_by_key(history);
+        self.recover_on(survivor.expect("an ensemble has a voter"));
     }
 
     /// A self-repair, a rollback or a rewritten file would hide a bug that leaves bad files behind.
@@ -313,6 +339,10 @@ impl World {
             return;
         }
         reached("accident: lost quorum");
+        self.recover_on(survivor);
+    }
+
+    fn recover_on(&mut self, survivor: usize) {
         // A recovery ends all sessions at once.
         self.keeps_one_holder = false;
         let returning = self.rng.index(2 * self.nodes.len());

@@ -49,6 +49,20 @@ impl World {
         self.operator.act(self.now, restores);
     }
 
+    /// The voters of the last committed configuration.
+    pub(super) fn voters(&self) -> Vec<usize> {
+        let members = members(&self.truth);
+        if members.is_empty() {
+            return (0..self.scenario.voters).collect();
+        }
+        let is_voter = |at: &usize| {
+            let key = format!("server.{}=", at + 1);
+            let mut lines = members.lines();
+            lines.any(|line| line.starts_with(&key) && line.contains("participant"))
+        };
+        (0..self.nodes.len()).filter(is_voter).collect()
+    }
+
     /// Whether the initial membership is active again.
     pub(super) fn has_first_members(&self) -> bool {
         self.operator.are_first(members(&self.truth))

@@ -37,6 +37,8 @@ pub(crate) struct Node {
     pub data: Data,
     /// The ack mark was deleted, and the server has not started since.
     lacks_mark: bool,
+    /// The server has cut a torn log without the ack mark, and has not served since.
+    pub has_cut_log: bool,
     /// The operator's copy of the directory.
     pub copy: Option<PathBuf>,
     /// The last applied zxid, and the epoch of the server's tree.
@@ -132,7 +134,8 @@ impl World {
                 }
                 // Without the ack mark, a torn log may be a damaged one.
                 Event::LostFiles if self.nodes[at].lacks_mark => {
-                    base::hooks::reached("torn log without its mark")
+                    base::hooks::reached("torn log without its mark");
+                    self.nodes[at].has_cut_log = true;
                 }
                 Event::LostFiles => self.check_is_harmed(at, "reports lost files")?,
                 Event::RollsBack => self.check_is_harmed(at, "rolls back")?,
