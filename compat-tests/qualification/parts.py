@@ -38,6 +38,7 @@ SOAK_HOURS_MIN = 2
 # What the release is made of. A test may be corrected between two parts, and the generated pages may change.
 SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "bench/Cargo.toml", "docker")
 SOURCES += tuple(f":!src/handbook/{name}" for name in ("testing.md", "performance.md", "pictures"))
+SOURCES += (":!src/sim/src", ":!src/sim/tests")  # tests, which the program does not link
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
