@@ -12,7 +12,7 @@ import signal
 import sys
 import time
 import traceback
-from collections import defaultdict
+from collections import defaultdict, deque
 from pathlib import Path
 
 from ensemble.endurance import chart, drift, faults, loads, measures, members
@@ -46,7 +46,7 @@ REST_S = 15
 class Soak:
     def __init__(self):
         self.random = random.Random(SEED)
-        self.faults, self.loads = shuffled(FAULTS, self.random), shuffled(list(loads.LOADS), self.random)
+        self.steps = schedule(self.random)
         self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, faults.purge)}
         self.operations = 0
         self.minutes = []  # at the end of each round
@@ -61,7 +61,7 @@ class Soak:
         self.ensemble = members.start(sandbox, self.authority)
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
-            self.round([(next(self.faults), next(self.loads)) for _ in range(FAULTS_PER_ROUND)])
+            self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND)])
             for member in self.ensemble:
                 member.must_run()
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
@@ -163,10 +163,16 @@ class Soak:
         }
 
 
-def shuffled(items, random):
-    """Yields all items again and again, each time in another order."""
+def schedule(random):
+    """Yields each fault with each load, again and again, at nearly equal intervals.
+
+    The early and the late window must see the same work. After a freeze under large values, the allocator keeps free
+    memory for several rounds, so a cluster of those steps would look like a leak, or hide one.
+    """
+    names = deque(random.sample(list(loads.LOADS), len(loads.LOADS)))
     while True:
-        yield from random.sample(items, len(items))
+        yield from random.sample(list(zip(FAULTS, names, strict=True)), len(FAULTS))
+        names.rotate()
 
 
 def main(hours, directory=CACHE):

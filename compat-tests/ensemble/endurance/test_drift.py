@@ -1,8 +1,13 @@
-"""The soak's verdict, on synthetic series."""
+"""The soak's verdict, on synthetic series, and the schedule that makes its windows comparable."""
+
+import random
+from itertools import islice, product
 
 import pytest
 
 from ensemble.endurance.drift import MEASURES, SAMPLES_MIN, judge
+from ensemble.endurance.loads import LOADS
+from ensemble.endurance.soak import FAULTS, schedule
 
 ROUNDS = range(180)  # about two hours
 STEADY = {
@@ -31,3 +36,10 @@ def test_only_lasting_growth_is_drift(shape):
 def test_too_few_samples_get_no_verdict():
     with pytest.raises(AssertionError, match="too few"):
         judge("memory", [20] * (SAMPLES_MIN - 1))
+
+
+def test_each_fault_meets_each_load_once_in_any_period():
+    pairs = set(product(FAULTS, LOADS))
+    steps = list(islice(schedule(random.Random(1)), 10 * len(pairs)))
+    for start in range(0, len(steps) - len(pairs), len(FAULTS)):
+        assert set(steps[start : start + len(pairs)]) == pairs
