@@ -348,3 +348,28 @@ def test_snapshot_that_loses_nothing_leaves_no_copy(start_ensemble):
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES | {"after"})
     assert not any(quarantine(member).exists() for member in ensemble)
+
+
+def test_one_of_two_voters_with_a_torn_log_and_no_mark_needs_only_the_command_of_its_alarm(start_ensemble):
+    """Without the ack mark a tear may be damage, so no majority is known to be intact."""
+    ensemble = start_ensemble(["ferrokeeper"] * 2)
+    intact, torn = ensemble
+    create_nodes(intact)
+    value = b"x" * 4096
+    intact.session().set("/", value)
+    torn.kill()
+    shutil.rmtree(torn.data / "ferrokeeper")
+    (file,) = (file for file in torn.data.glob("version-2/log.*") if value in file.read_bytes())
+    with open(file, "r+b") as opened:
+        opened.seek(file.read_bytes().index(value))
+        opened.write(bytes(1024))
+
+    torn.spawn()
+    assert "ferrokeeper ensemble recover" in torn.wait_alarm("lost_data")
+    intact.wait_alarm("no_quorum")
+    intact.stop()
+    ferrokeeper("ensemble", "recover", intact.config, "--yes")
+    intact.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+    assert torn.session().get("/")[0] == value
