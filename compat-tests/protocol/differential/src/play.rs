@@ -16,7 +16,7 @@ use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
 use crate::keeper::Model;
 use crate::reply::{Outcome, View, header, raw};
-use crate::request::{Request, framed, op_name};
+use crate::request::{Field, Request, framed, op_name};
 use crate::script::{Action, Hello, Password, Script, Step, request_text};
 
 /// One observation.
@@ -120,8 +120,8 @@ impl<'a> Player<'a> {
         Ok(Transcript { steps })
     }
 
-    /// An ensemble that Ferrokeeper leads logs up to two transactions for a reconnect, and Java's logs none. Failed
-    /// writes make up for that, so that later zxids can still be compared.
+    /// An ensemble that Ferrokeeper leads logs one transaction for a reconnect, and Java's logs none. A failed write
+    /// makes up for that, so that later zxids can still be compared.
     fn step(&mut self, step: &Step) -> Result<()> {
         if self.admins.len() == 1 || !matches!(step.action, Action::Reconnect(_, Password::Own)) {
             self.act(step);
@@ -129,11 +129,27 @@ impl<'a> Player<'a> {
         }
         let before = self.admins[0].spend_zxid()?;
         self.act(step);
+        self.await_fence(step.client);
         self.seen = self.admins[0].spend_zxid()?;
-        while self.seen <= before + 2 {
+        if self.seen == before + 1 {
             self.seen = self.admins[0].spend_zxid()?;
         }
         self.await_members()
+    }
+
+    /// Waits for the transaction of a reconnect. The handshake's response can precede it, but a read cannot.
+    fn await_fence(&mut self, client: usize) {
+        let Some(mut connection) = self.clients[client].connection.take() else {
+            return;
+        };
+        let exists = Request::new(3, vec![Field::str("/"), Field::Bool(false)]);
+        connection.send(&exists.frame(connection.next_xid, self.view.zxid_base));
+        connection.next_xid += 1;
+        match self.await_reply(client, &mut connection) {
+            Incoming::Frame(_) => self.clients[client].connection = Some(connection),
+            Incoming::Closed => self.note(client, "fence", "", "closed".into()),
+            Incoming::Silence => self.note(client, "fence", "", "silence".into()),
+        }
     }
 
     fn act(&mut self, step: &Step) {
