@@ -32,7 +32,9 @@ class Member(Server):
         self.ensemble, self.sid, self.role = ensemble, sid, role
         self.quorum_port, self.election_port = free_ports(2)
         # For trees.py: digest mismatches that were counted while a snapshot was completed.
-        self.excused_at, self.excused, self.forgotten = None, 0, 0
+        self.excused_at = None
+        self.excused = 0
+        self.forgotten = 0
 
     def __str__(self):
         return f"server {self.sid} ({self.kind}, {self.role}, client port {self.port})"

@@ -17,6 +17,12 @@ EXIT_DISK_FAILED = 10
 SEQUENTIAL = 2
 
 
+def thread_name(task):
+    """`None` if the thread has ended."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return (task / "comm").read_text().strip()
+
+
 class Site:
     """A server with three snapshots of over 5 MB. The next snapshot makes the oldest obsolete."""
 
@@ -42,7 +48,7 @@ class Site:
     def trace(self, *options):
         """Attaches strace to the thread that purges, and returns the file with its output."""
         tasks = Path(f"/proc/{self.server.process.pid}/task").iterdir()
-        task = next(task for task in tasks if (task / "comm").read_text() == "checkpoint\n")
+        task = next(task for task in tasks if thread_name(task) == "checkpoint")
         trace = self.sandbox.path / "trace"
         self.sandbox.spawn(["strace", "--decode-fds", f"--attach={task.name}", f"--output={trace}", *options])
         eventually("strace to attach", lambda: "TracerPid:\t0" not in (task / "status").read_text())
