@@ -78,6 +78,8 @@ def setup():
         "etcd": re.search(r"etcd/server/v3 v(\S+)", (BENCH / "etcd/go.mod").read_text())[1],
         "commit": commit(),
     }
+    if given := os.environ.get("FERROKEEPER"):
+        facts["program"] = first_line(os.path.abspath(given), "--version")
     polling = Path("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
     if polling.exists():
         facts["halt_poll_us"] = int(polling.read_text()) // 1000

@@ -151,6 +151,8 @@ class Results:
             f"named. A figure is {rounds if setup['rounds'] > 1 else 'one round'}. A round of load takes at least "
             f"{setup['seconds']:g} s, from `ferrokeeper bench` unless a client is named."
         ]
+        if "program" in setup:
+            sentences.append(f"The program is `{setup['program']}`.")
         if SYNC_AT_LEADER.name in names:
             sentences.append(
                 "Links between members are delayed only where named, and a delay is the time one way. Java's sync asks "

@@ -142,7 +142,8 @@ def common_rows(group):
     is_ensemble = group == "ensemble"
     kinds = WITH_ETCD if is_ensemble else (JAVA, FERRO)
     yield Row(f"{group}/get", "get, 50 x 20", load("get", 50, 20), kinds=kinds)
-    yield Row(f"{group}/set", "set, 50 x 20", load("set", 50, 20), kinds=kinds)
+    bounds = (Bound(THROUGHPUT, JAVA, at_least=7),) if is_ensemble else ()
+    yield Row(f"{group}/set", "set, 50 x 20", load("set", 50, 20), bounds=bounds, kinds=kinds)
     yield Row(f"{group}/create", "create, 50 x 20", load("create", 50, 20))
     yield Row(f"{group}/mixed", "90 % get, 50 x 20", MOSTLY_READS)
     yield Row(f"{group}/java-client", "90 % get, 50 x 20, Java client", MOSTLY_READS, method="java_client")
