@@ -351,7 +351,7 @@ def test_snapshot_that_loses_nothing_leaves_no_copy(start_ensemble):
 
 
 def test_one_of_two_voters_with_a_torn_log_and_no_mark_needs_only_the_command_of_its_alarm(start_ensemble):
-    """Without the ack mark a tear may be damage, so no majority is known to be intact."""
+    """Zeroed sectors look like a tear. Without the ack mark they may hide an acknowledged write, as they do here."""
     ensemble = start_ensemble(["ferrokeeper"] * 2)
     intact, torn = ensemble
     create_nodes(intact)

@@ -89,30 +89,45 @@ impl World {
                 data => data,
             };
         }
-        self.recover_from_cut_logs();
+        self.recover_from_torn_logs();
         Ok(())
     }
 
-    /// A voter that has cut a torn log without the ack mark may have lost acknowledged writes, and does not vote. If that
-    /// leaves no majority, the operator follows the alarm `lost_data`, and recovers on the member with the newest data.
-    fn recover_from_cut_logs(&mut self) {
-        for node in &mut self.nodes {
-            node.has_cut_log &= !node.serves();
+    /// Follows the handbook's procedure for a lost quorum, if torn logs have left no majority that votes.
+    ///
+    /// Without the ack mark a tear may be damage. Such a member records that it has lost data, and its files may still
+    /// be the newest, so the operator has to decide.
+    fn recover_from_torn_logs(&mut self) {
+        for node in self.nodes.iter_mut().filter(|node| node.serves()) {
+            node.has_lost_power = false;
+            node.has_truncated_log = false;
         }
-        let is_due = self.phase == Phase::Recovery && self.now == self.since + OPERATOR_DELAY;
+        let is_due = self.phase == Phase::Recovery && self.now >= self.since + OPERATOR_DELAY;
         if !is_due || self.nodes.iter().any(Node::serves) {
             return;
         }
         let voters = self.voters();
-        let intact = voters.iter().filter(|at| !self.nodes[**at].has_cut_log);
-        if intact.count() > voters.len() / 2 {
+        let mut lost = voters.clone();
+        lost.retain(|at| {
+            let node = &self.nodes[*at];
+            let has_cause = node.has_truncated_log || !matches!(node.data, Data::Own);
+            has_cause && self.record(*at).has_lost_data
+        });
+        let mut torn = lost.clone();
+        torn.retain(|at| self.nodes[*at].has_truncated_log);
+        if torn.is_empty() || voters.len() - lost.len() > voters.len() / 2 {
             return;
         }
-        reached("accident: cut logs without a majority");
-        (0..self.nodes.len()).for_each(|at| self.kill_with_power_failures(at, 0));
-        let history = |at: &usize| directories::history(&self.nodes[*at].dir);
-        let survivor = voters.into_iter().max_by_key(history);
-        self.recover_on(survivor.expect("an ensemble has a voter"));
+        reached("accident: torn logs without a majority");
+        for at in 0..self.nodes.len() {
+            self.kill_with_power_failures(at, 0);
+            self.nodes[at].has_truncated_log = false;
+        }
+        let survivor = voters
+            .into_iter()
+            .filter(|at| matches!(self.nodes[*at].data, Data::Own))
+            .max_by_key(|at| directories::history(&self.nodes[*at].dir));
+        self.recover_on(survivor.expect("an accident spares a voter"), &torn);
     }
 
     /// A self-repair, a rollback or a rewritten file would hide a bug that leaves bad files behind.
@@ -339,10 +354,11 @@ impl World {
             return;
         }
         reached("accident: lost quorum");
-        self.recover_on(survivor);
+        self.recover_on(survivor, &[]);
     }
 
-    fn recover_on(&mut self, survivor: usize) {
+    /// Runs `ensemble recover` on the survivor. The `untouched` servers must rejoin with the files that they have.
+    fn recover_on(&mut self, survivor: usize, untouched: &[usize]) {
         // A recovery ends all sessions at once.
         self.keeps_one_holder = false;
         let returning = self.rng.index(2 * self.nodes.len());
@@ -352,6 +368,8 @@ impl World {
             self.nodes[at].copy = None;
             self.nodes[at].data = if at == survivor {
                 Data::Recovering(self.spawn_script(at, administrator::recovers))
+            } else if untouched.contains(&at) {
+                Data::Lost(self.truth.last())
             } else if at == returning && self.has_a_write(at) {
                 Data::Foreign(self.within(4000, 8000), None)
             } else {

@@ -37,8 +37,10 @@ pub(crate) struct Node {
     pub data: Data,
     /// The ack mark was deleted, and the server has not started since.
     lacks_mark: bool,
-    /// The server has cut a torn log without the ack mark, and has not served since.
-    pub has_cut_log: bool,
+    /// The power has failed, and the server has not served since.
+    pub has_lost_power: bool,
+    /// After that failure, the server has truncated its log without the ack mark.
+    pub has_truncated_log: bool,
     /// The operator's copy of the directory.
     pub copy: Option<PathBuf>,
     /// The last applied zxid, and the epoch of the server's tree.
@@ -135,7 +137,7 @@ impl World {
                 // Without the ack mark, a torn log may be a damaged one.
                 Event::LostFiles if self.nodes[at].lacks_mark => {
                     base::hooks::reached("torn log without its mark");
-                    self.nodes[at].has_cut_log = true;
+                    self.nodes[at].has_truncated_log = self.nodes[at].has_lost_power;
                 }
                 Event::LostFiles => self.check_is_harmed(at, "reports lost files")?,
                 Event::RollsBack => self.check_is_harmed(at, "rolls back")?,
@@ -247,6 +249,7 @@ impl World {
         node.checkpoints = None;
         node.compared = Zxid::ZERO;
         node.snapshots = 0;
+        node.has_lost_power |= power_fails;
         let mut rng = Rng::new(self.now + at as u64);
         node.dir = directories::hand_over(&node.dir, power_fails.then_some(&mut rng));
         if matches!(node.data, Data::Deleted(_)) {
