@@ -56,9 +56,12 @@ class Soak:
     def hours(self):
         return (time.monotonic() - self.begun) / 3600
 
-    def run(self, sandbox, hours):
+    def start(self, sandbox):
         self.authority = members.BackdatingAuthority(sandbox)
         self.ensemble = members.start(sandbox, self.authority)
+
+    def run(self, sandbox, hours):
+        self.start(sandbox)
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
             self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND)])
@@ -95,15 +98,18 @@ class Soak:
             workload.start()
             workload.progress(1)
             for fault, load in steps:
-                with loads.running(load, sandbox, self.ensemble, self.authority):
-                    time.sleep(self.random.uniform(0.1, 0.5))
-                    self.inject(fault)
+                self.step(sandbox, fault, load)
                 workload.progress(1)
             registers = workload.finish()[linearizability]
         assert not registers["stale reads excluded"], "a read after a sync is from an earlier epoch"
         assert registers["undecided"] < registers["keys"], f"the checker has reached no verdict: {registers}"
         if not registers["undecided"]:
             self.operations += len(select(workload.history.records, "set", "read"))
+
+    def step(self, sandbox, fault, load):
+        with loads.running(load, sandbox, self.ensemble, self.authority):
+            time.sleep(self.random.uniform(0.1, 0.5))
+            self.inject(fault)
 
     def inject(self, fault):
         fault(self.ensemble, self.random)
@@ -166,7 +172,7 @@ class Soak:
 def schedule(random):
     """Yields each fault with each load, again and again, at nearly equal intervals.
 
-    The early and the late window must see the same work. After a freeze under large values, the allocator keeps free
+    The early and the late window should see similar work. After a freeze under large values, the allocator keeps free
     memory for several rounds, so a cluster of those steps would look like a leak, or hide one.
     """
     names = deque(random.sample(list(loads.LOADS), len(loads.LOADS)))

@@ -1,11 +1,13 @@
 """The shortest soak passes, and fails with a planted defect."""
 
 import json
+from statistics import mean
 from xml.etree import ElementTree
 
 import pytest
 
-from ensemble.endurance import drift, measures, members
+from ensemble.endurance import drift, faults, measures, members
+from ensemble.endurance.soak import Soak
 from harness.project import FERROKEEPER, TESTS
 from harness.server import preload_library
 
@@ -36,6 +38,24 @@ def test_planted_leak_fails_a_short_soak(sandbox):
     status, result = shortest_soak(sandbox, leaking)
     assert (status, result["verdict"]) == (1, "failed")
     assert result["failures"] == ["drift in the memory of member 1", "drift in the memory of member 2"]
+
+
+@pytest.mark.slow
+def test_memory_levels_off_under_repeated_freezes(sandbox):
+    """The soak spreads these steps out. The first ones add 5 to 10 MiB each, which the later ones must reuse."""
+    freezes, growth_per_freeze_mib = 40, 0.5
+    soak = Soak()
+    soak.start(sandbox)
+
+    def memory_after_freezes():
+        for _ in range(freezes):
+            soak.step(sandbox, faults.freeze, "large values")
+        soak.rest()
+        return mean(measures.resources(member)["memory"] for member in soak.ensemble)
+
+    early, late = memory_after_freezes(), memory_after_freezes()
+    print(f"{early:.1f} MiB early, {late:.1f} MiB late")
+    assert late - early < freezes * growth_per_freeze_mib
 
 
 def test_slower_writes_are_latency_drift(sandbox):
