@@ -6,6 +6,7 @@ import socket
 import pytest
 
 from harness.ports import free_port
+from harness.relay import MemberRelays
 from harness.server import ferrokeeper
 from harness.waiting import eventually
 
@@ -164,3 +165,25 @@ def test_candidate_that_nobody_reaches_lets_another_member_lead(sandbox):
         assert ensemble.leader() is others[0]
         assert "Check that they can reach this server's quorum port" in hidden.log()
         hidden.session().create("/served")
+
+
+def test_new_member_is_remembered_although_its_election_connections_broke_while_it_joined(sandbox, start_ensemble):
+    """Otherwise that member could lose its disk, pass for a new one, and elect a member that lags."""
+    ensemble = start_ensemble(THREE, start=False)
+    new, *others = ensemble
+    relays = MemberRelays(sandbox, ensemble, new)
+    for member in others:
+        member.spawn()
+    ensemble.wait_serving()
+    leader = ensemble.leader()
+    leader.connect().create("/key")
+    to_leader = relays.routes[new, leader.quorum_port]
+    to_leader.cut()
+    new.spawn().wait_log("FOLLOWING server")
+    relays.cut()
+    for member in others:
+        relays.routes[member, new.election_port].disconnect()
+    to_leader.heal()
+    new.wait_serving()
+    relays.heal()
+    wait_until_all_know_each_other(ensemble)

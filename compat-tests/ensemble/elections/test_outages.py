@@ -88,6 +88,30 @@ def test_leader_that_restarts_after_a_hand_over_gets_no_old_vote(start_ensemble)
         assert next_vote() != old_leader.sid
 
 
+def break_and_delay(relay):
+    """Ends the relay's connections. New ones arrive half a second late."""
+
+    def late(chunks, _is_request):
+        # The data of a replaced connection arrives in one segment with its end, as after a retransmission.
+        relay.links[-1].outgoing.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        time.sleep(0.5)
+        return chunks
+
+    relay.tap = late
+    relay.disconnect()
+
+
+def test_survivors_elect_a_leader_although_connections_arrive_late(sandbox, start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, start=False)
+    smaller, larger, leader = ensemble
+    relays = MemberRelays(sandbox, ensemble, smaller)
+    ensemble.start().wait_equal_zxid()
+    break_and_delay(relays.routes[larger, smaller.election_port])
+    leader.kill()
+    eventually("a new leader", lambda: larger.mode() == "leader" or smaller.mode() == "leader")
+    smaller.wait_serving().connect().create("/key")
+
+
 def test_follower_finds_its_leader_again_although_connections_arrive_late(sandbox, start_ensemble):
     """Each dial of the follower makes the leader, whose id is larger, replace the connection that is on its way."""
     ensemble = start_ensemble(["ferrokeeper"] * 3, start=False)
@@ -98,18 +122,9 @@ def test_follower_finds_its_leader_again_although_connections_arrive_late(sandbo
     first_leader.kill()
     assert ensemble.leader() is leader
     first_leader.start()
-    slow = relays.routes[leader, follower.election_port]
-
-    def late(chunks, _is_request):
-        # The data of a replaced connection arrives in one segment with its end, as after a retransmission.
-        slow.links[-1].outgoing.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
-        time.sleep(0.5)
-        return chunks
-
-    slow.tap = late
     elections = lambda: follower.log().count("FOLLOWING server")
     before = elections()
-    slow.disconnect()
+    break_and_delay(relays.routes[leader, follower.election_port])
     relays.routes[follower, leader.quorum_port].disconnect()
     eventually("the follower to find its leader again", lambda: elections() > before)
     follower.wait_serving().connect().create("/key")

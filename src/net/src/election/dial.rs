@@ -128,15 +128,20 @@ pub(super) fn at(
     }
 }
 
-/// Returns true if the peer was greeted. Names are resolved on each attempt, because the peer may have moved.
+/// Returns true if there is a connection now. Names are resolved on each attempt, because the peer may have moved.
 async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
     let config = &shared.config;
+    let is_connected = || shared.peers.lock().is_connected(peer);
     let mut failures = Vec::new();
     // There may be many unlisted servers, so each gets only one socket at a time.
     let is_listed = shared.configs.lock().is_listed(peer);
     let check = config.reachability_check.filter(|_| is_listed);
     let mut tries = Tries::begin(targets, check, config.connect_timeout).await;
     while let Some((Target { address, .. }, connected)) = tries.next().await {
+        // The peer has dialled meanwhile, and a greeting would make it close that connection.
+        if is_connected() {
+            return true;
+        }
         let greeted = async { greet(shared, peer, address, connected?).await };
         match greeted.await {
             Ok(stream) if peer < shared.config.id => {
@@ -144,10 +149,12 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
                 shared.connected(peer, stream, BytesMut::new());
                 return true;
             }
-            // The peer's id is larger, so the peer dials back.
+            // The peer's id is larger, so the peer closes its connection and dials back. Without the pause, each message
+            // would cause another dial, and over a slow link no connection would last until it carries a response.
             Ok(stream) => {
                 stream.hang_up(shared.config.handshake_timeout).await;
-                return true;
+                tokio::time::sleep(PAUSE).await;
+                return is_connected();
             }
             Err(error) => failures.push(format!("{address}: {error}")),
         }

@@ -5,7 +5,7 @@
 //!
 //! Only the server with the larger id may open the connection that a pair uses. The smaller server dials too, because
 //! it may be the one that noticed the connection loss. The smaller server sends its id, and the larger server dials
-//! back.
+//! back. The smaller server allows a second for that before it dials again.
 
 mod ask;
 mod connection;
@@ -193,12 +193,7 @@ impl ElectionNet {
         self.shared.peers.lock().disconnect(peer);
     }
 
-    /// Drops the old votes that would be resent on a new connection.
-    ///
     /// Call when a role ends. A former leader that restarts would take the old votes for a quorum, and lead nobody.
-    ///
-    /// Also call when this server starts to serve. A peer would respond to the old vote on each new connection. Over a
-    /// slow link that response needs another dial, which replaces the next connection, and so on forever.
     pub fn drop_stale_messages(&self) {
         self.shared.peers.lock().drop_stale_messages();
     }

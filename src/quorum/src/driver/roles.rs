@@ -195,7 +195,6 @@ impl QuorumPeer {
 
     pub(super) fn serve(&self, core: &mut Core, epoch: Epoch, upstream: Option<LinkId>) {
         core.left_at = None;
-        self.election.net.drop_stale_messages();
         if let Some(link) = upstream
             && core.peer.is_observer()
             && self.links.end_visit()
