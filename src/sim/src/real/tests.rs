@@ -51,6 +51,20 @@ fn ballast_survives_a_power_failure() {
     });
 }
 
+/// Without the mark, read-only mode would apply the whole log, including proposals that never commit.
+#[test]
+fn commit_mark_survives_a_power_failure() {
+    in_simulated_system(|config| {
+        let (mut storage, _) = storage::open(&config).unwrap();
+        storage.epochs.note_committed(Zxid(1));
+        storage.epochs.note_committed(Zxid(2));
+        after_power_failures(&config.data_dir, |dir| {
+            let committed = storage::Epochs::open(dir).unwrap().committed();
+            assert!(matches!(committed, Some(Zxid(1 | 2))), "{committed:?}");
+        });
+    });
+}
+
 #[test]
 fn start_replays_only_what_is_durable() {
     in_simulated_system(|config| {

@@ -90,14 +90,13 @@ pub(crate) fn read(path: &Path) -> Option<i64> {
     decode(&atomic_file::read(path).ok()??).map(|[number]| number)
 }
 
-/// Overwrites a mark in place, without a sync.
+/// Overwrites a mark in place, without a sync. A new mark is synced, so that a power failure leaves at least an old value.
 pub(crate) fn write_hint(path: &Path, zxid: Zxid) -> io::Result<()> {
-    let file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)?;
-    file.write_all_at(&encode([zxid.0]), 0)
+    let mark = encode([zxid.0]);
+    match File::options().write(true).open(path) {
+        Ok(file) => file.write_all_at(&mark, 0),
+        Err(_) => atomic_file::replace(path, &mark),
+    }
 }
 
 pub(crate) fn encode<const N: usize>(numbers: [i64; N]) -> Vec<u8> {

@@ -204,7 +204,7 @@ impl Epochs {
         self.committed.is_some()
     }
 
-    /// Records the commit mark without an fsync. If the write is lost, a restarted server merely sees an older mark.
+    /// Records the commit mark. Only the first is synced: if a later one is lost, a restarted server sees an older mark.
     pub fn note_committed(&mut self, zxid: Zxid) {
         if self.committed.unwrap_or(Zxid::ZERO) >= zxid {
             return;
