@@ -7,6 +7,7 @@ use base::ids::{Epoch, SessionId, Zxid};
 use base::rng::Rng;
 use datatree::tree::path;
 use proto::OpCode;
+use proto::membership::Membership;
 
 use super::clients::{Connection, Passwords};
 use super::system::sockets;
@@ -55,12 +56,8 @@ impl World {
         if members.is_empty() {
             return (0..self.scenario.voters).collect();
         }
-        let is_voter = |at: &usize| {
-            let key = format!("server.{}=", at + 1);
-            let mut lines = members.lines();
-            lines.any(|line| line.starts_with(&key) && line.contains("participant"))
-        };
-        (0..self.nodes.len()).filter(is_voter).collect()
+        let members: Membership = members.parse().expect("a committed configuration is valid");
+        members.voter_ids().map(|id| id.0 as usize - 1).collect()
     }
 
     /// Whether the initial membership is active again.
