@@ -2,7 +2,10 @@
 
 import os
 import struct
+import time
 from pathlib import Path
+
+import pytest
 
 from harness import wire
 from harness.project import FERROKEEPER
@@ -18,6 +21,8 @@ DATA = os.urandom(10_000)
 TOO_MANY = LIMIT // len(DATA)
 SYSTEM_ERROR, QUOTA_EXCEEDED = -1, -125
 SET_WATCHES = 101
+# A server releases memory 10 s after its last write.
+REST_S = 15
 ACCOUNTS = "tree watches input output outstanding backlogs links rocksdb".split()
 
 
@@ -158,6 +163,33 @@ def test_sessions_that_watch_the_same_paths_share_their_memory(start_server):
         assert client.call(SET_WATCHES, request)[0] == 0
     assert int(server.mntr()["watch_count"]) == len(clients) * len(paths)
     assert metric(server, "watches_bytes") < 2 << 20
+
+
+@pytest.mark.slow
+def test_members_at_rest_return_the_memory_of_a_burst(start_ensemble):
+    """Each thread that handles these values takes pages from the allocator for each of their sizes."""
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"memory.limit": "512m"})
+    before = {member: heap_bytes(member) for member in ensemble}
+    growth_mib = lambda: [round((heap_bytes(member) - before[member]) / MIB, 1) for member in ensemble]
+
+    def write(member, sizes):
+        connection = member.connect()
+        for size in sizes:
+            assert errors(connection, (wire.SET, set_body("/", bytes(size), -1))) == [0]
+            assert len(connection.read("/")[0]) == size
+        connection.close()
+
+    for member in [*ensemble] * 3:
+        write(member, range(10_000, 500_000, 10_000))
+    print("after the burst:", growth_mib())
+
+    def has_returned():
+        write(ensemble.leader(), [1])
+        time.sleep(REST_S)
+        print("at rest:", growth_mib())
+        return max(growth_mib()) < 8
+
+    eventually(lambda: f"the members to return {growth_mib()} MiB", has_returned)
 
 
 def test_every_account_has_metrics(start_server):

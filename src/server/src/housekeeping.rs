@@ -11,8 +11,10 @@ use base::ids::ServerId;
 use config::Config;
 use context::Role;
 use pipeline::Pipeline;
+use storage::release_thread_memory_if_asked;
 use telemetry::events::Events;
 use telemetry::logging;
+use tokio::runtime::Handle;
 
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
@@ -107,7 +109,7 @@ impl Housekeeper {
     }
 
     /// Runs until `stop` is set and the thread is unparked.
-    pub(crate) fn run(mut self, status: &Status, stop: &AtomicBool) {
+    pub(crate) fn run(mut self, status: &Status, stop: &AtomicBool, runtimes: &[Handle]) {
         let Status {
             pipeline, context, ..
         } = status;
@@ -125,6 +127,12 @@ impl Housekeeper {
                 self.sweep(status, now);
             }
             self.containers.act(pipeline, now);
+            if release_thread_memory_if_asked() {
+                // An idle runtime never wakes by itself. A worker that finds the task also wakes another worker.
+                for runtime in runtimes {
+                    runtime.spawn(async { release_thread_memory_if_asked() });
+                }
+            }
         }
     }
 

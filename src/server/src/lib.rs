@@ -102,7 +102,7 @@ fn serve<Stop: Future<Output = ()>>(
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
 
-    let threads = Threads::start(config, &status, writers, &tls)?;
+    let threads = Threads::start(config, &status, writers, &tls, runtime.handle())?;
     let listeners = ports::open_for_clients(config, listen, &tls, &threads.loops, &status)?;
     audit_start(config);
     match member.zip(inbox) {
@@ -150,6 +150,9 @@ fn runtime(config: &Config) -> io::Result<Runtime> {
         Builder::new_current_thread()
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    builder.on_thread_park(|| {
+        storage::release_thread_memory_if_asked();
+    });
     builder.worker_threads(cores.max(2)).enable_all().build()
 }
 

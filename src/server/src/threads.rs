@@ -11,6 +11,7 @@ use base::threads::spawn_named;
 use checkpoint::{Checkpointer, Checkpoints, Policy};
 use config::Config;
 use storage::fatal;
+use tokio::runtime::Handle;
 
 use crate::alarms::AlarmMonitor;
 use crate::client_port::loops::Loops;
@@ -37,17 +38,20 @@ impl Threads {
         status: &Arc<Status>,
         writers: Writers,
         tls: &TlsContexts,
+        runtime: &Handle,
     ) -> io::Result<Threads> {
         let checkpoints = writers.checkpoints.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
         let (sync, checkpoint) = start_writers(config, status, writers)?;
+        let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
             let status = status.clone();
             let stop = stop.clone();
-            let run = move || housekeeper.run(&status, &stop);
+            let runtimes: Vec<_> = loops.runtimes().chain([runtime]).cloned().collect();
+            let run = move || housekeeper.run(&status, &stop, &runtimes);
             spawn_named("clock", run)?
         };
         let files = {
@@ -58,7 +62,6 @@ impl Threads {
             let run = move || write_files(&status, &stop, &data_dir, server, &since);
             spawn_named("files", run)?
         };
-        let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
         let mut periodic = vec![housekeeping, files];
         periodic.extend(tls.watch(stop.clone())?);
         Ok(Threads {

@@ -88,7 +88,7 @@ pub use files::load::{replay, tree_at};
 pub use files::{Files, LastRepair, Repairs, StagedSnapshot};
 pub use install::Install;
 pub use log::{Log, LogHandle, LogReader, LostFile, Purge, Runs};
-pub use os::memory::release_memory;
+pub use os::memory::{release_memory, release_thread_memory_if_asked};
 pub use os::priority::{lower_background_priority, set_background_threads};
 use snapshot::Limits;
 pub use start::{Opened, Storage, open, repair, view};

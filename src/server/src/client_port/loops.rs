@@ -43,6 +43,10 @@ impl Loops {
         Ok((Arc::new(Loops { loops, next, stop }), threads))
     }
 
+    pub(crate) fn runtimes(&self) -> impl Iterator<Item = &Handle> {
+        self.loops.iter().map(|(runtime, _)| runtime)
+    }
+
     /// Spawns a task on the first I/O thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.loops[0].0.spawn(task).abort_handle()
