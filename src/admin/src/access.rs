@@ -4,13 +4,9 @@ use base::time::WallTime;
 use context::Context;
 use datatree::access::Right;
 pub(crate) use datatree::access::users;
-use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
+use datatree::auth::{AclEntry, Id, Providers, is_super, perm, scheme};
 use datatree::tree::Tree;
 use pipeline::AdminRequest;
-
-pub(crate) fn is_super(ids: &[Id]) -> bool {
-    ids.iter().any(|id| &*id.scheme == scheme::SUPER)
-}
 
 /// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they get no data over HTTP
 /// either. The super user is always accepted, because there is no SASL login over HTTP.

@@ -9,7 +9,7 @@ use base::ids::{ConnId, SessionId, Zxid};
 use base::time::{AsMillis, SessionTime, WallTime};
 use connection::Connections;
 use connection::client::Client;
-use context::{Context, Role};
+use context::Context;
 use datatree::tree::Tree;
 use proto::OpCode;
 use serde::Serialize;
@@ -129,7 +129,7 @@ pub(crate) fn expiring_sessions(context: &Context) -> [Option<Buckets<SessionId>
         buckets(context, sessions.into_iter())
     };
     [
-        matches!(context.role(), Role::Standalone | Role::Leading).then(|| sessions(false)),
+        context.owns_sessions().then(|| sessions(false)),
         context.settings.local_sessions.then(|| sessions(true)),
     ]
 }

@@ -98,18 +98,16 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
 fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut Exposition) {
     out.family("server_state", Kind::Gauge);
     for &one in Role::ALL {
-        let value = f64::from(u8::from(role == Some(one)));
+        let value = f64::from(role == Some(one));
         out.sample("server_state", &[("state", one.name())], value);
     }
     let leads = matches!(role, Some(Role::Leader | Role::Standalone));
-    out.gauge("is_leader", f64::from(u8::from(leads)));
-    let build = "ferrokeeper_build_info";
-    out.family(build, Kind::Gauge);
+    out.gauge("is_leader", f64::from(leads));
     let labels = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("zookeeper_version", version::FULL),
     ];
-    out.sample(build, &labels, 1.0);
+    out.single("ferrokeeper_build_info", Kind::Gauge, &labels, 1.0);
     expose_alarms(&status.context.alarms, out);
     status.context.events.expose(out);
     let slow = &status.context.slow_log.counts;
@@ -136,8 +134,7 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     out.counter("ferrokeeper_repairs_total", repairs);
     for (name, of_state) in status.backup.state.metrics() {
         let name = format!("ferrokeeper_rocksdb_{name}");
-        out.family(&name, Kind::Gauge);
-        out.sample(&name, &[("db", "state")], of_state as f64);
+        out.single(&name, Kind::Gauge, &[("db", "state")], of_state as f64);
     }
 }
 
@@ -147,7 +144,7 @@ fn expose_alarms(alarms: &Alarms, out: &mut Exposition) {
     out.family(name, Kind::Gauge);
     for kind in AlarmKind::ALL {
         let labels = [("name", kind.name()), ("severity", kind.severity().name())];
-        out.sample(name, &labels, f64::from(u8::from(alarms.is_raised(*kind))));
+        out.sample(name, &labels, f64::from(alarms.is_raised(*kind)));
     }
 }
 

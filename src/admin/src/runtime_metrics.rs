@@ -23,6 +23,7 @@ pub(crate) fn expose(out: &mut Exposition) {
     out.single(
         "process_cpu_seconds_total",
         Kind::Counter,
+        &[],
         usage.cpu_seconds,
     );
     for (name, value) in [
@@ -49,13 +50,11 @@ pub(crate) fn expose(out: &mut Exposition) {
             out.sample(&name, &[("area", "heap")], heap);
             out.sample(&name, &[("area", "nonheap")], other);
             let name = format!("jvm_memory_pool_{ending}");
-            out.family(&name, Kind::Gauge);
-            out.sample(&name, &[("pool", "heap")], heap);
+            out.single(&name, Kind::Gauge, &[("pool", "heap")], heap);
         }
     }
     let name = "jvm_memory_pool_allocated_bytes_total";
-    out.family(name, Kind::Counter);
-    out.sample(name, &[("pool", "heap")], heap);
+    out.single(name, Kind::Counter, &[("pool", "heap")], heap);
     out.family("jvm_gc_collection_seconds", Kind::Summary);
     for name in [
         "jvm_gc_collection_seconds_count",

@@ -2,7 +2,6 @@
 //! outstanding requests, and has validated the paths.
 
 use base::time::AsMillis;
-use jute::Buffer;
 use proto::additions::reads::SHOW_KIND;
 use proto::client::*;
 use proto::{Acl, ErrorCode, OpCode, Stat};
@@ -29,7 +28,7 @@ impl Write {
     ) -> Write {
         let request = |flags| CreateRequest {
             path: client.prepend_chroot(path).into(),
-            data: data.map_or(Buffer::NULL, Buffer::from),
+            data: data.into(),
             acl: Some(acl.to_vec()),
             flags,
         };
@@ -54,7 +53,7 @@ impl Write {
     pub fn set_data(client: &Client, path: &str, data: Option<&[u8]>, version: i32) -> Write {
         let request = SetDataRequest {
             path: client.prepend_chroot(path).into(),
-            data: data.map_or(Buffer::NULL, Buffer::from),
+            data: data.into(),
             version,
         };
         Write::new(OpCode::SET_DATA, request)

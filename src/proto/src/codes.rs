@@ -98,6 +98,17 @@ named_numbers! {
     }
 }
 
+impl OpCode {
+    /// Whether this is one of ZooKeeper's four create operations.
+    #[inline]
+    pub fn is_create(self) -> bool {
+        matches!(
+            self,
+            OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL
+        )
+    }
+}
+
 named_numbers! {
     /// The result of a request: `OK` or an error.
     ErrorCode {

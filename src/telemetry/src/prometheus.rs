@@ -80,18 +80,18 @@ impl Exposition {
     }
 
     /// Writes a family with one sample.
-    pub fn single(&mut self, name: &str, kind: Kind, value: f64) {
+    pub fn single(&mut self, name: &str, kind: Kind, labels: &[(&str, &str)], value: f64) {
         self.family(name, kind);
-        self.sample(name, &[], value);
+        self.sample(name, labels, value);
     }
 
     pub fn gauge(&mut self, name: &str, value: f64) {
-        self.single(name, Kind::Gauge, value);
+        self.single(name, Kind::Gauge, &[], value);
     }
 
     pub fn counter(&mut self, name: &str, value: u64) {
         for name in self.counter_names(name) {
-            self.single(&name, Kind::Counter, value as f64);
+            self.single(&name, Kind::Counter, &[], value as f64);
         }
     }
 

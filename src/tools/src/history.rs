@@ -359,7 +359,7 @@ fn change(op: OpCode, mut body: &[u8]) -> Result<Change, jute::Error> {
     };
     let told = |op, path: Text<'_>, detail| plain(op, Some(path.or_empty()), detail);
     Ok(match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
+        _ if op.is_create() => {
             let txn = ops::create::read(op, SessionId::NONE, &mut body)?;
             let kind = match txn.kind {
                 Kind::Persistent => "",

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use config::ClientAuth;
 use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
-use datatree::auth::{AuthOutcome, Id, Providers, scheme};
+use datatree::auth::{AuthOutcome, Id, Providers, is_super, scheme};
 use net::http::{HttpRequest, StatusCode};
 use security::tls::names;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ impl Viewer {
         let needs_certificate =
             only_tls.is_some_and(|port| port.tls.client_auth == ClientAuth::Need);
         let passes_tls = self.has_certificate || !needs_certificate;
-        access::is_super(&self.ids) || passes_tls && access::is_served(&status.context, &self.ids)
+        is_super(&self.ids) || passes_tls && access::is_served(&status.context, &self.ids)
     }
 
     pub(super) fn authorize(&self, status: &Status, right: Right) -> Result<(), Forbidden> {

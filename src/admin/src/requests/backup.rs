@@ -267,9 +267,7 @@ fn sees_txn(reader: User<'_>, mut txn: &[u8]) -> Result<bool, jute::Error> {
 
 fn sees_record(reader: User<'_>, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
     let list = match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => {
-            create::read(op, SessionId::NONE, &mut record)?.acl
-        }
+        _ if op.is_create() => create::read(op, SessionId::NONE, &mut record)?.acl,
         OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
         _ => return Ok(true),
     };

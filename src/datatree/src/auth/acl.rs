@@ -12,7 +12,9 @@ use base::hashing::RandomState;
 use hashbrown::HashTable;
 use proto::ErrorCode;
 
-use super::{Acl, AclEntry, Id, Provider, Providers, digest, ip, perm, sasl, scheme, x509};
+use super::{
+    Acl, AclEntry, Id, Provider, Providers, digest, ip, is_super, perm, sasl, scheme, x509,
+};
 
 /// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the client's identities. A
 /// larger ACL could not be read back.
@@ -123,9 +125,7 @@ impl Providers {
 
     /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
     pub fn check(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
-        self.allows_everyone(acl, perm)
-            || ids.iter().any(|id| &*id.scheme == scheme::SUPER)
-            || self.any_entry_matches(acl, perm, ids)
+        self.allows_everyone(acl, perm) || is_super(ids) || self.any_entry_matches(acl, perm, ids)
     }
 
     /// Whether every client has the permission. Fast path: nearly every ACL is open to the world, and then the
@@ -157,7 +157,7 @@ impl Providers {
         let others = ids.iter().filter(|id| self.can_match_inexactly(id));
         IndexedIds {
             others: others.cloned().collect(),
-            is_super: ids.iter().any(|id| &*id.scheme == scheme::SUPER),
+            is_super: is_super(&ids),
             ids,
             named,
             seed,

@@ -79,7 +79,7 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
 }
 
 /// The user part of an id.
-pub(crate) fn user_of(id: &str) -> &str {
+pub fn user_of(id: &str) -> &str {
     id.split_once(':').map_or(id, |(user, _)| user)
 }
 

@@ -95,6 +95,11 @@ impl Id {
     }
 }
 
+/// Whether one of these identities is that of the super user.
+pub fn is_super(ids: &[Id]) -> bool {
+    ids.iter().any(|id| &*id.scheme == scheme::SUPER)
+}
+
 /// An ACL as logs may show it: `digest:bob:cdrwa,world:anyone:r`.
 pub fn acl_without_hashes(acl: &[proto::Acl<'_>]) -> String {
     let entry = |entry: &proto::Acl<'_>| {

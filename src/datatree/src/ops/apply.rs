@@ -57,9 +57,7 @@ pub(super) fn apply_one<'a>(
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
-            create::apply(cx, op, body)
-        }
+        _ if op.is_create() => create::apply(cx, op, body),
         OpCode::DELETE | OpCode::DELETE_CONTAINER => delete::apply(cx, body),
         OpCode::SET_DATA => set_data::apply(cx, body),
         OpCode::RECONFIG => reconfig::apply(cx, body),

@@ -37,9 +37,7 @@ pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
 
 pub(super) fn record(op: OpCode, body: &mut &[u8]) -> Result<(), Error> {
     match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
-            create::read(op, SessionId::NONE, body).map(drop)
-        }
+        _ if op.is_create() => create::read(op, SessionId::NONE, body).map(drop),
         OpCode::DELETE | OpCode::DELETE_CONTAINER => read::<DeleteTxn<'_>>(body),
         OpCode::SET_DATA | OpCode::RECONFIG => read::<SetDataTxn<'_>>(body),
         OpCode::SET_ACL => read::<SetAclTxn<'_>>(body),

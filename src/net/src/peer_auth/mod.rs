@@ -236,7 +236,7 @@ async fn send(stream: &mut impl Stream, status: i32, token: Option<&[u8]>) -> io
     let packet = QuorumAuthPacket {
         magic: QuorumAuthPacket::MAGIC,
         status,
-        token: token.map_or(jute::Buffer::NULL, jute::Buffer::from),
+        token: token.into(),
     };
     let bytes = jute::to_vec(&packet).map_err(io::Error::other)?;
     stream.write_all(&bytes).await?;

@@ -10,7 +10,7 @@
 
 use client::acl;
 use client::path::{self, is_within};
-use datatree::auth::perm;
+use datatree::auth::{digest, perm};
 use datatree::tree::Kind;
 use proto::{Acl, Stat};
 
@@ -148,8 +148,7 @@ fn is_of_load(entry: &Acl<'_>) -> bool {
 }
 
 fn user<'a>(entry: &'a Acl<'_>) -> &'a str {
-    let id = entry.id.id.or_empty();
-    id.split_once(':').map_or(id, |(user, _)| user)
+    digest::user_of(entry.id.id.or_empty())
 }
 
 /// A masked digest is compared by its user.

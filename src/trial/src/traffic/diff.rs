@@ -212,7 +212,7 @@ fn read_transaction<'a>(
         _ => Part::Operation(op),
     });
     match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
+        _ if op.is_create() => {
             parts.extend([
                 Part::Path(jute::read(record)?),
                 Part::Data(jute::read(record)?),

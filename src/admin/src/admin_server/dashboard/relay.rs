@@ -19,14 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datatree::access::Right;
-use datatree::auth::scheme;
+use datatree::auth::{is_super, scheme};
 use proto::additions::admin::AdminError;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::NOT_AN_OPERATOR;
 use super::view_request::ViewRequest;
-use crate::access::is_super;
 use crate::admin_server::auth::Viewer;
 use crate::ensemble::survey::{AskError, Member};
 use crate::query::Query;
