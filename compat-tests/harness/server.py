@@ -188,7 +188,7 @@ class Server:
         return False
 
     def logged_zxid(self):
-        """How far Ferrokeeper's log reaches at least. The commit mark comes later, but waits for no fsync once it exists."""
+        """How far Ferrokeeper's log reaches at least. The commit mark comes later; only its first write is synced."""
         logs = Path((self.default_settings() | self.settings).get("dataLogDir") or self.data)
         marks = (logs / "ferrokeeper/log/ack-mark", self.data / "ferrokeeper/state/commit-mark")
         return max((int.from_bytes(mark.read_bytes()[:8], "big") for mark in marks if mark.is_file()), default=0)

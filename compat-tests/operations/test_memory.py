@@ -167,7 +167,7 @@ def test_sessions_that_watch_the_same_paths_share_their_memory(start_server):
 
 @pytest.mark.slow
 def test_members_at_rest_return_the_memory_of_a_burst(start_ensemble):
-    """Each thread that handles these values takes pages from the allocator for each of their sizes."""
+    """The burst has values of many sizes, because each thread takes pages from the allocator for each size."""
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"memory.limit": "512m"})
     before = {member: heap_bytes(member) for member in ensemble}
     growth_mib = lambda: [round((heap_bytes(member) - before[member]) / MIB, 1) for member in ensemble]

@@ -128,7 +128,8 @@ impl Housekeeper {
             }
             self.containers.act(pipeline, now);
             if release_thread_memory_if_asked() {
-                // An idle runtime never wakes by itself. A worker that finds the task also wakes another worker.
+                // Wake each runtime, so that its threads release their pages too. Of several workers, this wakes the two
+                // that ran last. The others release their pages after their next task.
                 for runtime in runtimes {
                     runtime.spawn(async { release_thread_memory_if_asked() });
                 }

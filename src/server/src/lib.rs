@@ -150,6 +150,7 @@ fn runtime(config: &Config) -> io::Result<Runtime> {
         Builder::new_current_thread()
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    // A task cannot be sent to a certain worker, so each worker checks for itself.
     builder.on_thread_park(|| {
         storage::release_thread_memory_if_asked();
     });

@@ -5,8 +5,8 @@
 //! server calls [`release_memory`].
 //!
 //! In mimalloc each thread owns pages of up to 4 MiB for every block size that it has used, and only that thread can
-//! return them. Such empty pages would make up half of an idle member, and belong to no memory account. So the threads
-//! that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
+//! return them. These empty pages belong to no memory account, and can be half of a small member's memory. So the
+//! threads that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -16,6 +16,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base::hooks;
 use mimalloc as _;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
+// SAFETY: part of mimalloc's stable API, callable from any thread at any time.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
 
 /// Counts the calls of [`release_memory`].
 static RELEASES: AtomicU64 = AtomicU64::new(0);
@@ -31,8 +36,9 @@ pub fn release_memory() {
     if hooks::shares_process() {
         return;
     }
+    // This also purges the pages that no thread owns. That can take long, so the other threads are asked afterwards.
+    mi_collect(true);
     RELEASES.fetch_add(1, Ordering::Relaxed);
-    release_thread_memory_if_asked();
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no precondition.
     unsafe {
@@ -40,17 +46,15 @@ pub fn release_memory() {
     }
 }
 
-/// Returns this thread's free pages to the OS, if [`release_memory`] was called since the last time. Returns whether it
-/// was. The caller should hold no lock.
+/// Releases this thread's free pages, once for each call of [`release_memory`]. Returns `true` if it did. The caller
+/// should hold no lock.
+///
+/// While another thread is purging, the pages only become free for all threads, and stay resident until the next purge.
 pub fn release_thread_memory_if_asked() -> bool {
-    unsafe extern "C" {
-        fn mi_collect(force: bool);
-    }
     let releases = RELEASES.load(Ordering::Relaxed);
     let is_asked = SEEN.replace(releases) != releases;
     if is_asked {
-        // SAFETY: part of mimalloc's stable API, callable from any thread at any time.
-        unsafe { mi_collect(true) };
+        mi_collect(true);
     }
     is_asked
 }
