@@ -48,9 +48,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                     match slot.frames {
                         1 => {
                             wire::check_granted(frame)?;
-                            for (scheme, secret) in
-                                &limits.servers[token % limits.servers.len()].auth
-                            {
+                            for (scheme, secret) in &limits.server(token).auth {
                                 wire::auth(&mut conn.out, scheme, secret);
                             }
                             wire::close(&mut conn.out);
@@ -98,7 +96,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
 
 fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
     let begun = uptime();
-    let server = &limits.servers[token % limits.servers.len()];
+    let server = limits.server(token);
     let mut conn = if server.uses_tls() {
         // The TLS handshake blocks, so only one is under way.
         let stream = server.connect(limits.session_timeout)?;

@@ -4,12 +4,12 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use crate::engine::Limits;
 use crate::epoll::Epoll;
-use crate::server::{Server, Stream};
+use crate::server::Stream;
 use crate::wire;
 
 /// How many sessions are opened or closed at the same time.
@@ -42,16 +42,15 @@ impl Conn {
     }
 
     /// Opens `n` sessions, spread evenly over the servers. Their connections are non-blocking afterwards.
-    pub fn open(servers: &[Server], n: usize, timeout: Duration) -> Result<Vec<Conn>> {
+    pub(crate) fn open(limits: &Limits, n: usize) -> Result<Vec<Conn>> {
         let mut conns = Vec::with_capacity(n);
         while conns.len() < n {
             let first = conns.len();
             for at in first..n.min(first + HANDSHAKES_IN_FLIGHT_MAX) {
-                let server = &servers[at % servers.len()];
-                conns.push(Conn::of(server.connect(timeout)?));
+                conns.push(Conn::of(limits.server(at).connect(limits.session_timeout)?));
             }
             for (at, conn) in conns.iter_mut().enumerate().skip(first) {
-                servers[at % servers.len()].establish(&mut conn.stream)?;
+                limits.server(at).establish(&mut conn.stream)?;
                 conn.stream.tcp.set_nonblocking(true)?;
             }
         }

@@ -41,6 +41,11 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// The server of the connection with this index.
+    pub(crate) fn server(&self, conn: usize) -> &Server {
+        &self.servers[conn % self.servers.len()]
+    }
+
     /// When the measurement begins and ends, if the warm-up begins now.
     pub(crate) fn period(&self) -> Range<Duration> {
         let start = uptime() + self.warmup;
@@ -96,7 +101,7 @@ struct Run<'a, W> {
 }
 
 pub(crate) fn run<W: Workload>(limits: &Limits, work: W, meter: &mut Meter) -> Result<()> {
-    let conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
+    let conns = Conn::open(limits, limits.connections)?;
     let mut run = Run {
         limits,
         work,

@@ -17,7 +17,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
     create_all(limits, &[root.to_string(), node.clone()], data)?;
 
     let watchers = limits.connections;
-    let mut conns = Conn::open(&limits.servers, watchers + 1, limits.session_timeout)?;
+    let mut conns = Conn::open(limits, watchers + 1)?;
     let writer = watchers;
     let mut epoll = Epoll::new()?;
     for (token, conn) in conns.iter_mut().enumerate() {

@@ -32,7 +32,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
         let missing = limits.connections - conns.len();
         if missing > 0 {
             let more = missing.min(OPENED_TOGETHER);
-            for conn in Conn::open(&limits.servers, more, limits.session_timeout)? {
+            for conn in Conn::open(limits, more)? {
                 let token = conns.len();
                 epoll.add(conn.fd(), token)?;
                 // The first pings are spread over the interval, like those of independent clients.

@@ -13,24 +13,21 @@ use crate::epoll::{Epoll, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply, err, op};
 
+/// An acquisition whose znode exists.
+struct Attempt {
+    begun: Duration,
+    path: String,
+}
+
 /// What a client is waiting for.
 enum State {
     Created {
         begun: Duration,
     },
-    Listed {
-        begun: Duration,
-        mine: String,
-    },
+    Listed(Attempt),
     /// The reply to the getData that sets a watch on the predecessor.
-    Watched {
-        begun: Duration,
-        mine: String,
-    },
-    Gone {
-        begun: Duration,
-        mine: String,
-    },
+    Watched(Attempt),
+    Gone(Attempt),
     Released,
     Done,
 }
@@ -46,7 +43,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
     let prefix = format!("{directory}/l-");
     create_all(limits, &[root.to_string(), directory.clone()], b"")?;
 
-    let mut conns = Conn::open(&limits.servers, limits.connections, limits.session_timeout)?;
+    let mut conns = Conn::open(limits, limits.connections)?;
     let mut epoll = Epoll::new()?;
     let mut contenders = Vec::new();
     for (token, conn) in conns.iter_mut().enumerate() {
@@ -112,10 +109,10 @@ impl Contender<'_> {
         self.state = State::Created { begun: uptime() };
     }
 
-    fn list(&mut self, conn: &mut Conn, begun: Duration, mine: String) {
+    fn list(&mut self, conn: &mut Conn, attempt: Attempt) {
         let xid = conn.next_xid();
         wire::read(&mut conn.out, xid, op::GET_CHILDREN, self.directory, false);
-        self.state = State::Listed { begun, mine };
+        self.state = State::Listed(attempt);
     }
 
     fn advance(
@@ -127,17 +124,18 @@ impl Contender<'_> {
     ) -> Result<()> {
         let notification = reply.xid == wire::XID_NOTIFICATION;
         let gone = reply.err == err::NO_NODE;
-        if reply.err != 0 && !(gone && matches!(self.state, State::Watched { .. })) {
+        if reply.err != 0 && !(gone && matches!(self.state, State::Watched(_))) {
             meter.error(reply.err);
             bail!("error {} in the lock recipe", reply.err);
         }
         match std::mem::replace(&mut self.state, State::Done) {
             State::Created { begun } if !notification => {
-                let mine = wire::str_at(reply.body, 0)?.0.to_string();
-                self.list(conn, begun, mine);
+                let path = wire::str_at(reply.body, 0)?.0.to_string();
+                self.list(conn, Attempt { begun, path });
             }
-            State::Listed { begun, mine } if !notification => {
+            State::Listed(attempt) if !notification => {
                 let names = wire::strings(reply.body)?;
+                let mine = &attempt.path;
                 let own = mine.rsplit_once('/').context("a path without a slash")?.1;
                 ensure!(names.contains(&own), "my own node {mine} is not listed");
                 let before = names.iter().filter(|name| **name < own).max();
@@ -152,23 +150,23 @@ impl Contender<'_> {
                             &format!("{}/{name}", self.directory),
                             true,
                         );
-                        self.state = State::Watched { begun, mine };
+                        self.state = State::Watched(attempt);
                     }
                     None => {
-                        meter.record(begun, uptime(), 1);
-                        wire::delete(&mut conn.out, xid, &mine);
+                        meter.record(attempt.begun, uptime(), 1);
+                        wire::delete(&mut conn.out, xid, mine);
                         self.state = State::Released;
                     }
                 }
             }
-            State::Watched { begun, mine } if !notification => {
+            State::Watched(attempt) if !notification => {
                 if gone {
-                    self.list(conn, begun, mine);
+                    self.list(conn, attempt);
                 } else {
-                    self.state = State::Gone { begun, mine };
+                    self.state = State::Gone(attempt);
                 }
             }
-            State::Gone { begun, mine } if notification => self.list(conn, begun, mine),
+            State::Gone(attempt) if notification => self.list(conn, attempt),
             State::Released if !notification => {
                 if sending {
                     self.create(conn);

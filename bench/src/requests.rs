@@ -211,10 +211,7 @@ impl Workload for Multi {
         // Consecutive znodes from a random start, so that every operation has a different one.
         let first = below(&mut self.random, self.nodes);
         for (n, &at) in self.key_positions.iter().enumerate() {
-            wire::put_key(
-                &mut frame[at..at + KEY_DIGITS],
-                (first + n as u64) % self.nodes,
-            );
+            wire::put_key(frame, at, (first + n as u64) % self.nodes);
         }
         Some(1)
     }

@@ -272,7 +272,7 @@ impl Template {
 
     pub fn put(&self, out: &mut Vec<u8>, xid: i32, key: u64) {
         let frame = repeat(out, xid, &self.bytes);
-        put_key(&mut frame[self.key_at..self.key_at + KEY_DIGITS], key);
+        put_key(frame, self.key_at, key);
     }
 }
 
@@ -286,8 +286,8 @@ pub fn repeat<'a>(out: &'a mut Vec<u8>, xid: i32, request: &[u8]) -> &'a mut [u8
     frame
 }
 
-pub fn put_key(digits: &mut [u8], mut key: u64) {
-    for digit in digits.iter_mut().rev() {
+pub fn put_key(frame: &mut [u8], at: usize, mut key: u64) {
+    for digit in frame[at..at + KEY_DIGITS].iter_mut().rev() {
         *digit = b'0' + (key % 10) as u8;
         key /= 10;
     }

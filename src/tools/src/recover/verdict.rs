@@ -125,9 +125,9 @@ impl Survey {
         let mut reports = self.reports();
         let had_data = reports.any(|(_, report)| report.record.had_data.contains(&id));
         let reach = |report: &HistoryReport| vote::history(report.current_epoch, report.last);
+        let with_data = || self.survivors().chain([(self.id, &self.own)]);
         let votes = |report: &HistoryReport| {
-            let mut witnesses = self.survivors().chain([(self.id, &self.own)]);
-            let is_stale = witnesses.any(|(_, other)| {
+            let is_stale = with_data().any(|(_, other)| {
                 vote::is_stale(reach(report), other.record.reached.get(&id), reach(other))
             });
             !(report.record.has_lost_data || is_stale || (report.record.is_imported && had_data))
@@ -135,8 +135,7 @@ impl Survey {
         let is_opaque = |(other, response): &(ServerId, Response)| {
             *other == id && matches!(response, Response::Opaque(_))
         };
-        let mut survivors = self.survivors().chain([(self.id, &self.own)]);
-        survivors.any(|(other, report)| other == id && votes(report))
+        with_data().any(|(other, report)| other == id && votes(report))
             || self.others.iter().any(is_opaque)
     }
 }
