@@ -34,13 +34,11 @@ enum State {
 
 struct Contender<'a> {
     directory: &'a str,
-    prefix: &'a str,
     state: State,
 }
 
 pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
     let directory = format!("{root}/lock");
-    let prefix = format!("{directory}/l-");
     create_all(limits, &[root.to_string(), directory.clone()], b"")?;
 
     let mut conns = Conn::open(limits, limits.connections)?;
@@ -50,7 +48,6 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
         epoll.add(conn.fd(), token)?;
         let mut contender = Contender {
             directory: &directory,
-            prefix: &prefix,
             state: State::Released,
         };
         contender.create(conn);
@@ -102,7 +99,7 @@ impl Contender<'_> {
         wire::create(
             &mut conn.out,
             xid,
-            self.prefix,
+            &format!("{}/l-", self.directory),
             b"",
             wire::EPHEMERAL_SEQUENTIAL,
         );

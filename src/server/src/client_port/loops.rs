@@ -27,7 +27,7 @@ impl Loops {
         let (stop, stopped) = watch::channel(());
         let mut loops = Vec::new();
         let mut threads = Vec::new();
-        for n in 0..count.max(1) {
+        for n in 0..count {
             let outbox = Arc::<Outbox>::default();
             let runtime = io_thread::runtime()?;
             loops.push((runtime.handle().clone(), outbox.clone()));

@@ -26,7 +26,7 @@ const OPTIONS: [(&str, &str, &str); 4] = [
 ];
 
 /// Quota limits or usage, by name. -1 means no limit.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq)]
 struct StatsTrack(BTreeMap<String, i64>);
 
 impl StatsTrack {
