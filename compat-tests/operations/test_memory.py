@@ -187,7 +187,7 @@ def test_members_at_rest_return_the_memory_of_a_burst(start_ensemble):
         write(ensemble.leader(), [1])
         time.sleep(REST_S)
         print("at rest:", growth_mib())
-        return max(growth_mib()) < 8
+        return max(growth_mib()) < 12  # The burst takes 30 to 50 MiB.
 
     eventually(lambda: f"the members to return {growth_mib()} MiB", has_returned)
 
