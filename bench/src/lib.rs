@@ -118,7 +118,7 @@ pub struct Load {
     reads: u64,
     #[arg(long)]
     batch: Option<u64>,
-    /// The node under which everything happens; removed afterwards
+    /// The node under which everything happens; removed afterwards. `fill` and `set-filled` always use /zkload-fill0
     #[arg(long, default_value = "/zkload")]
     root: String,
     /// Leave the nodes
