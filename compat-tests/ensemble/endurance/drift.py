@@ -18,7 +18,7 @@ MEASURES = {
 }
 WARM_UP_MIN = WINDOW_MIN = 3
 SAMPLES_MIN = WARM_UP_MIN + 2 * WINDOW_MIN
-# A fault under large values raises the memory by 5 MiB or more for several rounds. A shorter window does not
+# A fault under large values raises the memory by 5 MiB or more for a round or two. A shorter window does not
 # average that out, nor the noise of latency, and gets twice the tolerance.
 STEADY_WINDOW_MIN = 10
 

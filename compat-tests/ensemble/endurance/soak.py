@@ -172,8 +172,8 @@ class Soak:
 def schedule(random):
     """Yields each fault with each load, again and again, at nearly equal intervals.
 
-    The early and the late window should see similar work. After a freeze under large values, the allocator keeps free
-    memory for several rounds, so a cluster of those steps would look like a leak, or hide one.
+    The early and the late window should see similar work. After a freeze under large values, the server keeps large spare
+    buffers for a while, so a cluster of those steps would look like a leak, or hide one.
     """
     names = deque(random.sample(list(loads.LOADS), len(loads.LOADS)))
     while True:
