@@ -152,10 +152,9 @@ impl Group {
     /// Splits off the transactions up to `zxid`, if there are any.
     pub(crate) fn take_up_to(&mut self, zxid: Zxid) -> Option<Group> {
         let count = self.txns.partition_point(|txn| self.zxid_of(txn) <= zxid);
-        let (last, end) = {
-            let last = self.txns.get(count.checked_sub(1)?)?;
-            (self.zxid_of(last), last.end)
-        };
+        let last_txn = self.txns.get(count.checked_sub(1)?)?;
+        let last = self.zxid_of(last_txn);
+        let end = last_txn.end;
         // Skip bytes that were split off earlier.
         let begin = self.txns.first()?.start;
         let moved = |txn: GroupTxn| GroupTxn {

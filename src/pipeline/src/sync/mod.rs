@@ -189,6 +189,8 @@ impl SyncProcessor {
                 return false;
             }
             if self.has_work.wait_for(&mut queue, IDLE_CHECK).timed_out() {
+                // Spare buffers only ever grow, so an idle server frees them, one at each check.
+                drop(self.commit.spare_group());
                 return true;
             }
         }
