@@ -181,13 +181,24 @@ def test_members_at_rest_return_the_memory_of_a_burst(start_ensemble):
 
     for member in [*ensemble] * 3:
         write(member, range(10_000, 500_000, 10_000))
+    # A backlog of large writes fills the members' spare buffers too.
+    connection, xids = ensemble.leader().connect(), []
+    for follower in ensemble.followers():
+        follower.pause()
+    for _ in range(12):
+        xids.append(connection.send(wire.SET, set_body("/", bytes(1_000_000), -1)))
+        time.sleep(0.05)
+    for member in ensemble:
+        member.resume()
+    assert all(connection.receive(xid)[0] == 0 for xid in xids)
+    connection.close()
     print("after the burst:", growth_mib())
 
     def has_returned():
         write(ensemble.leader(), [1])
         time.sleep(REST_S)
         print("at rest:", growth_mib())
-        return max(growth_mib()) < 12  # The burst takes 30 to 50 MiB.
+        return max(growth_mib()) < 10  # of about 60
 
     eventually(lambda: f"the members to return {growth_mib()} MiB", has_returned)
 
