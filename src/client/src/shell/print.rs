@@ -27,6 +27,7 @@ pub fn stat_lines(stat: &Stat) -> String {
     )
 }
 
+/// Ids are strings, because JavaScript numbers would lose precision.
 pub fn stat_json(stat: &Stat) -> Value {
     json!({
         "czxid": stat.czxid.to_string(),

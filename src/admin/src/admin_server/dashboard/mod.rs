@@ -18,6 +18,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use client::shell::print::stat_json;
 use datatree::auth::{AclEntry, perm};
 use history::History;
 use jute::Text;
@@ -299,22 +300,7 @@ fn node(asked: &ViewRequest) -> Value {
     if !asked.may_read(&tree, node) {
         return json!({ "path": wanted, "denied": true });
     }
-    let stat = tree.stat(node);
-    // Ids are strings, because JavaScript numbers would lose precision.
-    let stat = json!({
-        "czxid": stat.czxid.to_string(),
-        "mzxid": stat.mzxid.to_string(),
-        "pzxid": stat.pzxid.to_string(),
-        "ctime": stat.ctime,
-        "mtime": stat.mtime,
-        "version": stat.version,
-        "cversion": stat.cversion,
-        "aversion": stat.aversion,
-        "ephemeral_owner": format!("{:#x}", stat.ephemeral_owner),
-        "data_length": stat.data_length,
-        "children": stat.num_children,
-    });
-    let mut out = json!({ "path": wanted, "stat": stat });
+    let mut out = json!({ "path": wanted, "stat": stat_json(&tree.stat(node)) });
     out["subtree"] = children::subtree(&tree, id);
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {

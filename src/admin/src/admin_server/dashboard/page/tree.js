@@ -64,19 +64,19 @@ function fill() {
 }
 
 function node(n) {
-  const s = n.stat, when = ms => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }), owner = s.ephemeral_owner !== "0x0";
+  const s = n.stat, when = ms => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }), owner = s.ephemeralOwner !== "0x0";
   const rows = [
-    s.children && ["subtree", aboutSubtree(n.subtree) + " of data"],
+    s.numChildren && ["subtree", aboutSubtree(n.subtree) + " of data"],
     s.mtime && ["changed", `${when(s.mtime)}, version ${s.version}`],
     s.ctime && ["created", when(s.ctime)],
-    owner && ["owner", "session " + s.ephemeral_owner],
+    owner && ["owner", "session " + s.ephemeralOwner],
     ["ACL", n.acl.join("  ")],
     ["zxids", `${s.mzxid} changed, ${s.czxid} created, ${s.pzxid} children`],
     ["versions", `children ${s.cversion}, ACL ${s.aversion}`],
   ].filter(Boolean);
-  const [kind, data] = shown(n), part = s.data_length > 65536 ? ", the first 64 KiB" : "";
+  const [kind, data] = shown(n), part = s.dataLength > 65536 ? ", the first 64 KiB" : "";
   return [
-    el("p", { className: "dim", id: "kind", textContent: `${kind}, ${bytes(s.data_length)}${part}` }),
+    el("p", { className: "dim", id: "kind", textContent: `${kind}, ${bytes(s.dataLength)}${part}` }),
     el("pre", { textContent: data, className: kind, hidden: !data }),
     el("dl", {}, ...rows.flatMap(([name, value]) => [el("dt", { textContent: name }), el("dd", { textContent: value })])),
   ];
