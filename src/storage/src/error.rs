@@ -142,6 +142,9 @@ pub enum RecordError {
     Write(#[from] std::io::Error),
 }
 
+/// Java's exit code after a failed write of the log.
+const EXIT_DISK_FAILED: i32 = 10;
+
 /// What to do about damaged files.
 const ADVICE: &str = "Check the disk, and that the volumes of dataDir and dataLogDir are mounted. If you have changed \
     dataLogDir, move the logs in `version-2` from the old one to the new one. Otherwise `ferrokeeper recover zoo.cfg` \
@@ -178,7 +181,7 @@ impl StorageError {
             | Self::OlderFormat { .. }
             | Self::NewerFormat { .. }
             | Self::NoData { .. } => 3,
-            Self::NoSpace { .. } | Self::Io { .. } | Self::Poisoned { .. } => 10,
+            Self::NoSpace { .. } | Self::Io { .. } | Self::Poisoned { .. } => EXIT_DISK_FAILED,
             Self::Damaged { .. }
             | Self::RepairedRecently { .. }
             | Self::Restore { .. }
@@ -281,6 +284,15 @@ pub fn fatal(error: &StorageError) -> ! {
         restart();
     }
     telemetry::process::exit(error.exit_code(), error)
+}
+
+/// Reports a failed write that the server can do without, as when the disk is full or no descriptor is free. An I/O
+/// error, which is how an fsync fails, stops the server all the same.
+pub fn warn_or_exit(message: &str) {
+    if message.contains("Input/output error") {
+        telemetry::process::exit(EXIT_DISK_FAILED, &message);
+    }
+    tracing::warn!("{message}");
 }
 
 static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();

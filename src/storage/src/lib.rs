@@ -83,7 +83,9 @@ pub use disk::budget::{Headroom, disk_space};
 pub use disk::layout::{Locks, is_any_there};
 pub use disk::quarantine;
 pub use epochs::Epochs;
-pub use error::{DirectoryKind, RecordError, StorageError, fatal, restart_after_damage};
+pub use error::{
+    DirectoryKind, RecordError, StorageError, fatal, restart_after_damage, warn_or_exit,
+};
 pub use files::load::{replay, tree_at};
 pub use files::{Files, LastRepair, Repairs, StagedSnapshot};
 pub use install::Install;

@@ -152,7 +152,10 @@ impl DiskBudget {
             return;
         }
         if let Err(e) = make_ballast(&path, len) {
-            tracing::warn!("cannot create the ballast file {}: {e}", path.display());
+            crate::warn_or_exit(&format!(
+                "cannot create the ballast file {}: {e}",
+                path.display()
+            ));
             let _ = fs::remove_file(&path);
         }
     }

@@ -67,10 +67,13 @@ impl AckMark {
 /// without the right mark takes the snapshot for an operator's: it loads `version-2`, and forgets the commit mark.
 pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
     let path = dir.own.join(SNAPSHOT_MARK);
-    let mark = java::snapshot_checksum(snapshot).map(|checksum| encode([checksum as i64]));
-    if mark.is_none_or(|mark| atomic_file::replace(&path, &mark).is_err()) {
-        let _ = atomic_file::remove(&path);
+    if let Some(checksum) = java::snapshot_checksum(snapshot) {
+        let Err(e) = atomic_file::replace(&path, &encode([checksum as i64])) else {
+            return;
+        };
+        crate::warn_or_exit(&format!("cannot write the snapshot mark: {e}"));
     }
+    let _ = atomic_file::remove(&path);
 }
 
 /// Sets the snapshot mark if it is missing. A mark that differs stays, because somebody has replaced the snapshot.

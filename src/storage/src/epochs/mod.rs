@@ -211,7 +211,7 @@ impl Epochs {
         }
         self.committed = Some(zxid);
         if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid) {
-            tracing::warn!("cannot record the last committed zxid: {e}");
+            crate::warn_or_exit(&format!("cannot record the last committed zxid: {e}"));
         }
     }
 

@@ -1,0 +1,42 @@
+"""A member does without its hints if it cannot write them, but a failed fsync stops it. strace injects the errors."""
+
+from pathlib import Path
+
+import pytest
+
+from harness.waiting import eventually
+
+pytestmark = [pytest.mark.strace, pytest.mark.root]
+
+EXIT_DISK_FAILED = 10
+
+
+@pytest.mark.parametrize("name", ["commit-mark", "snapshot-mark"])
+@pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
+def test_fsync_of_a_mark_fails(sandbox, start_ensemble, name, error):
+    ensemble = start_ensemble(["ferrokeeper"] * 3)
+    member = ensemble.followers()[0]
+    mark = member.data / "ferrokeeper/state" / name
+    ensemble.leader().session().create("/before")
+    eventually("the mark", mark.exists)
+    pid = member.process.pid
+    injection = [f"--trace-path={mark}.tmp", f"--inject=fsync:error={error}"]
+    tracer = sandbox.spawn(["strace", "--follow-forks", f"--attach={pid}", *injection])
+    statuses = lambda: (status.read_text() for status in Path(f"/proc/{pid}/task").glob("*/status"))
+    eventually("strace to attach", lambda: not any("TracerPid:\t0" in status for status in statuses()))
+
+    # The member writes a missing mark anew.
+    mark.unlink()
+    ensemble.leader().session().create("/after")
+
+    if error == "EIO":
+        assert member.wait_exit() == EXIT_DISK_FAILED
+        assert "Input/output error" in member.log()
+        member.start()
+    else:
+        eventually("a warning", lambda: "No space left" in member.log())
+        tracer.terminate()
+    eventually("the mark", mark.exists)
+    session = member.session()
+    session.sync()
+    assert session.exists("/after")
