@@ -1,4 +1,4 @@
-"""A member does without its hints if it cannot write them, but a failed fsync stops it. strace injects the errors."""
+"""A member does without its marks on a full disk, but an I/O error stops it. strace makes their fsync fail."""
 
 from pathlib import Path
 

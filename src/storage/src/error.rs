@@ -286,8 +286,8 @@ pub fn fatal(error: &StorageError) -> ! {
     telemetry::process::exit(error.exit_code(), error)
 }
 
-/// Reports a failed write that the server can do without, as when the disk is full or no descriptor is free. An I/O
-/// error, which is how an fsync fails, stops the server all the same.
+/// Logs a failed write of a file that the server can do without, as when the disk is full or no descriptor is free.
+/// Exits if `message` has glibc's text for EIO, because the disk is then failing.
 pub fn warn_or_exit(message: &str) {
     if message.contains("Input/output error") {
         telemetry::process::exit(EXIT_DISK_FAILED, &message);
