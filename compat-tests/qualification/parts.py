@@ -8,7 +8,9 @@
   soak        for two hours, or for the hours that follow
   publish     makes target/qualified, if all of the above have passed
 
-`page` writes the results so far into the handbook. To begin anew, delete target/qualification.
+`page` writes the results so far into the handbook. `save` copies them, with the profile data, to
+compat-tests/qualification/saved. Once that is committed, `resume` replaces `build` on another machine.
+To begin anew, delete target/qualification.
 """
 
 import argparse
@@ -16,6 +18,7 @@ import contextlib
 import datetime
 import hashlib
 import json
+import lzma
 import os
 import re
 import shutil
@@ -39,6 +42,8 @@ SOAK_HOURS_MIN = 2
 SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "bench/Cargo.toml", "docker")
 SOURCES += tuple(f":!src/handbook/{name}" for name in ("testing.md", "performance.md", "pictures"))
 SOURCES += (":!src/sim/src", ":!src/sim/tests")  # tests, which the program does not link
+# These tests read the archive, the package and the image, whose bytes differ between builds of one program.
+PACKAGE_TESTS = "packages/test_release.py::"
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
@@ -69,8 +74,22 @@ def tests_of(*tiers):
     return set(re.findall(r"^\S+\.py::.*", output(sys.executable, "-B", "-m", "pytest", *options, cwd=TESTS), re.M))
 
 
+@contextlib.contextmanager
+def clone_at(commit):
+    with tempfile.TemporaryDirectory(prefix="ferrokeeper-clone-") as clone:
+        run("git", "clone", "--quiet", "--no-checkout", ROOT, clone)
+        run("git", "-C", clone, "checkout", "--quiet", "--detach", commit)
+        yield Path(clone)
+
+
+def have_sources_changed(commit):
+    return bool(output("git", "diff", "--name-only", commit, "HEAD", "--", *SOURCES))
+
+
 class Qualification:
-    def __init__(self, target, tests_of=tests_of):
+    def __init__(self, target, tests_of=tests_of, saved=TESTS / "qualification/saved"):
+        self.target = target
+        self.saved = saved
         self.directory = target / "qualification"
         self.candidate = self.directory / "candidate"
         self.program = self.directory / "ferrokeeper"
@@ -89,7 +108,7 @@ class Qualification:
             raise Refusal("there is no candidate: run `qualify build`")
         facts = build.properties
         files = {name: sha256(self.directory / name) for name in facts["sha256"]}
-        if files != facts["sha256"] or output("git", "diff", "--name-only", facts["commit"], "HEAD", "--", *SOURCES):
+        if files != facts["sha256"] or have_sources_changed(facts["commit"]):
             raise Refusal(f"the candidate or its sources have changed: delete {self.directory}, and begin anew")
         return facts
 
@@ -104,29 +123,76 @@ class Qualification:
             raise
         self.journal.append(Outcome(name, passed=True, seconds=time.monotonic() - began, properties=properties))
 
-    def build(self):
+    def clear(self):
         for directory in (self.directory, self.qualified):
             shutil.rmtree(directory, ignore_errors=True)
         self.directory.mkdir(parents=True)
+
+    def make_candidate(self, sources, *options):
+        """Runs `docker/release` in the tree `sources`, and unpacks the program."""
         unmet = [requirement for need in ("docker", "openssl", "dist") for requirement in needs.unmet(need)]
         run(ROOT / ".ci/apt-install", *(package for requirement in unmet for package in requirement.packages))
+        with running_engine() as engine:
+            variables = engine | {"CARGO_TARGET_DIR": self.target, "IMAGE": None}
+            run(sources / "docker/release", *options, self.candidate, **variables)
+        [path] = self.candidate.glob("*-linux-*.tar.gz")
+        with tarfile.open(path) as archive:
+            program = archive.extractfile(f"{path.name.removesuffix('.tar.gz')}/bin/ferrokeeper")
+            self.program.write_bytes(program.read())
+        self.program.chmod(0o755)
+
+    def checksums(self):
+        files = [self.program, *self.candidate.iterdir()]
+        return {str(file.relative_to(self.directory)): sha256(file) for file in files}
+
+    def build(self):
+        self.clear()
         commit = output("git", "rev-parse", "HEAD")
-        with self.recorded("build") as properties, running_engine() as variables:
-            run(ROOT / "docker/release", self.candidate, **variables, IMAGE=None)
-            [path] = self.candidate.glob("*-linux-*.tar.gz")
-            with tarfile.open(path) as archive:
-                program = archive.extractfile(f"{path.name.removesuffix('.tar.gz')}/bin/ferrokeeper")
-                self.program.write_bytes(program.read())
-            self.program.chmod(0o755)
-            files = [self.program, *self.candidate.iterdir()]
+        with self.recorded("build") as properties:
+            self.make_candidate(ROOT)
             properties |= {
                 "commit": commit,
                 "version": output(self.program, "--version"),
-                "sha256": {str(file.relative_to(self.directory)): sha256(file) for file in files},
+                "sha256": self.checksums(),
                 "date": str(datetime.date.today()),
                 "rustc": output("rustc", "--version").split()[1],
                 "machine": f"{os.cpu_count()} cores of {os.uname().machine}",
             }
+
+    def save(self):
+        self.built()
+        shutil.rmtree(self.saved, ignore_errors=True)
+        self.saved.mkdir()
+        for file in filter(Path.exists, (self.journal.path, self.chart)):
+            shutil.copy(file, self.saved)
+        for data in self.candidate.glob("*.profdata"):
+            (self.saved / f"{data.name}.xz").write_bytes(lzma.compress(data.read_bytes()))
+
+    def resume(self):
+        """Builds the saved candidate again, and takes over the saved results if the program has the same bytes."""
+        saved = Journal(self.saved / self.journal.path.name)
+        if "build" in self.journal.passed():
+            raise Refusal(f"there is a candidate already: continue with it, or delete {self.directory}")
+        if not (build := saved.passed().get("build")) or have_sources_changed(build.properties["commit"]):
+            raise Refusal(f"{self.saved} has no results for these sources: run `qualify build`")
+        self.clear()
+        options = []
+        for compressed in self.saved.glob("*.profdata.xz"):
+            data = self.directory / compressed.stem
+            data.write_bytes(lzma.decompress(compressed.read_bytes()))
+            options += ["--profile-data", data]
+        with clone_at(build.properties["commit"]) as clone:
+            self.make_candidate(clone, *options)
+        if sha256(self.program) != build.properties["sha256"][self.program.name]:
+            rustc = build.properties["rustc"]
+            raise Refusal(f"the program differs from the saved one: use Rust {rustc}, or run `qualify build`")
+        for chart in self.saved.glob(self.chart.name):
+            shutil.copy(chart, self.chart)
+        for outcome in saved.outcomes():
+            if outcome.name == "build":
+                outcome.properties["sha256"] = self.checksums()
+            if not (outcome.passed and outcome.name.startswith(PACKAGE_TESTS)):
+                self.journal.append(outcome)
 
     def tier(self, tier, *arguments):
         self.built()
@@ -138,11 +204,9 @@ class Qualification:
         commit = self.built()["commit"]
         options = [word for data in self.candidate.glob("*.profdata") for word in ("--profile-data", data)]
         second = self.directory / "reproduced"
-        with self.recorded("reproduce"), tempfile.TemporaryDirectory(prefix="ferrokeeper-clone-") as clone:
-            run("git", "clone", "--quiet", "--no-checkout", ROOT, clone)
-            run("git", "-C", clone, "checkout", "--quiet", "--detach", commit)
+        with self.recorded("reproduce"), clone_at(commit) as clone:
             no_caches = {"CARGO_TARGET_DIR": None, "CARGO_BUILD_BUILD_DIR": None, "CCACHE_DISABLE": "1"}
-            run(Path(clone, "docker/compile"), *options, second, **no_caches)
+            run(clone / "docker/compile", *options, second, **no_caches)
             run("cmp", self.program, second)
 
     def soak(self, hours=SOAK_HOURS_MIN):
@@ -204,7 +268,7 @@ def check_conditions(journal, retries):
 
 
 def main():
-    parts = ("build", *TIERS, "reproduce", "soak", "publish", "page")
+    parts = ("build", *TIERS, "reproduce", "soak", "publish", "page", "save", "resume")
     parser = argparse.ArgumentParser("qualify", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--retry", action="store_true", help="continue after a failure, which the evidence then lists")
     parser.add_argument("part", metavar="PART", nargs="?", choices=parts)
@@ -214,7 +278,7 @@ def main():
     del os.environ["PYTHONPATH"]
     qualification = Qualification(TARGET)
     try:
-        if options.part != "page":
+        if options.part not in ("page", "save"):
             check_conditions(qualification.journal, options.retry)
         if options.part:
             qualification.run(options.part, *options.arguments)

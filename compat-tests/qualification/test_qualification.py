@@ -1,5 +1,6 @@
 """The qualification makes no release unless everything has passed on one program. The candidate here is a stand-in."""
 
+import contextlib
 import sys
 
 import pytest
@@ -19,7 +20,7 @@ RESULTS = {TEST: {"faults": 1234}, "reproduce": {}, "soak": SOAK}
 def candidate(tmp_path, monkeypatch):
     # Git reports no change.
     monkeypatch.setattr(parts, "output", lambda *_: "")
-    candidate = Qualification(tmp_path, tests_of=lambda *_: {TEST})
+    candidate = Qualification(tmp_path, tests_of=lambda *_: {TEST}, saved=tmp_path / "saved")
     candidate.candidate.mkdir(parents=True)
     for file in (candidate.program, candidate.chart, candidate.candidate / "archive"):
         file.write_text(file.name)
@@ -59,6 +60,58 @@ def test_results_do_not_count_for_another_program(candidate):
     record_passes(candidate, RESULTS)
     candidate.program.write_text("another program")
     assert_refused(candidate, "changed")
+
+
+PACKAGE_TEST = "packages/test_release.py::test_archive"
+
+
+@pytest.fixture
+def elsewhere(candidate, tmp_path, monkeypatch):
+    """A qualification without a candidate, after another one has saved its results. Its build copies the profile data."""
+    candidate.journal.append(Outcome(TEST, passed=False))
+    record_passes(candidate, RESULTS)
+    candidate.journal.append(Outcome(PACKAGE_TEST, passed=True))
+    (candidate.candidate / "x.profdata").write_bytes(candidate.program.read_bytes())
+    candidate.save()
+    elsewhere = Qualification(tmp_path / "elsewhere", tests_of=lambda *_: {TEST, PACKAGE_TEST}, saved=candidate.saved)
+
+    def make_candidate(_sources, _option, data):
+        elsewhere.candidate.mkdir()
+        elsewhere.program.write_bytes(data.read_bytes())
+
+    monkeypatch.setattr(parts, "clone_at", contextlib.nullcontext)
+    monkeypatch.setattr(elsewhere, "make_candidate", make_candidate)
+    return elsewhere
+
+
+def test_resume_keeps_all_results_but_those_of_the_packages(elsewhere):
+    elsewhere.resume()
+    assert elsewhere.missing() == {PACKAGE_TEST}
+    assert elsewhere.journal.ever_failed() == {TEST}
+    elsewhere.journal.append(Outcome(PACKAGE_TEST, passed=True))
+    elsewhere.publish()
+    assert (elsewhere.qualified / "soak.svg").exists()
+
+
+def test_resume_refuses_another_program(elsewhere, monkeypatch):
+    monkeypatch.setattr(elsewhere, "make_candidate", lambda *_: elsewhere.program.write_text("another program"))
+    with pytest.raises(Refusal, match="differs"):
+        elsewhere.resume()
+    assert not elsewhere.journal.outcomes()
+
+
+def test_resume_refuses_other_sources(elsewhere, monkeypatch):
+    monkeypatch.setattr(parts, "output", lambda *_: "src/base/src/lib.rs")
+    with pytest.raises(Refusal, match="no results for these sources"):
+        elsewhere.resume()
+
+
+def test_resume_does_not_replace_a_candidate(candidate):
+    candidate.save()
+    record_passes(candidate, [TEST])
+    with pytest.raises(Refusal, match="already"):
+        candidate.resume()
+    assert TEST in candidate.journal.passed()
 
 
 SUITE = """
