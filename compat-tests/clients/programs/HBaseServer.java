@@ -20,6 +20,11 @@ import org.apache.hadoop.hbase.util.Bytes;
  */
 public class HBaseServer {
     public static void main(String[] args) throws Exception {
+        // HBase's threads would keep the process alive after a failed start, and the test would wait for its output.
+        Thread.currentThread().setUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        });
         Configuration settings = HBaseConfiguration.create();
         for (String setting : args) {
             settings.set(setting.split("=", 2)[0], setting.split("=", 2)[1]);
