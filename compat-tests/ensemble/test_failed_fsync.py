@@ -11,6 +11,13 @@ pytestmark = [pytest.mark.strace, pytest.mark.root]
 EXIT_DISK_FAILED = 10
 
 
+def are_all_threads_traced(pid):
+    try:
+        return all("TracerPid:\t0" not in (task / "status").read_text() for task in Path(f"/proc/{pid}/task").iterdir())
+    except (FileNotFoundError, ProcessLookupError):  # A thread has just ended.
+        return False
+
+
 @pytest.mark.parametrize("name", ["commit-mark", "snapshot-mark"])
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
 def test_fsync_of_a_mark_fails(sandbox, start_ensemble, name, error):
@@ -22,8 +29,7 @@ def test_fsync_of_a_mark_fails(sandbox, start_ensemble, name, error):
     pid = member.process.pid
     injection = [f"--trace-path={mark}.tmp", f"--inject=fsync:error={error}"]
     tracer = sandbox.spawn(["strace", "--follow-forks", f"--attach={pid}", *injection])
-    statuses = lambda: (status.read_text() for status in Path(f"/proc/{pid}/task").glob("*/status"))
-    eventually("strace to attach", lambda: not any("TracerPid:\t0" in status for status in statuses()))
+    eventually("strace to attach", lambda: are_all_threads_traced(pid))
 
     # The member writes a missing mark anew.
     mark.unlink()
