@@ -38,6 +38,7 @@ from packages.docker import running_engine
 from qualification import evidence
 
 SOAK_HOURS_MIN = 2
+MACHINE = f"{os.cpu_count()} cores of {os.uname().machine}"
 # What the release is made of. A test may be corrected between two parts, and the generated pages may change.
 SOURCES = ("Cargo.*", ".cargo", "src", "jute", "bench/src", "bench/Cargo.toml", "docker")
 SOURCES += tuple(f":!src/handbook/{name}" for name in ("testing.md", "performance.md", "pictures"))
@@ -156,7 +157,7 @@ class Qualification:
                 "sha256": self.checksums(),
                 "date": str(datetime.date.today()),
                 "rustc": output("rustc", "--version").split()[1],
-                "machine": f"{os.cpu_count()} cores of {os.uname().machine}",
+                "machine": MACHINE,
             }
 
     def save(self):
@@ -191,6 +192,8 @@ class Qualification:
         for outcome in saved.outcomes():
             if outcome.name == "build":
                 outcome.properties["sha256"] = self.checksums()
+                if MACHINE not in outcome.properties["machine"].split(" and "):
+                    outcome.properties["machine"] += f" and {MACHINE}"
             if not (outcome.passed and outcome.name.startswith(PACKAGE_TESTS)):
                 self.journal.append(outcome)
 

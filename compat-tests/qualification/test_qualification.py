@@ -93,6 +93,13 @@ def test_resume_keeps_all_results_but_those_of_the_packages(elsewhere):
     assert (elsewhere.qualified / "soak.svg").exists()
 
 
+@pytest.mark.parametrize(("machine", "named"), [("x", "x"), ("y", "x and y")])
+def test_resume_names_each_kind_of_machine(elsewhere, monkeypatch, machine, named):
+    monkeypatch.setattr(parts, "MACHINE", machine)
+    elsewhere.resume()
+    assert elsewhere.built()["machine"] == named
+
+
 def test_resume_refuses_another_program(elsewhere, monkeypatch):
     monkeypatch.setattr(elsewhere, "make_candidate", lambda *_: elsewhere.program.write_text("another program"))
     with pytest.raises(Refusal, match="differs"):
