@@ -140,7 +140,7 @@ log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
             "hbase.rootdir": f"file://{self.directory}/data",
             "hbase.tmp.dir": f"{self.directory}/tmp",
             "hbase.unsafe.stream.capability.enforce": "false",
-            # The first default is 30 s, which a busy machine exceeds.
+            # The start timeout defaults to 30 s, which a busy machine exceeds.
             "hbase.master.start.timeout.localHBaseCluster": JOB_PATIENCE * 1000,
             "hbase.master.init.timeout.localHBaseCluster": JOB_PATIENCE * 1000,
         }
