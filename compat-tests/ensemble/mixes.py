@@ -35,15 +35,15 @@ class Mix(NamedTuple):
         return ["java"] * (kinds != {"ferrokeeper"}) + ["debian_server"] * ("debian" in kinds)
 
 
-def mixes(standard=(), extended=(), release=()):
-    """Runs the test once for each mix, in the tier that lists the mix."""
+def mixes(**tiers):
+    """Runs the test once for each mix, in the tier that lists the mix: `mixes(extended=[...], release=[...])`."""
     if override := os.environ.get("MIX"):
-        standard, extended, release = (), [override], ()
+        tiers = {"extended": [override]}
     parameters = []
-    for texts, tier in ((standard, ["standard"]), (extended, []), (release, ["release"])):
+    for tier, texts in tiers.items():
         for text in texts:
             mix = Mix.parse(text)
-            marks = [getattr(pytest.mark, name) for name in tier + mix.needs()]
+            marks = [getattr(pytest.mark, name) for name in (tier, *mix.needs())]
             # Only characters that -k accepts.
             parameters.append(pytest.param(mix, marks=marks, id=text.translate(str.maketrans(", =", "+-:"))))
     return pytest.mark.parametrize("mix", parameters)

@@ -11,6 +11,8 @@ from harness.session import set_body
 from harness.waiting import eventually
 from harness.wire import CREATE, SET, create_body
 
+pytestmark = pytest.mark.extended
+
 MEMORY_MIB = 256
 LARGE_BYTES = 500_000
 # No timeout ends a link while a test pauses its member.

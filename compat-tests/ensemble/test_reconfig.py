@@ -112,7 +112,7 @@ def test_voter_leaves_and_returns(start_reconfig_scenario):
 
 
 @mixes(
-    extended=["java-3.9,ferrokeeper,ferrokeeper new=ferrokeeper"],
+    quick=["java-3.9,ferrokeeper,ferrokeeper new=ferrokeeper"],
     release=["ferrokeeper", "java,ferrokeeper,ferrokeeper new=ferrokeeper", "ferrokeeper,java,java-3.8 new=java"],
 )
 def test_leader_leaves(start_reconfig_scenario, mix):

@@ -150,7 +150,7 @@ def test_rolling_restart(start_scenario):
     scenario.finish()
 
 
-@mixes(extended=["ferrokeeper,java-3.8,java-3.8"])
+@mixes(quick=["ferrokeeper,java-3.8,java-3.8"])
 def test_leader_stopped_while_follower_flushes(start_mix):
     """The leader gets SIGTERM while a follower has applied writes that are not on its disk yet.
 

@@ -125,6 +125,7 @@ def is_closed(connection):
 @pytest.mark.parametrize(
     ("limit", "value_bytes"), [({"memory.limit": "64m"}, 200_000), ({"syncLimit": 20}, 1)], ids=["memory", "syncLimit"]
 )
+@pytest.mark.extended
 def test_member_leaves_beyond_a_limit_until_its_disk_works(start, role, limit, value_bytes):
     ensemble = start(limit)
     member, healthy = ensemble[IDS[role]], ensemble[2]

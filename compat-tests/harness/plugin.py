@@ -15,12 +15,15 @@ from harness.journal import Journal, JournalWriter, name_of  # noqa: E402
 from harness.project import IS_JAVA, SEED  # noqa: E402
 from harness.sandbox import Sandbox  # noqa: E402
 
-# Every test is in exactly one tier: that of its closest marker, or else `extended`.
+# Every test is in exactly one tier: see `tier_of`.
 TIERS = {
     "standard": "runs for everybody, without root",
-    "extended": "runs for every change, after the standard tier",
+    "quick": "runs in the gate, after the standard tier",
+    "extended": "runs in the workflows for every change, but not in the gate",
     "release": "runs every night, and before a release",
 }
+# These markers keep a test out of the gate, unless the test names its tier.
+COSTLY = {"slow", "java", "root", "docker", "tcpdump", "tracepoints", "micromamba"}
 MARKERS = {
     **TIERS,
     "seeded": "draws its inputs from SEED, which `explore` varies",
@@ -30,7 +33,7 @@ MARKERS = {
 
 
 def pytest_addoption(parser):
-    parser.addoption("--tier", choices=TIERS, action="append", help="default: standard and extended")
+    parser.addoption("--tier", choices=TIERS, action="append", help="default: all but release")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
     parser.addoption(
         "--journal", metavar="FILE", help="records each outcome, and leaves out the tests that have passed"
@@ -58,7 +61,12 @@ def pytest_report_header():
 
 
 def tier_of(item):
-    return next((marker.name for marker in item.iter_markers() if marker.name in TIERS), "extended")
+    """A test's own markers override those of its module. If its parameters name several tiers, the last tier counts."""
+    for node in item.iter_parents():
+        marked = {marker.name for marker in node.own_markers}
+        if tiers := [tier for tier in TIERS if tier in marked]:
+            return tiers[-1]
+    return "extended" if any(marker.name in COSTLY for marker in item.iter_markers()) else "quick"
 
 
 def unmet_needs(item):
@@ -68,7 +76,7 @@ def unmet_needs(item):
 
 @pytest.hookimpl(trylast=True)  # after -k and -m
 def pytest_collection_modifyitems(config, items):
-    tiers = config.getoption("tier") or ("standard", "extended")
+    tiers = config.getoption("tier") or TIERS.keys() - {"release"}
     others = [item for item in items if tier_of(item) not in tiers]
     items[:] = [item for item in items if tier_of(item) in tiers]
     if others and not items:

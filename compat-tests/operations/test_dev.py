@@ -94,6 +94,7 @@ def command_line(process):
 
 
 @pytest.mark.parametrize("inject", [Dev.command, Dev.post], ids=["command", "http"])
+@pytest.mark.extended
 def test_faults_of_members(sandbox, inject):
     dev = Dev(sandbox)
     Session(lambda: dev.ports).ensure("/kept")
@@ -237,6 +238,7 @@ def test_delay_lasts_until_healed(sandbox):
     connection.create("/unharmed")
 
 
+@pytest.mark.extended
 def test_tools_work_with_the_connect_string(sandbox):
     dev = Dev(sandbox, *PATIENT)
     connection = dev.connect()
@@ -374,6 +376,7 @@ def test_plain_dev_takes_port_2181_if_that_is_free(sandbox):
 
 
 @pytest.mark.namespaces
+@pytest.mark.extended
 def test_tour_of_the_readme(sandbox):
     """The script of the recording takes its commands from the README."""
     patient = {"SERVER_JVMFLAGS": f"-Dzookeeper.{PATIENT[1]}"}

@@ -153,6 +153,7 @@ def test_stalled_disk_of_the_leader_is_not_healthy(sandbox):
     eventually("a verdict that names the disk", names_the_disk)
 
 
+@pytest.mark.extended
 def test_slow_disks_count_only_if_clients_wait(sandbox):
     settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
     ensemble = sandbox.ensemble(OURS, settings=settings, start=False, admin=True)
@@ -197,6 +198,7 @@ def test_slow_disks_count_only_if_clients_wait(sandbox):
         eventually("no slow card on the dashboard", lambda: slow_cards() == [False] * 3, interval=0.2)
 
 
+@pytest.mark.extended
 def test_wait_is_the_only_step_between_restarts(sandbox):
     ensemble = sandbox.ensemble(OURS, cls=UsualEnsemble)
     for member in (ensemble[1], ensemble[3]):
@@ -271,6 +273,7 @@ def test_java_member_without_a_quorum_logs_no_stack_trace(sandbox):
 
 
 @pytest.mark.openssl
+@pytest.mark.extended
 def test_tls_options_and_an_expiring_certificate(sandbox):
     key, certificate, key_store = (sandbox.path / f"{name}.pem" for name in ("key", "certificate", "store"))
     request = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=localhost -addext subjectAltName=IP:127.0.0.1"

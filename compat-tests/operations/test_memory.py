@@ -77,6 +77,7 @@ def assert_only_growth_is_refused(server, victims):
     connection.close()
 
 
+@pytest.mark.extended
 def test_full_tree_refuses_growth_and_survives_a_restart(start_server):
     server = start_server(SMALL, "ferrokeeper")
     early = fill(server, "/early", 6000)
@@ -98,6 +99,7 @@ def test_full_tree_refuses_growth_and_survives_a_restart(start_server):
     assert 900 < fill(server, "/late") < 1100
 
 
+@pytest.mark.extended
 def test_leader_refuses_for_the_smallest_voter(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"memory.limit": "1g"})
     leader, (small, other) = ensemble.leader(), ensemble.followers()
@@ -129,6 +131,7 @@ def test_leader_refuses_for_the_smallest_voter(start_ensemble):
     assert fill(leader, "/refused", 100) == 0
 
 
+@pytest.mark.extended
 def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
     server = start_server(SMALL, "ferrokeeper")
     greedy, modest = server.connect(), server.connect()

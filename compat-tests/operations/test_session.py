@@ -90,6 +90,7 @@ class Client(wire.Connection):
             self.send(wire.GET, wire.text("/large") + b"\0")
 
 
+@pytest.mark.extended
 def test_faults_of_clients_are_told_apart_also_after_a_restart(sandbox):
     ensemble = sandbox.ensemble(OURS, env={"RUST_LOG": "info"})
     leader, (member, other) = ensemble.leader(), ensemble.followers()
@@ -143,6 +144,7 @@ def test_faults_of_clients_are_told_apart_also_after_a_restart(sandbox):
     tool.expect(killed.id, "client_late")
 
 
+@pytest.mark.extended
 def test_election(sandbox):
     ensemble = sandbox.ensemble(OURS)
     leader, (member, other) = ensemble.leader(), ensemble.followers()
@@ -156,6 +158,7 @@ def test_election(sandbox):
     assert any(f"server {member.sid} had no leader for" in line["text"] for line in report["history"])
 
 
+@pytest.mark.extended
 def test_stalled_disk(sandbox):
     server = sandbox.server(kind="ferrokeeper", start=False)
     server.set_disk_faults()
@@ -169,6 +172,7 @@ def test_stalled_disk(sandbox):
     Tool(sandbox, server.connect_string).expect(client.id, "disk_stall")
 
 
+@pytest.mark.extended
 def test_paused_and_stopped_members(sandbox):
     ensemble = sandbox.ensemble(OURS)
     leader, member = ensemble.leader(), ensemble.followers()[0]
@@ -189,6 +193,7 @@ def test_paused_and_stopped_members(sandbox):
 
 
 @pytest.mark.openssl
+@pytest.mark.extended
 def test_frozen_and_killed_processes_over_tls_and_sasl(sandbox):
     authority = Authority(sandbox)
     store = authority.issue("host", "IP:127.0.0.1")
@@ -212,6 +217,7 @@ def test_frozen_and_killed_processes_over_tls_and_sasl(sandbox):
     tool.expect("sasl:killed", "client_gone")
 
 
+@pytest.mark.extended
 def test_local_sessions(sandbox):
     member = sandbox.ensemble(OURS, settings={"localSessionsEnabled": "true"}).followers()[0]
     frozen, closed = member.connect(TIMEOUT_MS), member.connect()
@@ -267,6 +273,7 @@ def test_unlisted_ephemerals_are_counted(sandbox):
     assert (report["ephemerals"], report["paths"]) == (1, [])
 
 
+@pytest.mark.extended
 def test_reconnects_do_not_displace_an_expiry(sandbox):
     server = sandbox.server({}, "ferrokeeper")
     tool, client = Tool(sandbox, server.connect_string), Client(server, "/held")

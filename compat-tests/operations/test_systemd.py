@@ -44,6 +44,7 @@ def test_loading_ready_stopping(sandbox, systemd):
     assert server.wait_exit() == 0
 
 
+@pytest.mark.extended
 def test_first_member_is_ready_without_a_quorum(sandbox, systemd):
     first, second, _ = sandbox.ensemble(["ferrokeeper"] * 3, start=False)
     systemd.supervise(first)

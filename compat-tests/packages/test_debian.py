@@ -14,7 +14,7 @@ from harness.waiting import eventually
 from packages.installed import InstalledServer, assert_reads_its_write
 from packages.system import System
 
-pytestmark = pytest.mark.xdist_group("debian")
+pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("debian")]
 
 CONFIG = "/etc/ferrokeeper/zoo.cfg"
 UNIT = "/lib/systemd/system/ferrokeeper.service"

@@ -3,7 +3,11 @@
 import json
 import shutil
 
+import pytest
+
 from harness.project import ROOT
+
+pytestmark = pytest.mark.extended
 
 NOTICES = ROOT / "docker/notices"
 

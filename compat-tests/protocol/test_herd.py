@@ -152,6 +152,7 @@ def test_herd_of_large_writes_waits_for_memory(start_server, sandbox):
     assert server.mntr()["memory_input_refusals"] == "0"
 
 
+@pytest.mark.extended
 def test_stalled_writers_are_evicted_for_a_waiting_writer_whose_session_survives(start_server, sandbox):
     settings = SMALL_MEMORY | {"tickTime": 500, "minSessionTimeout": 1000}
     server = start_server(kind="ferrokeeper", settings=settings)

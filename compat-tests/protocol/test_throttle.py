@@ -311,6 +311,7 @@ def test_clients_cannot_take_the_descriptors_reserved_for_files(start):
     eventually("a new client to be accepted", lambda: try_connect(server))
 
 
+@pytest.mark.extended
 def test_member_joins_a_leader_whose_ports_are_all_full(start_ensemble):
     """3,328 is the lowest limit with a whole reserve, which has the same size as with a limit of 20,000."""
     limit, reserve = 3328, 832

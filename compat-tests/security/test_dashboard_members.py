@@ -107,6 +107,7 @@ def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
     viewed.wait_log("Learner not trying to authenticate")
 
 
+@pytest.mark.extended
 def test_each_member_applies_its_own_rules(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True, start=False)
     strict = ensemble[3]

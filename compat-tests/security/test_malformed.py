@@ -182,6 +182,7 @@ def test_admin_port(fuzz_standalone):
 
 
 @pytest.mark.openssl
+@pytest.mark.extended
 def test_tls_port(sandbox, fuzz_standalone):
     authority = Authority(sandbox)
     store = authority.issue("server", "IP:127.0.0.1")

@@ -25,7 +25,7 @@ from security import calls
 from security.calls import Caller
 from security.flood import FLOOD_S, PING, SHORT_TIMEOUT_MS, Bystanders, Flood, Repeater, after, frame, handshake
 
-pytestmark = pytest.mark.mounts
+pytestmark = [pytest.mark.extended, pytest.mark.mounts]
 
 MEMORY_MIB = 640
 # One large request or response for each of these connections does not fit into the memory.

@@ -39,6 +39,7 @@ def cargo_test(run, subtests):
 
 
 @cargo_lock
+@pytest.mark.quick
 def test_unit_tests(cargo_test):
     """Plain `cargo test`, which includes some seeds of both simulators."""
     cargo_test("test")
@@ -53,6 +54,7 @@ def test_ignored_unit_tests(cargo_test):
 
 
 @cargo_lock
+@pytest.mark.quick
 def test_clippy(run):
     run("cargo", "clippy", "--locked", "--all-targets", "--features=sim/testing", "--", "-Dwarnings")
 

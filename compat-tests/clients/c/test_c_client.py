@@ -13,6 +13,7 @@ CFLAGS = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-DTHREADED"
 
 
 @pytest.mark.c_client
+@pytest.mark.extended
 def test_suite(sandbox, subtests):
     run_suite(sandbox, subtests, ["-lzookeeper_mt"], sandbox.launcher_environment())
 

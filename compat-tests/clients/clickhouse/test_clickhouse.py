@@ -13,6 +13,8 @@ from harness.session import EPHEMERAL, SEQUENTIAL, SYNC, multi_body, set_body
 from harness.waiting import eventually
 from harness.wire import CREATE, MULTI, SET, Lost, create_body, text
 
+pytestmark = pytest.mark.extended
+
 CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE, LIST_RECURSIVE = 502, 503, 507
 WITHOUT_EXTENSIONS = {"clickhouse.extensions": "false"}
 THREE = ["ferrokeeper"] * 3

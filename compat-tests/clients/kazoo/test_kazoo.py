@@ -15,6 +15,8 @@ from harness import cases, java, python
 from harness.ports import free_ports
 from harness.project import IS_JAVA, KIND
 
+pytestmark = pytest.mark.extended
+
 HERE = Path(__file__).parent
 SITE_PACKAGES = Path(kazoo.__file__).parents[1]
 # Kazoo numbers the ports of its servers from an offset, in steps of ten.

@@ -11,6 +11,7 @@ HERE = Path(__file__).parent
 
 
 @pytest.mark.node
+@pytest.mark.extended
 def test_suite(sandbox, subtests):
     reporter = ["--test-reporter=junit", "--test-reporter-destination=report.xml"]
     done = sandbox.run(

@@ -65,6 +65,7 @@ def wait_cleared(server, name):
 # -- the ensemble --
 
 
+@pytest.mark.extended
 def test_lost_voters_raise_alarms(sandbox):
     ensemble = sandbox.ensemble(THREE, admin=True, start=False)
     for member in ensemble:
@@ -114,6 +115,7 @@ def start_copy(sandbox, ensemble, original):
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.extended
 def test_second_process_with_a_myid_is_reported(sandbox, role):
     ensemble = sandbox.ensemble(THREE, settings={"syncLimit": 6, "fastleader.maxNotificationInterval": 400})
     original = ensemble.leader() if role == "leader" else ensemble.followers()[0]

@@ -82,6 +82,7 @@ def assert_tools_read(sandbox, server, name, *options):
     assert any(b"/node-49" in file.read_bytes() for file in export.glob("version-2/*"))
 
 
+@pytest.mark.extended
 def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensemble, sandbox):
     ensemble = start_ensemble(THREE)
     leader, (damaged, lagging) = ensemble.leader(), ensemble.followers()
@@ -157,6 +158,7 @@ def test_member_that_finds_damage_in_what_its_tree_lacks_restarts(start_ensemble
         assert shown.split() == ["java", *map(str, member.command())]
 
 
+@pytest.mark.extended
 def test_standalone_server_with_a_damaged_log_starts_after_recover(start_server, sandbox):
     server = start_server(kind="ferrokeeper")
     server.session().close()
@@ -200,6 +202,7 @@ def test_tools_write_no_empty_tree_for_unreadable_data(start_server, sandbox):
 
 
 @pytest.mark.parametrize("command", ["recover", "ensemble recover"])
+@pytest.mark.extended
 def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_ensemble, sandbox, command):
     ensemble = start_ensemble(THREE)
     create_nodes(ensemble.leader())
@@ -224,6 +227,7 @@ def test_ensemble_continues_from_its_saved_trees_after_all_logs_are_lost(start_e
 
 
 @pytest.mark.parametrize("way_out", ["mount", "recover"])
+@pytest.mark.extended
 def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(start_ensemble, sandbox, way_out):
     ensemble = start_ensemble(THREE, start=False)
     for member in ensemble:

@@ -66,6 +66,7 @@ def check_only_repair(ensemble, odd):
     trees.compare(ensemble, repaired=[odd])
 
 
+@pytest.mark.extended
 def test_follower_repairs_itself_once_an_hour(start_ensemble):
     ensemble = with_value(start_ensemble(THREE))
     odd, other = ensemble.followers()
@@ -84,6 +85,7 @@ def test_follower_repairs_itself_once_an_hour(start_ensemble):
     assert odd.mode() is None
 
 
+@pytest.mark.extended
 def test_leader_steps_down_and_no_follower_takes_the_wrong_tree(start_ensemble):
     ensemble = with_value(start_ensemble(THREE))
     odd, (first, second) = ensemble.leader(), ensemble.followers()

@@ -204,6 +204,7 @@ def test_members_are_asked_while_sasl_is_optional(sandbox):
     assert "server 2 is serving" in refusal(sandbox, ensemble[1], *ensemble[1].flags)
 
 
+@pytest.mark.extended
 def test_old_members_form_no_quorum_while_they_hear_of_a_recovery(sandbox):
     ensemble = start(sandbox)
     survivor, replaced, old = ensemble
@@ -285,6 +286,7 @@ def test_survivor_that_is_ahead_does_not_join_a_recovery_that_has_not_served(san
     wait_znodes([ahead.spawn(), behind.spawn()], "kept", "later")
 
 
+@pytest.mark.extended
 def test_backup_that_is_newer_than_the_only_survivor_is_not_discarded(sandbox):
     ensemble = start(sandbox)
     lagging, restored, empty = ensemble

@@ -118,6 +118,7 @@ def test_ids_that_were_removed_from_zoo_cfg_are_free_for_new_servers(sandbox):
     ensemble.wait_serving(survivor.spawn(), new.spawn())
 
 
+@pytest.mark.extended
 def test_wiped_member_stops_serving_its_empty_tree_read_only(sandbox):
     ensemble = sandbox.ensemble(THREE, settings={"readonlymode.enabled": "true"})
     witness, wiped, _ = ensemble
@@ -151,6 +152,7 @@ def test_restored_ensemble_serves_without_autocreate(sandbox):
     assert_all_have(ensemble, "/saved")
 
 
+@pytest.mark.extended
 def test_candidate_that_nobody_reaches_lets_another_member_lead(sandbox):
     ensemble = sandbox.ensemble(THREE, settings={"tickTime": 200, "initLimit": 10, "syncLimit": 50}, start=False)
     *others, hidden = ensemble

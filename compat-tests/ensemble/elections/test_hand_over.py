@@ -55,6 +55,7 @@ def test_observer_master_relays_the_command(start_ensemble):
     assert settled(ensemble[4], "--to", 1, *AUTH) == (0, "server 1 is the leader\n")
 
 
+@pytest.mark.extended
 def test_refusals(start_ensemble):
     ensemble = start_ensemble(OURS, observers=["ferrokeeper"])
     leader = ensemble.leader()

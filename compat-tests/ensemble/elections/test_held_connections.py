@@ -87,6 +87,7 @@ def test_switch_and_snapshot_close_connections(start_ensemble, setting):
     assert int(follower.mntr()["election_closed_connections"]) == 1
 
 
+@pytest.mark.extended
 def test_member_without_a_quorum_completes_no_sync_and_then_closes(start_ensemble):
     ensemble = start_ensemble(OURS)
     survivor = ensemble.followers()[0]
@@ -102,6 +103,7 @@ def test_member_without_a_quorum_completes_no_sync_and_then_closes(start_ensembl
         connect(survivor)
 
 
+@pytest.mark.extended
 def test_restarted_leader_learns_a_renegotiated_timeout(start_ensemble):
     ensemble = start_ensemble(OURS)
     leader = ensemble.leader()

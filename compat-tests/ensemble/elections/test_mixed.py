@@ -15,6 +15,7 @@ SETTINGS = {"syncLimit": 10_000, "election.failureTimeoutMs": FAILURE_TIMEOUT_S 
 
 
 @pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+@pytest.mark.extended
 def test_frozen_leader_stays_and_an_election_closes_connections(start_ensemble, kind):
     ensemble = start_ensemble(["ferrokeeper"] * 3, [kind], settings=SETTINGS, start=False)
     (observer,) = ensemble.observers()
@@ -54,6 +55,7 @@ def test_frozen_leader_stays_and_an_election_closes_connections(start_ensemble, 
 
 
 @pytest.mark.java
+@pytest.mark.quick
 def test_connections_are_not_held_after_a_java_leader(start_ensemble):
     ensemble = start_ensemble(["java", "ferrokeeper", "ferrokeeper"])
     connections = [member.connect() for member in ensemble.followers()]

@@ -32,9 +32,17 @@ SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
 @pytest.mark.slow
 @pytest.mark.timeout(ROUNDS * (SECONDS + 780))
 # Java servers restart slowly, so a mixed round takes longer.
-@mixes(extended=["ferrokeeper"], release=["java,ferrokeeper,ferrokeeper"])
-@pytest.mark.parametrize(("profile", "seconds"), [("all", SECONDS), ("zones", SECONDS / 3)], ids=["all", "zones"])
-@pytest.mark.parametrize("early_commits", ["false", "true"], ids=["default", "early"])
+@mixes(quick=["ferrokeeper"], release=["java,ferrokeeper,ferrokeeper"])
+@pytest.mark.parametrize(
+    ("profile", "seconds"),
+    [
+        pytest.param("all", SECONDS, id="all"),
+        pytest.param("zones", SECONDS / 3, id="zones", marks=pytest.mark.extended),
+    ],
+)
+@pytest.mark.parametrize(
+    "early_commits", [pytest.param("false", id="default"), pytest.param("true", id="early", marks=pytest.mark.extended)]
+)
 def test_faults(sandbox, subtests, record_property, mix, profile, seconds, early_commits):
     kinds = mix.participants(3)
     for kind in set(kinds) - {"ferrokeeper"}:

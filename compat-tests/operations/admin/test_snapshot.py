@@ -135,6 +135,7 @@ def test_chunked_restore_and_corrupt_snapshot(start_server):
     assert command(server, "mntr")["restore_error_count"] == 1
 
 
+@pytest.mark.extended
 def test_restore_that_does_not_fit_beside_the_tree_changes_nothing(start_server):
     full, empty = (start_server({"memory.limit": "64m"}, "ferrokeeper", admin=True) for _ in range(2))
     for number in range(60):

@@ -244,6 +244,7 @@ def ensemble(start_ensemble):
     return start_ensemble(["ferrokeeper"] * 3, settings=ENSEMBLE_SETTINGS)
 
 
+@pytest.mark.extended
 def test_backups_of_members_under_load(sandbox, ensemble):
     writer, last_zxids = Writer(ensemble[1]), {}
     with writer.running():
@@ -258,6 +259,7 @@ def test_backups_of_members_under_load(sandbox, ensemble):
         assert restored_tree(sandbox, directory) == writer.tree(lambda write: write.zxid <= zxid)
 
 
+@pytest.mark.extended
 def test_restored_member_does_not_replace_newer_data(sandbox, ensemble):
     """All members are restored. Two acknowledge a write, and then the third starts."""
     directory = sandbox.path / "backup"

@@ -130,6 +130,7 @@ def test_colours(cli):
     assert not re.search(r"\x1b\[\d+m", Terminal(cli, NO_COLOR="1").expect("(CONNECTED) 0] "))
 
 
+@pytest.mark.extended
 def test_long_lists_are_paged_in_columns(cli, sandbox):
     names = [f"child-{number:04}" for number in range(2000)]
     cli(input="create /long\n" + "".join(f"create /long/{name}\n" for name in names))

@@ -24,7 +24,7 @@ from harness.waiting import eventually
 from harness.wire import CREATE2, MULTI, create_body
 from operations.admin.helpers import HOUR_MS, command, open_session, restrict, under_load
 
-pytestmark = [pytest.mark.node, pytest.mark.chromium]
+pytestmark = [pytest.mark.extended, pytest.mark.node, pytest.mark.chromium]
 
 HERE = Path(__file__).parent
 BUSY_S = float(os.environ.get("BUSY_S", "0"))

@@ -4,6 +4,8 @@ import contextlib
 import re
 import time
 
+import pytest
+
 from ensemble.scenario import ReconfigScenario, super_session
 from harness.session import Unknown
 from harness.waiting import eventually
@@ -39,6 +41,7 @@ def wait_down(viewer, member, why):
     return eventually(lambda: f"{member} to be down, and not {card()}", since) / 1000
 
 
+@pytest.mark.extended
 def test_failover_and_reconfiguration_are_events(start_ensemble):
     ensemble = start_ensemble(THREE, settings=ReconfigScenario.SETTINGS, admin=True)
     old = ensemble.leader()
@@ -62,6 +65,7 @@ def test_failover_and_reconfiguration_are_events(start_ensemble):
     wait_event(new, "resolved", "cleared the alarm no_spare_voter")
 
 
+@pytest.mark.extended
 def test_card_says_since_when_and_why_a_member_is_down(start_ensemble):
     ensemble = start_ensemble(THREE, admin=True)
     leader, (victim, viewer) = ensemble.leader(), ensemble.followers()

@@ -59,6 +59,7 @@ def install(recorded, name, server):
 
 
 @pytest.mark.parametrize("name", ["standalone", "member1"])
+@pytest.mark.extended
 def test_format_1_is_refused_untouched(sandbox, name):
     if name == "standalone":
         server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
@@ -77,6 +78,7 @@ def test_format_1_is_refused_untouched(sandbox, name):
     assert contents() == before
 
 
+@pytest.mark.extended
 def test_backup_of_format_1_is_restored(sandbox):
     server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
     server.configure()

@@ -27,6 +27,7 @@ def test_failed_start(no_directory, ensemble):
 """
 
 
+@pytest.mark.extended
 def test_pytest_fixture_works_and_shows_the_messages_of_dev(sandbox, operator_env):
     (sandbox.path / "test_page.py").write_text("\n".join([*code("python"), FAILING_TESTS]))
     report = sandbox.run([sys.executable, "-m", "pytest", "test_page.py"], env=operator_env, check=False).stdout

@@ -209,6 +209,7 @@ def recover(sandbox, server):
     return lambda *arguments, **options: sandbox.run([FERROKEEPER, "recover", server.config, *arguments], **options)
 
 
+@pytest.mark.extended
 def test_recover_leaves_intact_files_and_running_servers_alone(server, recover):
     files = checksums(server.data)
     assert "intact" in recover("--yes").stdout

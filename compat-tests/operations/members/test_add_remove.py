@@ -38,6 +38,7 @@ def grow(tool, ensemble):
     return new, tool.succeeds(*add_arguments(new), "--output", "json")
 
 
+@pytest.mark.extended
 def test_three_to_five_and_back_under_load(sandbox):
     ensemble = sandbox.ensemble(settings=RECONFIG)
     scenario = Scenario(sandbox, ensemble)
@@ -93,6 +94,7 @@ def test_java_leader_is_replaced(sandbox):
     assert json.loads(tool.succeeds("remove", 3, "--output", "json").stdout)["voters"] == [1, 2, 4]
 
 
+@pytest.mark.extended
 def test_second_voter_is_added_although_the_quorum_needs_it(sandbox):
     ensemble = sandbox.ensemble(["ferrokeeper"], settings=RECONFIG)
     tool = Tool(sandbox, ensemble[1])
@@ -105,6 +107,7 @@ def test_second_voter_is_added_although_the_quorum_needs_it(sandbox):
     assert second.session().exists("/kept")
 
 
+@pytest.mark.extended
 def test_removed_member_says_so_and_keeps_serving(sandbox):
     ensemble = sandbox.ensemble(settings=RECONFIG, admin=True)
     tool, removed = Tool(sandbox, ensemble.leader()), ensemble.followers()[0]
@@ -121,6 +124,7 @@ def test_removed_member_says_so_and_keeps_serving(sandbox):
     eventually("readiness", lambda: removed.http("GET", "/ready").status == 200)
 
 
+@pytest.mark.extended
 def test_mistakes_change_nothing(sandbox):
     ensemble = sandbox.ensemble(settings=RECONFIG)
     leader = ensemble.leader()
@@ -141,6 +145,7 @@ def test_mistakes_change_nothing(sandbox):
     Tool(sandbox, leader).refuses("no leader was found", "remove", dead.sid)
 
 
+@pytest.mark.extended
 def test_one_rolling_restart_turns_reconfiguration_on(sandbox):
     ensemble = sandbox.ensemble(settings={"DigestAuthenticationProvider.superDigest": None})
     new = ensemble.add("ferrokeeper")

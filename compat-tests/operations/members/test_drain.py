@@ -27,6 +27,7 @@ def accepts_sessions(server):
     return True
 
 
+@pytest.mark.extended
 def test_leadership_and_clients_move_away(sandbox):
     ensemble = sandbox.ensemble(settings={"maxSessionTimeout": 600_000}, admin=True)
     drained = ensemble.leader()

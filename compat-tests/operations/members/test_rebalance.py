@@ -65,6 +65,7 @@ def assert_even(sessions, servers):
     assert all(abs(counts[server.port] - mean) <= mean / 10 for server in servers), counts
 
 
+@pytest.mark.extended
 def test_clients_spread_out(sandbox):
     ensemble = sandbox.ensemble(settings=SETTINGS)
     full, half, empty = ensemble
@@ -127,6 +128,7 @@ def test_local_sessions_stay_and_a_killed_command_leaves_nothing_behind(sandbox)
     assert (moved(owners), moved(local)) == (30, 0)
 
 
+@pytest.mark.extended
 def test_command_gives_up_if_no_client_knows_the_empty_member(sandbox):
     ensemble = sandbox.ensemble(settings=SETTINGS)
     first, second, _ = ensemble

@@ -77,6 +77,7 @@ def busiest(view):
     return next((row["session"] for row in view["clients"] if row["requests_per_second"]), None)
 
 
+@pytest.mark.extended
 def test_top_finds_the_busiest_client_at_another_member(start_ensemble, top, tool):
     ensemble = start_ensemble(["ferrokeeper"] * 3)
     owner = calls.Caller(ensemble[3].port)

@@ -143,6 +143,7 @@ def test_subtree_is_copied_with_data_and_acls(sandbox, kind):
     assert (totals["created"], totals["kept"], totals["differing"]) == (0, 7, 0)
 
 
+@pytest.mark.extended
 def test_wide_and_narrow_trees_are_walked_in_order_and_fit_a_small_maxbuffer(sandbox):
     site = Site(sandbox, settings={"jute.maxbuffer": 8192})
     paths = ["/t", "/t/wide", *(f"/t/wide/{number}" for number in range(1500)), "/t/wide-narrow"]

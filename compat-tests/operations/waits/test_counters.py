@@ -3,6 +3,8 @@
 import contextlib
 import time
 
+import pytest
+
 from harness.waiting import eventually
 from harness.wire import Lost, Refused
 from operations.admin import prometheus
@@ -30,6 +32,7 @@ def wait_agreement(server, kind):
     eventually(f"the metrics of {kind} at {server}", agree, interval=0.1)
 
 
+@pytest.mark.extended
 def test_frozen_leader_and_the_election_are_counted(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, admin=True, start=False)
     for member in ensemble:

@@ -3,6 +3,8 @@
 import re
 import time
 
+import pytest
+
 from harness.waiting import eventually
 from harness.wire import CREATE, create_body
 from security import calls
@@ -23,6 +25,7 @@ def now_ms():
     return int(time.time() * 1000)
 
 
+@pytest.mark.extended
 def test_frozen_follower_and_frozen_leader(start_ensemble, ask, tool):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True)
     leader, (victim, other) = ensemble.leader(), ensemble.followers()
@@ -73,6 +76,7 @@ def test_frozen_follower_and_frozen_leader(start_ensemble, ask, tool):
     tool(lambda done: "all permissions on the root" in done.stderr and not done.stdout, other, "events")
 
 
+@pytest.mark.extended
 def test_follower_that_freezes_with_a_backlog_does_not_blame_its_disk(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False)
     victim = ensemble[1]

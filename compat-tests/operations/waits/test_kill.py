@@ -76,6 +76,7 @@ def test_holder_is_disconnected_before_its_lock_passes_on(sandbox, start_ensembl
     assert not waiter.exists("/dead") and not waiter.exists("/lock")
 
 
+@pytest.mark.extended
 def test_holder_at_a_member_that_cannot_be_asked_keeps_its_lock(sandbox, start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS)
     leader = ensemble.leader()

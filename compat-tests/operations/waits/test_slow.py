@@ -79,6 +79,7 @@ def slow_disks(ensemble, delays_ms):
         ensemble[sid].set_disk_faults()
 
 
+@pytest.mark.extended
 def test_stalled_disks(ensemble, recorded, ask, tool):
     for member in ensemble:
         member.set_disk_faults()

@@ -281,6 +281,7 @@ def test_ticket_for_another_service_is_refused(realm, start_server):
     wait_reason(server, f"cannot accept the ticket: .*zookeeper/other@{REALM}")
 
 
+@pytest.mark.extended
 def test_expired_ticket_and_stale_authenticator_are_refused(sandbox, realm, start_server):
     conf = realm.write_krb5_conf(sandbox.path, "clockskew = 1")
     realm.admin("addprinc -randkey -maxlife 5s zookeeper/brief")

@@ -178,6 +178,7 @@ def test_observer_authenticates_to_a_follower(new_ensemble):
     )
 
 
+@pytest.mark.extended
 def test_election_after_all_tickets_have_expired(new_ensemble, kdc):
     lifetime = 4
     # Expired tickets are accepted within the clock skew.

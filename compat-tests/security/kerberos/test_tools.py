@@ -9,7 +9,7 @@ from harness.project import FERROKEEPER
 from security.kerberos.kdc import REALM, Kdc
 from security.servers import SASL_PROVIDER
 
-pytestmark = pytest.mark.kerberos
+pytestmark = [pytest.mark.extended, pytest.mark.kerberos]
 
 
 @pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
