@@ -7,6 +7,10 @@ permissions:
   contents: read
 jobs:
   release-tier:
+    strategy:
+      fail-fast: false
+      matrix:
+        directories: [workspace, ensemble, packages, clients protocol security operations]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
@@ -18,7 +22,9 @@ jobs:
           persist-credentials: false
           fetch-depth: 0 # The upgrade test builds the previous release.
       - uses: ./.github/actions/setup
-      - run: compat-tests/run release
+        with:
+          cache-key: ${{ strategy.job-index }}
+      - run: compat-tests/run release ${{ matrix.directories }}
   explore:
     runs-on: ubuntu-24.04
     container:

@@ -5,8 +5,38 @@ on:
 permissions:
   contents: read
 jobs:
-  # Neither job has a cache, so that a release depends on its sources alone.
-  x86-64:
+  # No job has a cache, so that a release depends on its sources alone.
+  build:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+      volumes: [/tmp]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory '*'
+      - name: Check that the tag, the version and the changelog agree
+        run: |
+          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -Ex "## ${GITHUB_REF_NAME#v} \([0-9-]{10}\)" src/handbook/changelog.md
+      - run: rustup component add llvm-tools rustfmt
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: compat-tests/qualify build
+      - uses: actions/upload-artifact@v4
+        with:
+          name: candidate
+          path: target/qualification/candidate
+  part:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [workspace, protocol, clients, ensemble, upgrade, endurance, security, operations, packages, reproduce, soak]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
@@ -18,19 +48,41 @@ jobs:
           persist-credentials: false
           fetch-depth: 0 # The upgrade test builds the previous release.
       - run: git config --global --add safe.directory '*'
-      - name: Check that the tag, the version and the changelog agree
-        run: |
-          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-          grep -Ex "## ${GITHUB_REF_NAME#v} \([0-9-]{10}\)" src/handbook/changelog.md
       - run: rustup component add clippy llvm-tools rustfmt
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: compat-tests/qualify
+      - uses: actions/download-artifact@v4
+        with:
+          name: candidate
+          path: target/qualification/candidate
+      - run: compat-tests/qualify ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         with:
-          name: x86-64
+          name: result-${{ matrix.part }}
+          path: compat-tests/qualification/results/${{ matrix.part }}.*
+  qualified:
+    needs: part
+    runs-on: ubuntu-24.04
+    container: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: candidate
+          path: target/qualification/candidate
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: result-*
+          merge-multiple: true
+          path: compat-tests/qualification/results
+      - run: compat-tests/qualify publish
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-x86-64
           path: target/qualified
   aarch64:
     runs-on: ubuntu-24.04-arm
@@ -45,15 +97,19 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add rustfmt
       - run: .ci/apt-install busybox-static clang docker.io libclang-dev libgssapi-krb5-2
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: docker/release
       - run: tar --extract --file target/packages/*-linux-*.tar.gz --strip-components=1 --directory /opt
       - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run
       - uses: actions/upload-artifact@v4
         with:
-          name: aarch64
+          name: release-aarch64
           path: target/packages/ferrokeeper*
   publish:
-    needs: [x86-64, aarch64]
+    needs: [qualified, aarch64]
     runs-on: ubuntu-24.04
     permissions:
       attestations: write
@@ -62,6 +118,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: release-*
           merge-multiple: true
       - run: sha256sum ferrokeeper* soak.svg testing.md > SHA256SUMS
       - uses: actions/attest-build-provenance@v2

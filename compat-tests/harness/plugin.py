@@ -1,6 +1,7 @@
 """The pytest plugin: options, markers, fixtures, and the report."""
 
 import collections
+import json
 import os
 import random
 import signal
@@ -11,7 +12,6 @@ pytest.register_assert_rewrite("clients", "ensemble", "operations", "packages", 
 
 from harness import needs  # noqa: E402
 from harness.costs import Costs, cpu_seconds  # noqa: E402
-from harness.journal import Journal, JournalWriter, name_of  # noqa: E402
 from harness.project import IS_JAVA, SEED  # noqa: E402
 from harness.sandbox import Sandbox  # noqa: E402
 
@@ -35,9 +35,7 @@ MARKERS = {
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=TIERS, action="append", help="default: all but release")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
-    parser.addoption(
-        "--journal", metavar="FILE", help="records each outcome, and leaves out the tests that have passed"
-    )
+    parser.addoption("--totals", metavar="FILE", help="writes the number of cases, and what the tests have recorded")
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
 
 
@@ -47,8 +45,6 @@ def pytest_configure(config):
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Tally(config))
         config.pluginmanager.register(Costs())
-        if file := config.getoption("journal"):
-            config.pluginmanager.register(JournalWriter(Journal(file)))
     # Closes the sandboxes, as Ctrl-C does.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -82,9 +78,6 @@ def pytest_collection_modifyitems(config, items):
     if others and not items:
         raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
     config.hook.pytest_deselected(items=others)
-    if file := config.getoption("journal"):
-        passed = Journal(file).passed()
-        items[:] = [item for item in items if name_of(item.nodeid) not in passed]
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
 
@@ -172,6 +165,8 @@ class Tally:
         self.counts = collections.Counter()
         self.parents = set()
         self.skips = []
+        # From `record_property`: the sum of each count, and the last of each text.
+        self.recorded = {}
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_logreport(self, report):
@@ -183,6 +178,12 @@ class Tally:
             report.nodeid = f"{nodeid}[{report.context.msg}]"
         elif not report.passed or (report.when == "call" and nodeid not in self.parents):
             self.counts[report.outcome] += 1
+        if report.when == "teardown":
+            for name, value in report.user_properties:
+                if isinstance(value, int):
+                    self.recorded[name] = self.recorded.get(name, 0) + value
+                elif isinstance(value, str):
+                    self.recorded[name] = value
         if report.skipped:
             self.skips.append(f"SKIPPED {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}")
         try:
@@ -194,6 +195,9 @@ class Tally:
         self.counts["failed"] += report.failed
 
     def pytest_sessionfinish(self, session):
+        if file := self.config.getoption("totals"):
+            with open(file, "w") as output:
+                json.dump({"cases": self.counts["passed"], **self.recorded}, output)
         if session.exitstatus == pytest.ExitCode.OK and not self.config.option.collectonly:
             if self.counts["failed"] or not self.counts["passed"]:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED

@@ -1,159 +1,177 @@
-"""The qualification makes no release unless everything has passed on one program. The candidate here is a stand-in."""
+"""The qualification makes no release unless every part has passed on one program. The candidate here is a stand-in."""
 
-import contextlib
+import json
+import os
+import re
+import subprocess
 import sys
+import tarfile
 
 import pytest
 
-from harness.journal import Journal, Outcome
-from harness.project import TESTS
-from qualification import parts
-from qualification.parts import Qualification, Refusal, sha256
+from harness.plugin import TIERS
+from harness.project import ROOT, TESTS
+from qualification import evidence, parts
+from qualification.parts import Qualification, Refusal
+from qualification.result import PARTS, RESULTS, SUITES, read_results
 
-TEST = "ensemble/faults/test_faults.py::test_faults"
 DRIFT = {"unit": "MiB", "members": {"1": {"early": 30, "late": 31, "allowed": 34}}}
 SOAK = {"hours": 2.0, "operations_checked": 5, "faults": {"kill": 3}, "measures": {"memory": DRIFT}}
-RESULTS = {TEST: {"faults": 1234}, "reproduce": {}, "soak": SOAK}
+
+
+class Project(Qualification):
+    """A Git repository whose program is a shell script, and whose parts pass unless `error` is set."""
+
+    error = None
+
+    def commit(self, name):
+        path = parts.ROOT / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(name)
+        parts.run("git", "add", name)
+        parts.run("git", "-c", "user.name=test", "-c", "user.email=test", "commit", "--no-gpg-sign", "-qm", name)
+        self.head = parts.output("git", "rev-parse", "--short=10", "HEAD")
+
+    def build(self):
+        self.candidate.mkdir(parents=True, exist_ok=True)
+        script = self.directory / "script"
+        script.write_text(f"#!/bin/sh\necho 'ferrokeeper 9.0.0 ({self.head}, 2030-01-01)'\n")
+        with tarfile.open(self.candidate / "f-linux-x.tar.gz", "w:gz") as archive:
+            archive.add(script, "f-linux-x/bin/ferrokeeper")
+
+    def suite(self, *_):
+        if self.error:
+            raise self.error
+        return {"cases": 7, "faults": 1234}
+
+    reproduce = suite
+
+    def soak(self, *_):
+        self.suite()
+        self.chart.touch()
+        return SOAK
+
+    def run_parts(self, *names):
+        for name in names:
+            self.run_part(name, hours=2)
+
+    def assert_qualified(self):
+        self.publish()
+        page = (self.qualified / "testing.md").read_text()
+        assert "is qualified:" in page
+        return page
+
+    def assert_not_qualified(self, missing):
+        with pytest.raises(Refusal, match=f": {', '.join(missing)}$"):
+            self.publish()
+        assert not self.qualified.exists()
+        assert "These results qualify no program" in evidence.page(read_results(self.results), "chart")
 
 
 @pytest.fixture
-def candidate(tmp_path, monkeypatch):
-    # Git reports no change.
-    monkeypatch.setattr(parts, "output", lambda *_: "")
-    candidate = Qualification(tmp_path, tests_of=lambda *_: {TEST}, saved=tmp_path / "saved")
-    candidate.candidate.mkdir(parents=True)
-    for file in (candidate.program, candidate.chart, candidate.candidate / "archive"):
-        file.write_text(file.name)
-    facts = dict.fromkeys(["commit", "version", "date", "rustc", "machine"], "x")
-    facts["sha256"] = {"ferrokeeper": sha256(candidate.program)}
-    candidate.journal.append(Outcome("build", passed=True, properties=facts))
-    return candidate
+def project(tmp_path, monkeypatch):
+    for name in filter(parts.OVERRIDES.fullmatch, list(os.environ)):
+        monkeypatch.delenv(name)
+    monkeypatch.setattr(parts, "ROOT", tmp_path)
+    monkeypatch.setattr(parts, "RESULTS", tmp_path / "results")
+    parts.RESULTS.mkdir()
+    parts.run("git", "init", "--quiet")
+    project = Project(tmp_path / "target", parts.RESULTS)
+    project.commit("src/main.rs")
+    project.build()
+    project.run_parts(*PARTS)
+    return project
 
 
-def record_passes(candidate, names):
-    for name in names:
-        candidate.journal.append(Outcome(name, passed=True, properties=RESULTS[name]))
+@pytest.mark.parametrize("part", ["clients", "reproduce", "soak"])
+def test_failed_or_interrupted_part_has_not_passed(project, part):
+    project.assert_qualified()
+    for error in (KeyboardInterrupt, Refusal):
+        project.error = error
+        with pytest.raises(error):
+            project.run_parts(part)
+        project.assert_not_qualified([part])
+    project.error = None
+    project.run_parts(part)
+    assert f"| {part} | passed at attempt 3 |" in project.assert_qualified()
 
 
-def assert_refused(candidate, why):
-    with pytest.raises(Refusal, match=why):
-        candidate.publish()
-    assert not candidate.qualified.exists()
+def test_release_needs_every_part(project):
+    (project.results / "security.json").unlink()
+    project.assert_not_qualified(["security"])
 
 
-@pytest.mark.parametrize("name", RESULTS, ids=["test", "reproduce", "soak"])
-def test_release_needs_each_part_and_lists_a_failed_attempt(candidate, name):
-    record_passes(candidate, RESULTS.keys() - {name})
-    assert_refused(candidate, name)
-    candidate.journal.append(Outcome(name, passed=False))
-    assert_refused(candidate, name)
-    record_passes(candidate, [name])
-    candidate.publish()
-    assert (candidate.qualified / "archive").exists()
-    page = (candidate.qualified / "testing.md").read_text()
-    assert f"first attempt:\n\n- `{name}`\n" in page
-    assert "| Real faults | 1 | 0 | 1,234 " in page
+def test_corrected_page_keeps_all_results(project):
+    built = project.head
+    project.commit("src/handbook/known-issues.md")
+    project.run_parts("workspace")
+    page = project.assert_qualified()
+    assert f"| workspace | passed | {project.head} |" in page
+    assert f"| clients | passed | {built} |" in page
+    assert "| 7 cases, 1,234 faults |" in page
     assert "| memory (MiB) | 1 | 30 | 31 | 34 |" in page
 
 
-def test_results_do_not_count_for_another_program(candidate):
-    record_passes(candidate, RESULTS)
-    candidate.program.write_text("another program")
-    assert_refused(candidate, "changed")
+def test_results_do_not_count_for_another_program(project):
+    project.commit("src/repair.rs")
+    project.build()
+    project.run_parts(PARTS[0])
+    project.assert_not_qualified(PARTS[1:])
+    project.run_parts(*PARTS[1:])
+    project.assert_qualified()
 
 
-PACKAGE_TEST = "packages/test_release.py::test_archive"
+def test_unit_tests_of_other_sources_do_not_count(project):
+    project.commit("src/repair.rs")
+    project.run_parts("workspace", "clients")
+    project.assert_not_qualified(["workspace"])
 
 
-@pytest.fixture
-def elsewhere(candidate, tmp_path, monkeypatch):
-    """A qualification without a candidate, after another one has saved its results. Its build copies the profile data."""
-    candidate.journal.append(Outcome(TEST, passed=False))
-    record_passes(candidate, RESULTS)
-    candidate.journal.append(Outcome(PACKAGE_TEST, passed=True))
-    (candidate.candidate / "x.profdata").write_bytes(candidate.program.read_bytes())
-    candidate.save()
-    elsewhere = Qualification(tmp_path / "elsewhere", tests_of=lambda *_: {TEST, PACKAGE_TEST}, saved=candidate.saved)
-
-    def make_candidate(_sources, _option, data):
-        elsewhere.candidate.mkdir()
-        elsewhere.program.write_bytes(data.read_bytes())
-
-    monkeypatch.setattr(parts, "clone_at", contextlib.nullcontext)
-    monkeypatch.setattr(elsewhere, "make_candidate", make_candidate)
-    return elsewhere
+def test_handbook_shows_the_committed_results():
+    assert evidence.PAGE.read_text() == evidence.page(read_results(RESULTS), "pictures/soak.svg")
 
 
-def test_resume_keeps_all_results_but_those_of_the_packages(elsewhere):
-    elsewhere.resume()
-    assert elsewhere.missing() == {PACKAGE_TEST}
-    assert elsewhere.journal.ever_failed() == {TEST}
-    elsewhere.journal.append(Outcome(PACKAGE_TEST, passed=True))
-    elsewhere.publish()
-    assert (elsewhere.qualified / "soak.svg").exists()
+def matrix(workflow, key):
+    text = (ROOT / ".github/workflows" / workflow).read_text()
+    return re.search(rf"^ +{key}: \[(.*)\]$", text, re.M)[1].split(", ")
 
 
-@pytest.mark.parametrize(("machine", "named"), [("x", "x"), ("y", "x and y")])
-def test_resume_names_each_kind_of_machine(elsewhere, monkeypatch, machine, named):
-    monkeypatch.setattr(parts, "MACHINE", machine)
-    elsewhere.resume()
-    assert elsewhere.built()["machine"] == named
+def collect(tiers, *arguments):
+    options = ["--collect-only", "-q", "-p", "no:cacheprovider", *(f"--tier={tier}" for tier in tiers)]
+    listed = subprocess.check_output([sys.executable, "-m", "pytest", *options, *arguments], cwd=TESTS, text=True)
+    return re.findall(r"^\S+\.py::.*", listed, re.M)
 
 
-def test_resume_refuses_another_program(elsewhere, monkeypatch):
-    monkeypatch.setattr(elsewhere, "make_candidate", lambda *_: elsewhere.program.write_text("another program"))
-    with pytest.raises(Refusal, match="differs"):
-        elsewhere.resume()
-    assert not elsewhere.journal.outcomes()
+@pytest.mark.extended
+def test_each_test_is_in_one_part():
+    in_parts = [test for arguments in SUITES.values() for test in collect(TIERS, *arguments)]
+    assert in_parts and sorted(in_parts) == sorted(collect(TIERS))
 
 
-def test_resume_refuses_other_sources(elsewhere, monkeypatch):
-    monkeypatch.setattr(parts, "output", lambda *_: "src/base/src/lib.rs")
-    with pytest.raises(Refusal, match="no results for these sources"):
-        elsewhere.resume()
-
-
-def test_resume_does_not_replace_a_candidate(candidate):
-    candidate.save()
-    record_passes(candidate, [TEST])
-    with pytest.raises(Refusal, match="already"):
-        candidate.resume()
-    assert TEST in candidate.journal.passed()
+@pytest.mark.extended
+def test_workflows_leave_nothing_out():
+    assert matrix("release.yml", "part") == list(PARTS)
+    for workflow, tier in (("test.yml", "extended"), ("nightly.yml", "release")):
+        directories = " ".join(matrix(workflow, "directories")).split()
+        assert set(directories) == {test.partition("/")[0] for test in collect([tier])}
 
 
 SUITE = """
 import pytest
 
-@pytest.fixture
-def broken_teardown():
-    yield
-    assert False
-
-@pytest.mark.xdist_group("group")
-def test_passes(subtests, record_property):
-    record_property("faults", 7)
+@pytest.mark.parametrize("faults", [3, 4])
+def test_counts(subtests, record_property, faults):
+    record_property("faults", faults)
+    record_property("previous_version", "0.1")
     for case in "ab":
         with subtests.test(case):
             pass
-
-def test_case_fails(subtests):
-    with subtests.test("case"):
-        assert False
-
-def test_teardown_fails(broken_teardown):
-    pass
-
-def test_is_skipped():
-    pytest.skip()
 """
 
 
-def test_second_run_repeats_all_that_did_not_pass(sandbox):
+def test_totals_add_up_cases_and_recorded_numbers(sandbox):
     (sandbox.path / "test_a.py").write_text(SUITE)
-    journal = Journal(sandbox.path / "journal")
-    options = ["-p", "harness.plugin", "--numprocesses=1", "--dist=loadgroup", f"--journal={journal.path}"]
-    for _ in range(2):
-        sandbox.run([sys.executable, "-m", "pytest", *options], env={"PYTHONPATH": TESTS}, check=False)
-    [passed] = journal.passed().values()
-    assert (passed.name, passed.cases, passed.properties["faults"]) == ("test_a.py::test_passes", 2, 7)
-    assert (len(journal.ever_failed()), len(journal.outcomes())) == (3, 7)
+    options = ["-p", "harness.plugin", "--numprocesses=1", "--totals=totals.json"]
+    sandbox.run([sys.executable, "-m", "pytest", *options], env={"PYTHONPATH": TESTS})
+    totals = json.loads((sandbox.path / "totals.json").read_text())
+    assert (totals["cases"], totals["faults"], totals["previous_version"]) == (4, 7, "0.1")
