@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use jute::Buffer;
-use jute::frame::{HEADER_LEN, split};
-use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
+use jute::frame::{FrameCodec, HEADER_LEN, split};
+use tokio_util::codec::{Decoder, Encoder};
 
 use crate::seeds::{encoded, golden};
 
@@ -27,9 +27,7 @@ pub(crate) fn run(input: &[u8]) {
         }
     };
 
-    let mut codec = LengthDelimitedCodec::builder()
-        .max_frame_length(FRAME_LEN_MAX)
-        .new_codec();
+    let mut codec = FrameCodec::new(FRAME_LEN_MAX);
     let mut received = BytesMut::new();
     let mut frames = Vec::new();
     let mut refused = false;
@@ -37,7 +35,7 @@ pub(crate) fn run(input: &[u8]) {
         received.extend_from_slice(piece);
         loop {
             match codec.decode(&mut received) {
-                Ok(Some(frame)) => frames.push(frame.freeze()),
+                Ok(Some(frame)) => frames.push(frame),
                 Ok(None) => break,
                 Err(_) => {
                     refused = true;
@@ -53,7 +51,7 @@ pub(crate) fn run(input: &[u8]) {
     for frame in &frames {
         assert!(frame.len() <= FRAME_LEN_MAX);
         codec
-            .encode(frame.clone(), &mut written)
+            .encode(frame, &mut written)
             .expect("a frame that was read");
     }
     let length: usize = frames.iter().map(|frame| HEADER_LEN + frame.len()).sum();

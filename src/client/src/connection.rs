@@ -7,6 +7,7 @@ use std::time::Duration;
 use base::ids::{SessionId, Zxid};
 use base::time::AsMillis;
 use bytes::{Bytes, BytesMut};
+use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use net::peer_stream::PeerStream;
 use net::within;
@@ -16,7 +17,7 @@ use proto::four_letter::Command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
+use tokio_util::codec::{Decoder, Encoder};
 
 use crate::four_letter;
 use crate::tls::ClientTls;
@@ -56,7 +57,7 @@ pub(super) struct Connection {
     /// The host as the connect string names it, and the address that was reached.
     pub server: (String, IpAddr),
     stream: PeerStream,
-    codec: LengthDelimitedCodec,
+    codec: FrameCodec,
     input: BytesMut,
     /// When bytes were last received.
     last_received: Instant,
@@ -89,9 +90,7 @@ impl Connection {
         let mut connection = Connection {
             server: (host.to_owned(), address.ip()),
             stream: open(address, host, tls).await?,
-            codec: LengthDelimitedCodec::builder()
-                .max_frame_length(FRAME_BYTES_MAX)
-                .new_codec(),
+            codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),
             last_received: Instant::now(),
             read_timeout: identity.timeout,
@@ -122,7 +121,7 @@ impl Connection {
     pub(super) async fn frame(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(frame) = self.codec.decode(&mut self.input)? {
-                return Ok(frame.freeze());
+                return Ok(frame);
             }
             self.read().await?;
         }
@@ -154,8 +153,7 @@ impl Connection {
     /// Keeps reading while the send buffer is full, to detect whether the server is alive.
     async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
-        self.codec
-            .encode(Bytes::copy_from_slice(packet), &mut out)?;
+        self.codec.encode(packet, &mut out)?;
         let mut writer = self.stream.clone();
         let mut written = std::pin::pin!(writer.write_all(&out));
         loop {

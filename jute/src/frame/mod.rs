@@ -1,8 +1,15 @@
 //! Length-prefixed frames: a four-byte length, then that many bytes.
 //!
-//! The caller owns the buffer. A bad length is rejected before the body arrives.
+//! [`split`] is for a read loop that owns its buffer; `FrameCodec` is for a client that reads responses one at a
+//! time. Both validate the length before allocating.
 
 use std::io;
+
+#[cfg(feature = "codec")]
+pub use self::codec::FrameCodec;
+
+#[cfg(feature = "codec")]
+mod codec;
 
 /// Size of a frame's length prefix.
 pub const HEADER_LEN: usize = 4;
