@@ -34,11 +34,13 @@ enum State {
 
 struct Contender<'a> {
     directory: &'a str,
+    prefix: &'a str,
     state: State,
 }
 
 pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> {
     let directory = format!("{root}/lock");
+    let prefix = format!("{directory}/l-");
     create_all(limits, &[root.to_string(), directory.clone()], b"")?;
 
     let mut conns = Conn::open(limits, limits.connections)?;
@@ -48,6 +50,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
         epoll.add(conn.fd(), token)?;
         let mut contender = Contender {
             directory: &directory,
+            prefix: &prefix,
             state: State::Released,
         };
         contender.create(conn);
@@ -99,7 +102,7 @@ impl Contender<'_> {
         wire::create(
             &mut conn.out,
             xid,
-            &format!("{}/l-", self.directory),
+            self.prefix,
             b"",
             wire::EPHEMERAL_SEQUENTIAL,
         );
