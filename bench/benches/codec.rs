@@ -6,7 +6,8 @@ use base::ids::Zxid;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use jute::{Buffer, Text};
 use proto::client::{
-    CreateRequest, GetDataRequest, GetDataResponse, ReplyHeader, RequestHeader, SetDataRequest,
+    CreateRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, ReplyHeader,
+    RequestHeader, SetDataRequest,
 };
 use proto::{Acl, ErrorCode, Id, OpCode, Stat};
 
@@ -77,7 +78,9 @@ fn replies(c: &mut Criterion) {
         stat: Stat::default(),
     };
     let names: Vec<String> = (0..100).map(|n| format!("child-{n:06}")).collect();
-    let listed: Vec<_> = names.iter().map(|n| Text::from(n.as_str())).collect();
+    let listed = GetChildrenResponse {
+        children: names.iter().map(|n| Text::from(n.as_str())).collect(),
+    };
     let mut out = Vec::with_capacity(1 << 16);
 
     let mut group = c.benchmark_group("encode");

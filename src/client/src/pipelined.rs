@@ -35,10 +35,15 @@ impl Write {
         let ephemeral = i32::from(kind.ephemeral);
         let sequential = i32::from(kind.sequential);
         match kind.ttl {
-            // The schema's `CreateTTLRequest` has one more field.
             Some(ttl) => Write::new(
                 OpCode::CREATE_TTL,
-                (request(5 + sequential), ttl.millis_i64()),
+                CreateTtlRequest {
+                    path: client.prepend_chroot(path).into(),
+                    data: data.into(),
+                    acl: Some(acl.to_vec()),
+                    flags: 5 + sequential,
+                    ttl: ttl.millis_i64(),
+                },
             ),
             None if kind.container => Write::new(OpCode::CREATE_CONTAINER, request(4)),
             None => Write::new(OpCode::CREATE, request(ephemeral + 2 * sequential)),

@@ -173,6 +173,18 @@ pub struct CreateRequest<'a> {
     pub flags: i32,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateTtlRequest<'a> {
+    #[serde(borrow)]
+    pub path: Text<'a>,
+    #[serde(borrow)]
+    pub data: Buffer<'a>,
+    #[serde(borrow)]
+    pub acl: Option<Vec<Acl<'a>>>,
+    pub flags: i32,
+    pub ttl: i64,
+}
+
 pub type CreateResponse<'a> = PathRecord<'a>;
 
 pub type DeleteRequest<'a> = VersionedPath<'a>;
@@ -225,6 +237,12 @@ pub struct GetDataResponse<'a> {
 }
 
 pub type GetChildrenRequest<'a> = WatchedPath<'a>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetChildrenResponse<'a> {
+    #[serde(borrow)]
+    pub children: Vec<Text<'a>>,
+}
 
 pub type GetChildren2Request<'a> = WatchedPath<'a>;
 

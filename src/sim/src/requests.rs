@@ -3,9 +3,9 @@
 use base::ids::Zxid;
 use jute::{Buffer, Text};
 use proto::client::{
-    CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetDataRequest,
-    GetDataResponse, MultiHeader, ReconfigRequest, RemoveRecursiveRequest, SetDataRequest,
-    SetWatches, SyncRequest,
+    CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetChildrenResponse,
+    GetDataRequest, GetDataResponse, MultiHeader, ReconfigRequest, RemoveRecursiveRequest,
+    SetDataRequest, SetWatches, SyncRequest,
 };
 use proto::{Acl, ErrorCode, Id, OpCode};
 
@@ -181,9 +181,10 @@ pub(crate) fn data(body: &[u8]) -> Option<(Vec<u8>, i32)> {
 }
 
 pub(crate) fn names(body: &[u8]) -> Option<Vec<String>> {
-    let children: Vec<Text<'_>> = jute::from_slice(body).ok()?;
+    let response: GetChildrenResponse<'_> = jute::from_slice(body).ok()?;
     Some(
-        children
+        response
+            .children
             .iter()
             .map(|name| name.or_empty().to_owned())
             .collect(),

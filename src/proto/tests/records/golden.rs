@@ -13,9 +13,8 @@ pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
 /// Records that are in the schema, but have no type here: they are unused, or written field by field.
-const UNUSED: [&str; 19] = [
+const UNUSED: [&str; 17] = [
     "CreateTxnV0",
-    "CreateTTLRequest",
     "CreateTTLTxn",
     "CreateContainerTxn",
     "SetSASLRequest",
@@ -24,7 +23,6 @@ const UNUSED: [&str; 19] = [
     "SetACLResponse",
     "SyncResponse",
     "ExistsResponse",
-    "GetChildrenResponse",
     "GetEphemeralsResponse",
     "GetAllChildrenNumberResponse",
     "GetMaxChildrenRequest",

@@ -1,5 +1,7 @@
 //! Automatic removal of container and TTL znodes, including znodes that changed after they were selected.
 
+use proto::client::CreateTtlRequest;
+
 use super::*;
 
 const WITH_TTL: i32 = 5;
@@ -20,14 +22,14 @@ fn pass(server: &mut Server, milliseconds: i64) {
 #[test]
 fn outstanding_write_resets_ttl() {
     let mut server = Server::new(Tree::new(true));
-    let request = CreateRequest {
+    let request = CreateTtlRequest {
         path: Text::from("/a"),
         data: Buffer::from(b""),
         acl: Some(vec![anyone()]),
         flags: WITH_TTL,
+        ttl: 100,
     };
-    let ttl_ms = 100_i64;
-    let body = jute::to_vec(&(request, ttl_ms)).unwrap();
+    let body = jute::to_vec(&request).unwrap();
     server.submit(1, OpCode::CREATE_TTL, &body);
     server.apply(1);
     pass(&mut server, 200);
