@@ -18,11 +18,11 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use client::shell::print::stat_json;
 use datatree::auth::{AclEntry, perm};
 use history::History;
 use jute::Text;
 use net::http::{HttpRequest, Response, StatusCode};
+use proto::Stat;
 use proto::txn::TxnHeader;
 use serde_json::{Value, json};
 use telemetry::alarms::Alarm;
@@ -318,6 +318,23 @@ fn node(asked: &ViewRequest) -> Value {
         Err(bytes) => out["base64"] = json!(BASE64_STANDARD.encode(bytes)),
     }
     out
+}
+
+/// Formats a stat for the page. Ids are strings, because JavaScript numbers would lose precision.
+fn stat_json(stat: &Stat) -> Value {
+    json!({
+        "czxid": stat.czxid.to_string(),
+        "mzxid": stat.mzxid.to_string(),
+        "pzxid": stat.pzxid.to_string(),
+        "ctime": stat.ctime,
+        "mtime": stat.mtime,
+        "version": stat.version,
+        "cversion": stat.cversion,
+        "aversion": stat.aversion,
+        "ephemeralOwner": format!("{:#x}", stat.ephemeral_owner),
+        "dataLength": stat.data_length,
+        "numChildren": stat.num_children,
+    })
 }
 
 /// Splits an ACL into the entries shown and those omitted.
