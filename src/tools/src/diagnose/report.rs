@@ -1,12 +1,11 @@
 //! `ferrokeeper report`: collects what the other commands say of all members into one archive, for a bug report. Reads no
 //! znode's value, and copies no file.
-//!
-//! The crate `tar` is not used, because a few small files with short names need only one kind of header.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use admin::ensemble::in_parallel;
 use admin::ensemble::survey::{Member, Survey};
@@ -25,8 +24,6 @@ use crate::arguments::Environment;
 use crate::ensemble::health;
 use crate::error::{Result, bail, in_file};
 use crate::remote::{Remote, RemoteArgs};
-
-const BLOCK_BYTES: usize = 512;
 
 #[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example: ferrokeeper report --server zk1:2181\n\n\
@@ -102,23 +99,20 @@ fn write_archive(path: &Path, files: &[(&str, String)]) -> io::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path)?;
-    let mut archive = GzEncoder::new(file, Compression::default());
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     for (name, text) in files {
-        let mut blocks = (tar_header(name, text.len()) + text).into_bytes();
-        blocks.resize(blocks.len().next_multiple_of(BLOCK_BYTES), 0);
-        archive.write_all(&blocks)?;
+        let mut header = tar::Header::new_ustar();
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(text.len() as u64);
+        header.set_mtime(now.as_secs());
+        archive.append_data(
+            &mut header,
+            format!("ferrokeeper-report/{name}"),
+            text.as_bytes(),
+        )?;
     }
-    archive.write_all(&[0; 2 * BLOCK_BYTES])?;
-    archive.finish().map(drop)
-}
-
-/// The fields are the path, mode, user, group, size, time and checksum. Zeros in the rest mean an ordinary file.
-fn tar_header(name: &str, bytes: usize) -> String {
-    let path = format!("ferrokeeper-report/{name}");
-    let time = WallTime::now().as_millis() / 1000;
-    let fields = format!("{path:\0<100}0000600 0000000 0000000 {bytes:011o} {time:011o} ");
-    // The checksum's own field counts as spaces.
-    let checksum: u32 = fields.bytes().chain([b' '; 8]).map(u32::from).sum();
-    let header = format!("{fields}{checksum:06o}\0 ");
-    format!("{header:\0<BLOCK_BYTES$}")
+    archive.into_inner()?.finish().map(drop)
 }
