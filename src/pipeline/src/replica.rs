@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::ids::{LinkId, SessionId, Zxid};
-use base::time::{WallTime, millis};
+use base::time::{SessionTime, WallTime, millis};
 use datatree::ops::members::Members;
 use datatree::ops::{Write, encoded};
 use datatree::tree::path;
@@ -22,46 +22,142 @@ use crate::session_tracker::SessionTracker;
 use crate::stages::Stages;
 use crate::sync::Proposal;
 
-/// The stages as the quorum peer calls them. The implementation below describes each method. Besides, the peer shares
-/// the server's `Context`, and sets the gate and the admission window of its `Connections`.
+/// The replicated state of one member: its log, its tree, its sessions and their clients.
+///
+/// The quorum peer decides which role the member has, and what is proposed and committed. This trait is how the peer
+/// carries those decisions out. Besides, the peer only shares the server's `Context`.
+///
+/// A write takes these steps:
+///
+/// 1. The leader prepares the request. A learner's request gets there by [`Self::prepare_forwarded`].
+/// 2. The leader calls [`Self::take_proposal`], sends the transactions to its followers, and calls
+///    [`Self::append_own`]. The followers call [`Self::append`].
+/// 3. Each log writer reports what is durable, through [`crate::ensemble`].
+/// 4. Once a quorum has logged the transactions, every member calls [`Self::deliver`].
 pub trait Replica: Send + Sync {
-    // Roles and sessions.
+    // Roles. Every member calls these when it begins or stops to serve.
+
+    /// Ends the current role, or begins the next. At the end of a role, the clients are held or disconnected.
     fn set_role(&self, role: NewRole);
+
+    /// Says under which leader this member is about to serve, which decides whether requests can be resent.
     fn set_period(&self, period: ServingPeriod);
+
+    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
+    /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
+    /// watch, so a new version closes the held connections.
     fn set_configuration(&self, membership: &Membership);
+
+    /// Holds the clients for longer than usual. Call when a role ends because the other members are silent, in which
+    /// case a Java server would keep its clients for `sync_limit`.
+    fn extend_hold(&self, sync_limit: Duration);
+
+    // Sessions and leases.
+
+    /// Gives access to the sessions, to exchange touches with other members and to expire sessions.
     fn session_tracker(&self) -> SessionTracker<'_>;
 
-    // Every member logs proposals, and applies them once they are committed.
+    /// Renews the lease under which this member sends to its clients. `contact` is the latest time at which the quorum
+    /// is known to have supported this member. `None` means that no lease applies, as beside Java members.
+    fn set_quorum_contact(&self, contact: Option<SessionTime>);
+
+    /// Whether the current or the last role has had a lease.
+    fn is_leased(&self) -> bool;
+
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives their pings.
+    fn suspend_expiry(&self);
+
+    // The log. Every member logs proposals, and applies them once they are committed.
+
+    /// Queues a leader's proposals for the log, and keeps them until they are delivered.
     fn append(&self, txns: &[Txn]);
+
+    /// Applies the committed transactions up to this zxid, and responds to their clients, on the calling thread.
     fn deliver(&self, up_to: Zxid) -> Result<(), StorageError>;
-    fn backlog(&self) -> LogBacklog;
+
+    /// Has the log writer run a job, in order with the appends.
     fn log_job(&self, job: LogJob);
+
+    /// Forgets the proposals after `zxid`, because the log is going to be truncated there.
     fn truncate_after(&self, zxid: Zxid);
+
+    /// Forgets all proposals, because a snapshot at `zxid` is going to replace the log.
     fn reset_to(&self, zxid: Zxid);
 
-    // A leader prepares requests, and proposes their transactions.
+    // Flow control.
+
+    /// Reports how far this member's disk is behind the appends.
+    fn backlog(&self) -> LogBacklog;
+
+    /// The bytes of the writes that have been admitted, and are not complete yet.
+    fn admitted_bytes(&self) -> usize;
+
+    /// The limit for [`Self::admitted_bytes`]: this server's own, or the leader's window if that is smaller.
+    fn admitted_bytes_max(&self) -> usize;
+
+    /// On a learner: applies the leader's limit on the bytes of writes in flight. `None` removes that limit.
+    fn set_admission_window(&self, bytes: Option<usize>);
+
+    // Leading. A leader prepares requests, and proposes their transactions.
+
+    /// Turns a learner's REQUEST packets into transactions. Subtracts the time spent from `time_left`, and stops when
+    /// none is left. Returns the number of packets consumed, at least one.
     fn prepare_forwarded(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
         time_left: &mut Duration,
     ) -> Result<usize, PacketError>;
+
+    /// Prepares an empty multi, for a leader that needs a proposal.
     fn prepare_empty(&self);
+
+    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server leads.
     fn prepared(&self) -> Option<Zxid>;
+
+    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to [`Self::append_own`].
     fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)>;
+
+    /// Like [`Self::append`], for this leader's own proposal.
     fn append_own(&self, proposal: Proposal);
+
+    /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
     fn take_syncs(&self) -> Vec<Zxid>;
+
+    /// Moves a session to the learner at which its client has reconnected, if the session is valid.
     fn revalidate(&self, link: LinkId, request: Revalidate) -> Validity;
+
+    /// Sets the membership against which reconfigurations are validated. Call before the server starts to lead.
     fn set_members(&self, members: Members);
+
+    /// Updates what [`Self::set_members`] has set, while the server leads.
     fn change_members(&self, change: &dyn Fn(&mut Members));
+
+    // Hand-over. A leader stops preparing, so that its successor can catch up.
+
+    /// Keeps new requests from prep until [`Self::resume_prep`] or the end of the role. The requests in flight still
+    /// get their responses. Returns the last prepared zxid, or `None` unless this server leads.
     fn pause_prep(&self) -> Option<Zxid>;
+
+    /// Takes requests again, after a hand-over has failed. Does nothing if the role has ended meanwhile.
     fn resume_prep(&self);
+
+    /// Whether [`Self::pause_prep`] is in effect.
     fn is_prep_paused(&self) -> bool;
 
-    // A learner gets the leader's responses, for its own clients or for an observer.
+    // Learning. A learner gets the leader's responses, for its own clients or for an observer.
+
+    /// Continues the handshake that waits for the leader's decision. Returns the observer's link if an observer asked.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId>;
+
+    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
+    /// [`Self::complete_sync`] must follow.
     fn record_sync_response(&self) -> Option<LinkId>;
+
+    /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
     fn complete_sync(&self);
+
+    /// Notes that an observer waits for the response to this packet, and calls `send` to pass the packet to the leader.
     fn forward_for_observer(
         &self,
         observer: LinkId,
@@ -69,7 +165,9 @@ pub trait Replica: Send + Sync {
         send: &dyn Fn(),
     ) -> Result<(), PacketError>;
 
-    // Only for an injected bug.
+    // Testing.
+
+    /// Has the queued transactions written. Only an injected bug calls this: an append wakes the log writer itself.
     fn schedule_flush(&self, wake: Wake);
 }
 
@@ -93,19 +191,14 @@ pub enum Validity {
 const CONFIG_VERSION: i32 = -1;
 
 impl Replica for Stages {
-    /// Ends the current role, or begins the next.
     fn set_role(&self, role: NewRole) {
         self.change_role(role);
     }
 
-    /// Says under which leader this member is about to serve, which decides whether requests can be resent.
     fn set_period(&self, period: ServingPeriod) {
         self.forwarder.set_period(period);
     }
 
-    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
-    /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
-    /// watch, so a new version closes the held connections.
     fn set_configuration(&self, membership: &Membership) {
         let mut tree = self.context.tree.write();
         if let Some(node) = tree.find(path::CONFIG) {
@@ -124,16 +217,30 @@ impl Replica for Stages {
         }
     }
 
+    fn extend_hold(&self, sync_limit: Duration) {
+        self.connections.gate.extend_hold(sync_limit);
+    }
+
     fn session_tracker(&self) -> SessionTracker<'_> {
         SessionTracker(self)
     }
 
-    /// Queues a leader's proposals for the log, and keeps them until they are delivered.
+    fn set_quorum_contact(&self, contact: Option<SessionTime>) {
+        self.connections.gate.set_quorum_contact(contact);
+    }
+
+    fn is_leased(&self) -> bool {
+        self.connections.gate.is_leased()
+    }
+
+    fn suspend_expiry(&self) {
+        self.connections.liveness.suspend_expiry();
+    }
+
     fn append(&self, txns: &[Txn]) {
         self.sync.append(txns);
     }
 
-    /// Applies the committed transactions up to this zxid, and responds to their clients, on the calling thread.
     fn deliver(&self, up_to: Zxid) -> Result<(), StorageError> {
         self.commit.deliver(up_to)?;
         self.sync.propose_if_due();
@@ -147,28 +254,34 @@ impl Replica for Stages {
         }
     }
 
-    /// Has the log writer run a job, in order with the appends.
+    fn admitted_bytes(&self) -> usize {
+        self.connections.limits.admission.bytes()
+    }
+
+    fn admitted_bytes_max(&self) -> usize {
+        self.connections.limits.admission.bytes_max()
+    }
+
+    fn set_admission_window(&self, bytes: Option<usize>) {
+        self.connections.limits.admission.set_window(bytes);
+    }
+
     fn log_job(&self, job: LogJob) {
         self.sync.log_job(job);
     }
 
-    /// Has the queued transactions written. Only an injected bug calls this: an append wakes the log writer itself.
     fn schedule_flush(&self, wake: Wake) {
         self.sync.schedule_flush(wake);
     }
 
-    /// Forgets the proposals after `zxid`, because the log is going to be truncated there.
     fn truncate_after(&self, zxid: Zxid) {
         self.commit.truncate_after(zxid);
     }
 
-    /// Forgets all proposals, because a snapshot at `zxid` is going to replace the log.
     fn reset_to(&self, zxid: Zxid) {
         self.commit.reset_to(zxid);
     }
 
-    /// Turns a learner's REQUEST packets into transactions. Subtracts the time spent from `time_left`, and stops when
-    /// none is left. Returns the number of packets consumed, at least one.
     fn prepare_forwarded(
         &self,
         link: LinkId,
@@ -178,32 +291,26 @@ impl Replica for Stages {
         self.learner_requests().prepare(link, packets, time_left)
     }
 
-    /// Prepares an empty multi, for a leader that needs a proposal.
     fn prepare_empty(&self) {
         self.submit_own(SessionId::NONE, Write::Multi, &encoded(&MultiHeader::END));
     }
 
-    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server leads.
     fn prepared(&self) -> Option<Zxid> {
         self.prep.prepared()
     }
 
-    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to `append_own`.
     fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)> {
         self.sync.take_proposal()
     }
 
-    /// Like `append`, for this leader's own proposal.
     fn append_own(&self, proposal: Proposal) {
         self.sync.append_own(proposal);
     }
 
-    /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
     fn take_syncs(&self) -> Vec<Zxid> {
         self.forwarder.take_syncs()
     }
 
-    /// Moves a session to the learner at which its client has reconnected, if the session is valid.
     fn revalidate(&self, link: LinkId, request: Revalidate) -> Validity {
         let learners = self.learner_requests();
         let Touch {
@@ -219,7 +326,6 @@ impl Replica for Stages {
         }
     }
 
-    /// Sets the membership against which reconfigurations are validated. Call before the server starts to lead.
     fn set_members(&self, members: Members) {
         self.prep.set_members(members);
     }
@@ -228,8 +334,6 @@ impl Replica for Stages {
         self.prep.change_members(change);
     }
 
-    /// For a hand-over: keeps new requests from prep until `resume_prep` or the end of the role. The requests
-    /// in flight still get their responses. Returns the last prepared zxid.
     fn pause_prep(&self) -> Option<Zxid> {
         // Waits for the batches that have already passed the gate.
         let tree = self.context.tree.write();
@@ -256,7 +360,6 @@ impl Replica for Stages {
         self.prep.is_paused()
     }
 
-    /// Continues the handshake that waits for the leader's decision. Returns the observer's link if an observer asked.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId> {
         match validity {
             Validity::Contested => handshake::contested(self, id),
@@ -264,13 +367,10 @@ impl Replica for Stages {
         }
     }
 
-    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
-    /// `complete_sync` must follow.
     fn record_sync_response(&self) -> Option<LinkId> {
         self.forwarder.record_sync_response()
     }
 
-    /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
     fn complete_sync(&self) {
         match self.forwarder.next_synced() {
             Some(Synced::Respond(client)) => self.finalize.complete_sync(&client),
@@ -279,7 +379,6 @@ impl Replica for Stages {
         }
     }
 
-    /// Notes that an observer waits for the response to this packet, and calls `send` to pass the packet to the leader.
     fn forward_for_observer(
         &self,
         observer: LinkId,

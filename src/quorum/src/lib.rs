@@ -57,7 +57,6 @@ use base::ids::ServerId;
 use base::locks::{Condvar, Mutex, Rank};
 use base::time::{self, Clock};
 use config::Config;
-use connection::Connections;
 use context::Context;
 use driver::{CombiningLock, Core, Deferred, DriverHandle};
 use election::ElectionPort;
@@ -82,7 +81,6 @@ use zab::Peer;
 pub struct QuorumPeer {
     settings: Arc<Settings>,
     context: Arc<Context>,
-    connections: Arc<Connections>,
     /// The request pipeline.
     replica: Arc<dyn Replica>,
     /// The state machine, and the role that is being served.
@@ -137,7 +135,6 @@ impl QuorumPeer {
                 sync: Synchroniser::new(config, id, pipeline, &records),
                 hand_overs: HandOvers::new(&feed),
                 context: pipeline.context().clone(),
-                connections: pipeline.connections().clone(),
                 replica: pipeline.replica(),
                 settings,
                 election,

@@ -93,7 +93,7 @@ impl QuorumPeer {
             && !peer.withholds_tree()
             && !peer.is_disk_stalled();
         if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
-            self.connections.gate.extend_hold(self.settings.sync_limit);
+            self.replica.extend_hold(self.settings.sync_limit);
         }
         drop(core);
         let clients = if holds { Clients::Hold } else { Clients::Close };

@@ -35,7 +35,7 @@ impl QuorumPeer {
     /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
     /// that follower lacks those writes after the next restart.
     pub fn leave(&self) {
-        self.connections.liveness.suspend_expiry();
+        self.replica.suspend_expiry();
         self.leaving.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let mut core = self.core.lock();

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
 use base::memory::Reservation;
-use connection::Connections;
 use context::Context;
 use net::quorum::Link;
+use pipeline::Replica;
 use proto::client::DeleteRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use proto::{OpCode, Text};
@@ -131,13 +131,9 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
 
 /// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
 /// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
-pub(crate) fn learner_window(
-    context: &Context,
-    connections: &Connections,
-    learners: usize,
-) -> usize {
+pub(crate) fn learner_window(context: &Context, replica: &dyn Replica, learners: usize) -> usize {
     let share = context.settings.memory.backlogs.limit() / 2 / learners;
-    share.min(connections.limits.admission.bytes_max())
+    share.min(replica.admitted_bytes_max())
 }
 
 impl Forwarding {

@@ -13,7 +13,6 @@ use base::hooks;
 use base::ids::{LinkId, SessionId, Zxid};
 use base::locks::{Mutex, Rank, RwLock};
 use base::time_slice::TimeSlice;
-use connection::Connections;
 use context::Context;
 use datatree::auth::Id;
 use net::quorum::Link;
@@ -37,7 +36,6 @@ const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct Forwarding {
     context: Arc<Context>,
-    connections: Arc<Connections>,
     replica: Arc<dyn Replica>,
     links: Arc<Links>,
     feed: DriverHandle,
@@ -109,7 +107,6 @@ impl Forwarding {
     ) -> Arc<Forwarding> {
         Arc::new(Forwarding {
             context: pipeline.context().clone(),
-            connections: pipeline.connections().clone(),
             replica: pipeline.replica(),
             links: links.clone(),
             feed: feed.clone(),
@@ -156,12 +153,9 @@ impl Forwarding {
         // `window` is the byte limit of admission, and `share` is what one learner may have in flight. No learner's
         // window is larger, so a learner within its window never waits for its share on a leader. Below this load,
         // requests bypass the backlog.
-        let window = self.connections.limits.admission.bytes_max();
+        let window = self.replica.admitted_bytes_max();
         let (load, share) = match upstream {
-            None => (
-                self.connections.limits.admission.bytes(),
-                window + window / 2,
-            ),
+            None => (self.replica.admitted_bytes(), window + window / 2),
             Some(leader) if leader.id == id => {
                 self.handle(&link, &packets, upstream);
                 return;

@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::ids::{LinkId, ServerId};
-use connection::Connections;
 use context::Context;
 use datatree::ops::keeper::Reach;
-use pipeline::Pipeline;
+use pipeline::{Pipeline, Replica};
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Support};
 use proto::quorum::{PacketKind, QuorumPacket};
 use zab::{Peer, Status};
@@ -50,7 +49,7 @@ impl Served {
 pub(crate) struct Extensions {
     settings: Arc<Settings>,
     context: Arc<Context>,
-    connections: Arc<Connections>,
+    replica: Arc<dyn Replica>,
     /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
     /// What the Ferrokeeper learners of the current role have announced.
@@ -68,7 +67,7 @@ impl Extensions {
         Extensions {
             settings: settings.clone(),
             context: pipeline.context().clone(),
-            connections: pipeline.connections().clone(),
+            replica: pipeline.replica(),
             served: Served::default(),
             links: BTreeMap::new(),
             observers: BTreeMap::new(),
@@ -84,7 +83,7 @@ impl Extensions {
         self.observers.clear();
         self.known.clear();
         self.served = Served::default();
-        self.connections.limits.admission.set_window(None);
+        self.replica.set_admission_window(None);
     }
 
     /// Recomputes the ensemble's support, and has it published to clients. Call when this member starts to serve.
@@ -190,7 +189,7 @@ impl Extensions {
                 packet.append(&EnsembleFeatures {
                     reach: reach as u8,
                     all_have_ttl: is_extended && all_have_ttl,
-                    window_bytes: learner_window(&self.context, &self.connections, self.links.len())
+                    window_bytes: learner_window(&self.context, &*self.replica, self.links.len())
                         as i64,
                 });
             }
@@ -219,7 +218,7 @@ impl Extensions {
         // The requests of this follower's observers reach the leader on the same link.
         let sharers = 1 + self.links.len();
         let window = features.map(|features| features.window_bytes as usize / sharers);
-        self.connections.limits.admission.set_window(window);
+        self.replica.set_admission_window(window);
     }
 
     fn has_extensions(&self) -> bool {

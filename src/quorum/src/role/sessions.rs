@@ -10,7 +10,6 @@ use base::ids::{LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use base::time::{PeerTime, SessionTime};
-use connection::Connections;
 use context::Context;
 use leases::{Input, Output};
 use pipeline::{Pipeline, Replica};
@@ -31,7 +30,6 @@ const ENTRY_BYTES_MAX: usize = 16;
 pub(crate) struct Sessions {
     settings: leases::Settings,
     context: Arc<Context>,
-    connections: Arc<Connections>,
     replica: Arc<dyn Replica>,
     /// When this server last responded to a ping from a leader.
     pub pinged_at: Option<Instant>,
@@ -50,7 +48,6 @@ impl Sessions {
         Sessions {
             settings: peer.lease_settings(context.settings.session_timeout_max, entries_max),
             context: pipeline.context().clone(),
-            connections: pipeline.connections().clone(),
             replica: pipeline.replica(),
             pinged_at: None,
             contact: None,
@@ -75,7 +72,7 @@ impl Sessions {
     ) -> Vec<Touch> {
         // Read-only mode takes the lease off the gate.
         self.is_gate_outdated |=
-            matches!(input, Input::Lead | Input::Learn(..)) && !self.connections.gate.is_leased();
+            matches!(input, Input::Lead | Input::Learn(..)) && !self.replica.is_leased();
         let mut outputs = Vec::new();
         let mut ctx = leases::Context {
             now: SessionTime::from_millis(now.as_millis()),
@@ -115,7 +112,7 @@ impl Sessions {
     /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is released.
     pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
-            self.connections.gate.set_quorum_contact(self.contact);
+            self.replica.set_quorum_contact(self.contact);
         }
     }
 

@@ -290,7 +290,7 @@ async fn leader_handles_pings_while_requests_are_backlogged() {
     let (member, mut follower, disk) = leader(dir.path(), "").await;
     let is_heard = || member.context.sessions.get(SESSION).unwrap().timeout() == millis(5000);
     follower.flood(&member, 100, is_heard).await;
-    assert!(member.connections.limits.admission.requests() < 90);
+    assert!(disk.pipeline.connections().limits.admission.requests() < 90);
     for cxid in 0..100 {
         let proposal = follower.hears(PacketKind::PROPOSAL).await;
         let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
@@ -428,20 +428,20 @@ async fn announce(follower: &mut Follower, window: Option<u64>) -> usize {
     let ping = QuorumPacket::with_data(PacketKind::PING, Zxid::ZERO, trailer.unwrap_or_default());
     follower.say(&[ping]).await;
     while follower.hears().await.kind != PacketKind::PING {}
-    follower.member.connections.limits.admission.bytes_max()
+    follower.member.replica.admitted_bytes_max()
 }
 
 #[tokio::test]
 async fn follower_admits_no_more_than_the_window_of_its_current_leader() {
     let mut follower = Follower::serving().await;
     let member = follower.member.clone();
-    let own = member.connections.limits.admission.bytes_max();
+    let own = member.replica.admitted_bytes_max();
     assert_eq!(announce(&mut follower, Some(5000)).await, 5000);
     assert_eq!(announce(&mut follower, Some(u64::MAX)).await, own);
     assert_eq!(announce(&mut follower, Some(6000)).await, 6000);
     let link = member.links.all()[0].id;
     member.input(Input::Down(link));
-    assert_eq!(member.connections.limits.admission.bytes_max(), own);
+    assert_eq!(member.replica.admitted_bytes_max(), own);
     stop(&member, follower.disk);
 }
 
@@ -478,7 +478,7 @@ async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
         let mut learner = Learner::join_with(&member, 9888, kind, id, &LARGE_LEARNER).await;
         let window = learner.window().await.expect("a window is announced");
         learners.push(learner);
-        assert!((1..=member.connections.limits.admission.bytes_max()).contains(&window));
+        assert!((1..=member.replica.admitted_bytes_max()).contains(&window));
         assert!(window * learners.len() <= account.limit());
     }
     let mut java = Learner::join(&member, 9888, kind, 20).await;
