@@ -38,19 +38,12 @@ pub enum Waiting {
     Write {
         xid: i32,
         op: Write,
-        /// Learner only: the number under which the request was forwarded, and which its transaction carries.
-        number: i32,
         since: Instant,
-        /// The request's permits, on a learner. Elsewhere the queued transaction holds them.
-        held: HeldPermits,
-        /// The error to return if the leader rejects the request, for reasons that only this server knows.
-        refused_as: Option<ErrorCode>,
         /// The request body, if it is needed to build the response.
         asked: Option<Box<[u8]>>,
         /// The length of the request.
         bytes: usize,
-        /// Set if the queue keeps the request's body for resending: the identities that the request was sent with.
-        resend_ids: Option<Arc<[Id]>>,
+        submission: Submission,
     },
     Read {
         xid: i32,
@@ -90,7 +83,53 @@ pub enum Waiting {
     Close,
 }
 
+/// How a write was first submitted.
+pub enum Submission {
+    /// To this server's prep, on a leader or a standalone server. The queued transaction holds the request's permits.
+    Prepared,
+    /// To the leader, on a learner.
+    Forwarded(ForwardedWrite),
+}
+
+/// What a learner keeps of a write until the leader's transaction arrives.
+pub struct ForwardedWrite {
+    /// The number under which the request was forwarded, and which its transaction carries as the cxid.
+    pub number: i32,
+    pub held: HeldPermits,
+    /// The error to return if the leader rejects the request, for reasons that only this server knows.
+    pub refused_as: Option<ErrorCode>,
+    /// Set if the queue keeps the request's body for resending: the identities that the request was sent with.
+    pub resend_ids: Option<Arc<[Id]>>,
+}
+
+impl Submission {
+    #[inline]
+    pub fn forwarded(&self) -> Option<&ForwardedWrite> {
+        match self {
+            Submission::Prepared => None,
+            Submission::Forwarded(write) => Some(write),
+        }
+    }
+
+    /// Whether the request's body is in the resend buffer.
+    #[inline]
+    fn keeps_body(&self) -> bool {
+        self.forwarded()
+            .is_some_and(|write| write.resend_ids.is_some())
+    }
+}
+
 impl Waiting {
+    /// The number by which a learner recognises the transaction of a forwarded write or of a fence.
+    #[inline]
+    pub fn number(&self) -> Option<i32> {
+        match self {
+            Waiting::Write { submission, .. } => Some(submission.forwarded()?.number),
+            Waiting::Fence { number } => Some(*number),
+            _ => None,
+        }
+    }
+
     /// The bytes that this entry counts towards `OUT_BYTES_HIGH`.
     #[inline]
     fn read_bytes(&self) -> usize {
@@ -213,12 +252,12 @@ impl RequestQueue {
         let request = self.requests.pop_front()?;
         self.read_bytes -= request.read_bytes();
         if let Waiting::Write {
-            bytes, resend_ids, ..
+            bytes, submission, ..
         } = &request
         {
             self.write_bytes -= bytes;
             self.longest_write_bytes = self.longest_write_bytes.min(self.write_bytes);
-            if resend_ids.is_some() {
+            if submission.keeps_body() {
                 self.pop_body(*bytes);
             }
         }
@@ -287,10 +326,8 @@ impl RequestQueue {
         for request in &mut self.requests {
             let len = match request {
                 Waiting::Write {
-                    bytes,
-                    resend_ids: Some(_),
-                    ..
-                } => *bytes,
+                    bytes, submission, ..
+                } if submission.keeps_body() => *bytes,
                 _ => 0,
             };
             let (body, rest) = bodies.split_at(len);
@@ -306,9 +343,7 @@ impl RequestQueue {
         let Some(at) = self.requests.iter().position(is_write) else {
             return false;
         };
-        let is_match =
-            matches!(self.requests[at], Waiting::Write { number, .. } if number == write);
-        if !self.is_suspended || !is_match {
+        if !self.is_suspended || self.requests[at].number() != Some(write) {
             return false;
         }
         for request in self.requests.range_mut(..at) {

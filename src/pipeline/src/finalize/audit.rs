@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::ids::SessionId;
+use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 use connection::client::Client;
 use datatree::auth::{Id, acl_without_hashes, names_without_hashes};
@@ -82,8 +82,15 @@ struct AuditedRequests {
     suspended: HashMap<Key, AuditedRequest>,
 }
 
-/// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
-type Key = (SessionId, i64);
+type Key = (SessionId, WriteId);
+
+/// Identifies the transaction that a write of a session is going to become.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum WriteId {
+    /// On a learner: the number under which the request was forwarded.
+    Forwarded(i32),
+    Prepared(Zxid),
+}
 
 struct AuditedRequest {
     address: IpAddr,

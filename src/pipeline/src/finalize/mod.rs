@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use audit::PendingAudits;
+pub(crate) use audit::WriteId;
 use base::ids::{SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use connection::Connections;
@@ -232,11 +233,11 @@ impl FinalProcessor {
         done: (&[u8], &Applied<'_>),
         records: &mut Vec<AuditRecord>,
     ) {
-        let number = match self.context.role() {
-            Role::Learner | Role::Looking => header.cxid.into(),
-            _ => header.zxid.0,
+        let id = match self.context.role() {
+            Role::Learner | Role::Looking => WriteId::Forwarded(header.cxid),
+            _ => WriteId::Prepared(header.zxid),
         };
-        let key = (header.client_id, number);
+        let key = (header.client_id, id);
         self.audits.applied(key, done, records);
     }
 

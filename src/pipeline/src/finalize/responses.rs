@@ -71,20 +71,22 @@ impl FinalProcessor {
             Some(Waiting::Write {
                 xid,
                 op,
-                number,
                 since,
-                held,
-                refused_as,
                 asked,
+                submission,
                 ..
             }) => {
+                let forwarded = submission.forwarded();
                 // A forwarded write is identified by request number, and a write prepared here by xid.
                 assert!(
-                    header.cxid == number || header.cxid == xid & i32::MAX,
+                    forwarded.is_some_and(|write| header.cxid == write.number)
+                        || header.cxid == xid & i32::MAX,
                     "the transaction of request {} found request {xid} at the head of the connection's queue",
                     header.cxid
                 );
-                drop(held);
+                let refused_as = forwarded.and_then(|write| write.refused_as);
+                // Releases the permits.
+                drop(submission);
                 let body = asked.as_deref();
                 let extended =
                     body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));

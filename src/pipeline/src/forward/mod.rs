@@ -238,12 +238,8 @@ impl Forwarder {
             return self.waiting.lock().opening.remove(&id);
         }
         let client = self.possible_requester(header, watchers)?;
-        let is_head = matches!(
-            client.state().queue.front(),
-            Some(Waiting::Write { number, .. } | Waiting::Fence { number })
-                if *number == header.cxid
-        );
-        is_head.then(|| client.clone())
+        let head = client.state().queue.front().and_then(Waiting::number);
+        (head == Some(header.cxid)).then(|| client.clone())
     }
 
     /// The connection of the transaction's session, if the transaction's number is one of this server's.

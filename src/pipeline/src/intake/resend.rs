@@ -11,7 +11,7 @@ use std::sync::Arc;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use connection::client::{Client, ClientState};
-use connection::request_queue::Waiting;
+use connection::request_queue::{ForwardedWrite, Submission, Waiting};
 use context::Role;
 use datatree::auth::Id;
 use datatree::ops::Write;
@@ -22,6 +22,7 @@ use telemetry::client_log::ConnectionState;
 use super::batch::Batch;
 use super::local;
 use crate::completion::Completion;
+use crate::finalize::WriteId;
 use crate::prep::WriteRequest;
 use crate::stages::Stages;
 
@@ -145,22 +146,26 @@ impl Resender<'_, '_> {
             Waiting::Write {
                 xid,
                 op,
-                number,
-                resend_ids,
+                submission,
                 ..
             } => {
-                let ids = resend_ids
-                    .as_ref()
-                    .expect("other writes close a connection");
+                let Submission::Forwarded(ForwardedWrite {
+                    number,
+                    resend_ids: Some(ids),
+                    ..
+                }) = submission
+                else {
+                    unreachable!("a write that cannot be resent closes its connection");
+                };
                 let ephemeral_error = self.update_session(*op, body)?;
-                let audit_key = if context.role() == Role::Learner {
+                let id = if context.role() == Role::Learner {
                     (*number, _) = self.batch.forward(self.session.id, *xid, *op, body, ids);
-                    i64::from(*number)
+                    WriteId::Forwarded(*number)
                 } else {
-                    self.prepare(*xid, *op, body, ids, ephemeral_error)?.0
+                    WriteId::Prepared(self.prepare(*xid, *op, body, ids, ephemeral_error)?)
                 };
                 if context.settings.audit {
-                    let key = (self.session.id, audit_key);
+                    let key = (self.session.id, id);
                     finalize.audits.add(key, self.client, ids, *op, body);
                 }
                 context.stats.metrics.election_resent_writes.increment();

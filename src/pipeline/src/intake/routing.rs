@@ -11,7 +11,7 @@ use connection::flow::Blocked;
 use connection::flow::cost::Cost;
 use connection::flow::throttle::Large;
 use connection::reply::header_frame;
-use connection::request_queue::Waiting;
+use connection::request_queue::{ForwardedWrite, Submission, Waiting};
 use context::{Context, Role};
 use datatree::ops::{self, Read, Route, Write, Written};
 use datatree::session::Owner;
@@ -24,7 +24,7 @@ use super::batch::Batch;
 use super::local::{self, NoUpgrade};
 use super::{admin, hand_over, identity};
 use crate::completion::Completion;
-use crate::finalize::read;
+use crate::finalize::{WriteId, read};
 use crate::prep::WriteRequest;
 use crate::session_tracker::SessionTracker;
 
@@ -314,24 +314,33 @@ impl<'a, 'b> Router<'a, 'b> {
         let (number, is_extended) = self.batch.forward(session.id, xid, op, body, ids);
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
-            audits.add((session.id, number.into()), self.client, ids, op, body);
+            audits.add(
+                (session.id, WriteId::Forwarded(number)),
+                self.client,
+                ids,
+                op,
+                body,
+            );
         }
         let is_extended = is_extended && context.rules.extensions.are_served();
         let resend_ids = context.settings.seamless_elections.then(|| ids.clone());
         if resend_ids.is_some() {
             self.state.queue.push_body(body);
         }
-        self.state.queue.push_back(Waiting::Write {
-            xid,
-            op,
+        let write = ForwardedWrite {
             number,
-            since: self.batch.now,
             held: self.batch.take_held(large),
             // For a multi, the client sees the leader's result for each operation.
             refused_as: ephemeral_error.filter(|_| op != Write::Multi),
+            resend_ids,
+        };
+        self.state.queue.push_back(Waiting::Write {
+            xid,
+            op,
+            since: self.batch.now,
             asked: is_extended.then(|| body.into()),
             bytes: body.len(),
-            resend_ids,
+            submission: Submission::Forwarded(write),
         });
     }
 
@@ -365,20 +374,17 @@ impl<'a, 'b> Router<'a, 'b> {
         if self.context.settings.audit
             && let Some(prep) = self.batch.prep()
         {
-            let key = (session.id, prep.last().0);
+            let key = (session.id, WriteId::Prepared(prep.last()));
             let audits = &self.batch.stages.finalize.audits;
             audits.add(key, self.client, ids, op, body);
         }
         self.state.queue.push_back(Waiting::Write {
             xid,
             op,
-            number: 0,
             since: self.batch.now,
-            held: None,
-            refused_as: None,
             asked: (written == Some(Written::Extended)).then(|| body.into()),
             bytes: body.len(),
-            resend_ids: None,
+            submission: Submission::Prepared,
         });
     }
 
