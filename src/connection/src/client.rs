@@ -67,7 +67,7 @@ pub struct Oversized {
 
 /// A connection's waits that have not ended yet, for the slow log.
 #[derive(Default)]
-pub struct Waits {
+pub(crate) struct Waits {
     /// Why the request at the front of the receive buffer waits, and since when.
     pub input: Option<(Cause, Instant)>,
     /// The bytes sent when the socket was last found full, and when that was. No time once the stall is recorded.
@@ -75,38 +75,47 @@ pub struct Waits {
 }
 
 /// The part of a connection that changes under the connection's lock.
+///
+/// The public fields are independent of each other, or keep their own invariants.
 pub struct ClientState {
-    pub phase: Phase,
+    phase: Phase,
     lifecycle: Lifecycle,
     /// The first known reason for the connection's end.
     end_reason: Option<ConnectionState>,
     /// Set until the connect request has its response.
-    pub handshake: Option<Box<PendingHandshake>>,
-    pub session: Option<Arc<Session>>,
+    handshake: Option<Box<PendingHandshake>>,
+    /// Set before the connection is established, and never replaced.
+    session: Option<Arc<Session>>,
     /// The session's previous connection, until this connection has closed it.
-    pub replaces: Option<ConnId>,
+    replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
-    pub zxid_seen: Zxid,
+    zxid_seen: Zxid,
     /// A response has carried this server's zxid. Until then, responses to setWatches repeat `zxid_seen`.
-    pub has_sent_zxid: bool,
-    /// Caches the last key of the metric `read_per_namespace`.
-    pub namespace: NamespaceCache,
-    pub drain_class: DrainClass,
-    pub ids: Arc<[Id]>,
-    /// The SASL exchange in progress, waiting for the next token.
-    pub sasl: Option<Exchange>,
-    pub oversized: Option<Oversized>,
-    pub queue: RequestQueue,
-    pub output: SendBuffer,
+    has_sent_zxid: bool,
+    /// Only grows, and not beyond [`IDS_BYTES_MAX`].
+    ids: Arc<[Id]>,
     /// Set while the task is waiting for something other than its socket.
-    pub blocked: Option<Blocked>,
+    blocked: Option<Blocked>,
     /// Since when the gate is known to have held the connection for lack of a lease.
-    pub lease_lapsed_at: Option<SessionTime>,
-    pub waits: Waits,
+    lease_lapsed_at: Option<SessionTime>,
     /// Set while memory is reserved for a large request.
     transfer: Option<Transfer>,
     waker: Option<Waker>,
+    pub(crate) waits: Waits,
+
+    pub queue: RequestQueue,
+    pub output: SendBuffer,
+    /// Caches the last key of the metric `read_per_namespace`.
+    pub namespace: NamespaceCache,
+    pub drain_class: DrainClass,
+    /// The SASL exchange in progress, waiting for the next token.
+    pub sasl: Option<Exchange>,
+    pub oversized: Option<Oversized>,
 }
+
+/// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check compares against all of
+/// them, and a learner forwards them with every write.
+const IDS_BYTES_MAX: usize = 16 << 10;
 
 /// How long to wait for the peer to close after the last response.
 const LINGER: Duration = Duration::from_secs(1);
@@ -247,21 +256,21 @@ impl Client {
         self.state.lock().set_end_reason(reason);
     }
 
-    /// Like [`Client::kill`], at an operator's request.
+    /// Like [`Client::close`], at an operator's request.
     pub fn shed(&self) {
         self.set_end_reason(ConnectionState::Shed);
-        self.kill();
+        self.close();
     }
 
-    /// Closes the connection without sending any more output.
-    pub fn kill(&self) {
+    /// Closes the connection without sending any more output. The requests and the output stay until its task ends.
+    pub fn close(&self) {
         let mut state = self.state.lock();
         state.lifecycle = Lifecycle::Closed;
         wake(state);
     }
 
-    /// Like [`Client::kill`], and also frees the unsent output.
-    pub fn give_up(&self) {
+    /// Calls [`ClientState::kill`], which frees the memory at once, and wakes the connection's task.
+    pub fn kill(&self) {
         let mut state = self.state.lock();
         state.kill();
         wake(state);
@@ -272,7 +281,7 @@ impl Client {
         let session = self.session().map_or(SessionId::NONE, |session| session.id);
         tracing::warn!(remote = %self.remote, %session, "closing a connection: {why}, memory budget exhausted");
         self.set_end_reason(ConnectionState::Evicted);
-        self.give_up();
+        self.kill();
     }
 
     pub fn wake(&self) {
@@ -499,20 +508,22 @@ impl liveness::Connection for Client {
     }
 }
 
+/// The handshake, in the order of its steps.
 impl ClientState {
-    /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
-    /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
-    /// Sets `has_sent_zxid`.
     #[inline]
-    pub fn response_zxid(&mut self, tree: &Tree) -> Zxid {
-        self.has_sent_zxid = true;
-        tree.applied_zxid().max(self.zxid_seen)
+    pub fn phase(&self) -> Phase {
+        self.phase
     }
 
-    /// The session's timeout. `None` before the handshake is complete.
-    #[inline]
-    pub fn timeout(&self) -> Option<Duration> {
-        self.session.as_ref().map(|session| session.timeout())
+    /// Records the connect request. No other request is processed until the connection is established.
+    pub fn begin_handshake(&mut self, pending: PendingHandshake) {
+        self.phase = Phase::Connecting;
+        self.handshake = Some(Box::new(pending));
+    }
+
+    /// Whether a connect request has no response yet.
+    pub fn has_handshake(&self) -> bool {
+        self.handshake.is_some()
     }
 
     /// The handshake, unless it has a response or is with the quorum.
@@ -526,6 +537,123 @@ impl ClientState {
     pub fn repeat_handshake(&mut self) {
         self.drop_queue();
         self.wake();
+    }
+
+    /// Repeats a handshake that the leader has contested. Closes the connection instead if the client may have given up.
+    pub fn contest_handshake(&mut self) {
+        match &mut self.handshake {
+            Some(pending) if !pending.may_be_abandoned() => {
+                pending.applied = None;
+                self.repeat_handshake();
+            }
+            _ => {
+                self.finish();
+                self.wake();
+            }
+        }
+    }
+
+    /// Records the last zxid that the client has seen, but none beyond the tree's.
+    pub fn set_zxid_seen(&mut self, zxid: Zxid, tree: &Tree) {
+        self.zxid_seen = zxid.min(tree.last_zxid());
+    }
+
+    /// Makes this connection, whose id is `conn`, the one that serves the session.
+    pub fn attach(&mut self, conn: ConnId, session: Arc<Session>) {
+        self.replaces = session.attach(conn);
+        self.session = Some(session);
+    }
+
+    /// Records that the connect request has its response.
+    pub(crate) fn end_handshake(&mut self) {
+        self.handshake = None;
+    }
+
+    /// The session's previous connection, which must be closed before this one is established.
+    pub fn replaces(&self) -> Option<ConnId> {
+        self.replaces
+    }
+
+    /// Begins to process the requests of the attached session.
+    pub fn establish(&mut self) {
+        self.replaces = None;
+        self.phase = Phase::Established;
+    }
+}
+
+impl ClientState {
+    #[inline]
+    pub fn session(&self) -> Option<&Arc<Session>> {
+        self.session.as_ref()
+    }
+
+    /// The connection's authenticated identities.
+    #[inline]
+    pub fn ids(&self) -> &Arc<[Id]> {
+        &self.ids
+    }
+
+    /// Adds the identities that are new. Returns false, and adds none, if the connection would have too many.
+    pub fn try_add_ids(&mut self, proved: &[Id]) -> bool {
+        let is_new = |id: &&Id| !self.ids.contains(id);
+        let all = || self.ids.iter().chain(proved.iter().filter(is_new));
+        let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
+        if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX
+            && !is_enabled(InjectedBug::ManyIdentities)
+        {
+            return false;
+        }
+        self.ids = all().cloned().collect();
+        true
+    }
+
+    /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
+    /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
+    #[inline]
+    pub fn response_zxid(&mut self, tree: &Tree) -> Zxid {
+        self.has_sent_zxid = true;
+        tree.applied_zxid().max(self.zxid_seen)
+    }
+
+    /// The zxid for a response to setWatches. A client that reconnects sends its watches first, in several packets. If
+    /// one is refused, the next attempt must compare that packet's watches with the same zxid, so these responses do
+    /// not advance the client's zxid.
+    pub fn set_watches_zxid(&mut self, tree: &Tree) -> Zxid {
+        if self.has_sent_zxid {
+            self.response_zxid(tree)
+        } else {
+            self.zxid_seen
+        }
+    }
+
+    /// Records that a response carries the zxid of its transaction.
+    #[inline]
+    pub fn mark_zxid_sent(&mut self) {
+        self.has_sent_zxid = true;
+    }
+
+    /// The session's timeout. `None` before the handshake is complete.
+    #[inline]
+    pub fn timeout(&self) -> Option<Duration> {
+        self.session.as_ref().map(|session| session.timeout())
+    }
+
+    /// Records why a batch has stopped taking requests, or that nothing has blocked it.
+    #[inline]
+    pub fn set_blocked(&mut self, blocked: Option<Blocked>) {
+        self.blocked = blocked;
+    }
+
+    /// Whether the slow log is timing a request that waits in the receive buffer.
+    #[inline]
+    pub fn is_input_waiting(&self) -> bool {
+        self.waits.input.is_some()
+    }
+
+    /// Records that the lease has run out. If the gate holds the connection, returns when that was first recorded.
+    pub fn note_lapsed_lease(&mut self, now: SessionTime) -> Option<SessionTime> {
+        let is_held = self.blocked == Some(Blocked::Quorum);
+        is_held.then(|| *self.lease_lapsed_at.get_or_insert(now))
     }
 
     fn keeps_waiting(&self) -> bool {

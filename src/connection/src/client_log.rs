@@ -136,7 +136,7 @@ pub fn client_entry(
         ClientEvent::Connected => client.since,
         _ => WallTime::now(),
     };
-    let users = state.ids.iter().filter(|id| &*id.scheme != scheme::IP);
+    let users = state.ids().iter().filter(|id| &*id.scheme != scheme::IP);
     let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
     ClientLogEntry {
         address: Some(client.remote),

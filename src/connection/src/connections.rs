@@ -100,7 +100,7 @@ impl Connections {
         let log = &self.context.events.client_log;
         self.disconnects
             .record(log, client, shared, self.context.now());
-        client.give_up();
+        client.kill();
         self.gate.forget(client.id);
         if let Some(session) = client.session() {
             session.detach(client.id);
@@ -125,7 +125,7 @@ impl Connections {
         let client = session.conn().and_then(|conn| self.get(conn));
         // Spare the connection that sent the close: it accepts no more requests, but must still get its responses.
         if let Some(client) = client.filter(|client| client.state().takes_requests()) {
-            client.kill();
+            client.close();
         }
     }
 
@@ -169,7 +169,7 @@ impl Connections {
                 bytes >> 10
             );
             client.set_end_reason(ConnectionState::Evicted);
-            client.give_up();
+            client.kill();
         }
     }
 

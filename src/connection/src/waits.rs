@@ -180,7 +180,7 @@ impl<'a> WaitRecorder<'a> {
 
     #[cold]
     fn record(&self, mut cause: Cause, since: Instant, (op, path, bytes): RequestSummary<'_>) {
-        let Some(session) = &self.state.session else {
+        let Some(session) = self.state.session() else {
             return;
         };
         if 2 * self.context.events.paused_during(since..self.now) > self.now - since {
@@ -200,7 +200,7 @@ impl<'a> WaitRecorder<'a> {
             cause,
             session: session.id.to_string(),
             address: self.client.remote,
-            users: users(&self.state.ids),
+            users: users(self.state.ids()),
             operation: op.to_string(),
             path: (path.len() <= PATH_BYTES_MAX && path::is_valid(path)).then(|| path.to_owned()),
             bytes,

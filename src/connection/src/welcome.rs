@@ -12,7 +12,7 @@ use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
 use telemetry::client_log::ClientEvent;
 
-use super::client::{Client, ClientState, Phase};
+use super::client::{Client, ClientState};
 use crate::client_log::client_entry;
 use crate::handshake::SessionTerms;
 
@@ -25,10 +25,9 @@ pub fn session_opened(
     terms: SessionTerms,
 ) {
     let id = session.id;
-    session.attach(client.id);
+    state.attach(client.id, session.clone());
     session.set_owner(Owner::Here);
-    state.session = Some(session);
-    state.phase = Phase::Established;
+    state.establish();
     context.stats.count_requests(OpCode::CREATE_SESSION, 1);
     welcome(context, client, state, id, terms);
 }
@@ -41,7 +40,7 @@ pub fn welcome(
     id: SessionId,
     terms: SessionTerms,
 ) {
-    for user in state.ids.iter().filter(|user| &*user.scheme == "x509") {
+    for user in state.ids().iter().filter(|user| &*user.scheme == "x509") {
         tracing::debug!("Authenticated Id '{}' for session {id}", user.id);
     }
     put_response(context, state, Some(id), terms);
@@ -69,7 +68,7 @@ fn put_response(
     session: Option<SessionId>,
     terms: SessionTerms,
 ) {
-    state.handshake = None;
+    state.end_handshake();
     let password = session.map_or([0; 16], password::password);
     let response = ConnectResponse {
         protocol_version: 0,

@@ -101,7 +101,7 @@ impl SessionTracker<'_> {
                     .metrics
                     .sessionless_connections_expired
                     .increment();
-                client.kill();
+                client.close();
             } else if client.is_transfer_stalled(now) && input.is_contended() {
                 input.account().count_refusal();
                 client.evict("client does not complete its request");
@@ -226,7 +226,7 @@ impl SessionTracker<'_> {
         self.0.context.sessions.remove(session.id);
         if let Some(client) = session.conn().and_then(|conn| self.0.connections.get(conn)) {
             client.set_end_reason(reason);
-            client.kill();
+            client.close();
         }
     }
 

@@ -75,16 +75,16 @@ fn shed_clients(connections: &Connections, close_max: i32) -> DrainResponse {
     clients.sort_unstable_by_key(|client| client.id);
     for client in clients {
         let mut state = client.state();
-        if state.phase == Phase::New || !state.takes_requests() {
+        if state.phase() == Phase::New || !state.takes_requests() {
             continue;
         }
         match state.drain_class {
             DrainClass::Tool => {}
             DrainClass::Returned => counts.returned += 1,
             DrainClass::Movable
-                if counts.closed < close_max && state.phase == Phase::Established =>
+                if counts.closed < close_max && state.phase() == Phase::Established =>
             {
-                let is_local = state.session.as_ref().is_some_and(|one| one.is_local());
+                let is_local = state.session().is_some_and(|one| one.is_local());
                 counts.closed += 1;
                 counts.closed_local += i32::from(is_local);
                 shed(&mut state);
@@ -106,9 +106,9 @@ fn close_surplus(status: &Status, request: RebalanceRequest) -> RebalanceRespons
     let mut movable = Vec::new();
     for client in status.connections.all() {
         let state = client.state();
-        let is_connected = state.phase == Phase::Established && state.takes_requests();
+        let is_connected = state.phase() == Phase::Established && state.takes_requests();
         let class = state.drain_class;
-        let Some(session) = state.session.clone().filter(|_| is_connected) else {
+        let Some(session) = state.session().cloned().filter(|_| is_connected) else {
             continue;
         };
         drop(state);

@@ -73,7 +73,7 @@ impl Kill<'_> {
             .and_then(|conn| self.pipeline.connections().get(conn));
         if let Some(client) = &client {
             client.set_end_reason(ConnectionState::Shed);
-            client.give_up();
+            client.kill();
             // The connection's task may be slow to close the socket.
             client.sink.end();
         }

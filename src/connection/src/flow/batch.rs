@@ -142,7 +142,7 @@ impl<'a> BatchFlow<'a> {
     ) -> Result<(), Blocked> {
         let is_contended =
             self.is_admission_contended || self.is_output_contended || self.grants.cpu.is_limited();
-        if is_contended && state.phase == Phase::Established {
+        if is_contended && state.phase() == Phase::Established {
             self.check_cost_when_contended(state, tree, frame)
         } else {
             Ok(())
@@ -160,7 +160,7 @@ impl<'a> BatchFlow<'a> {
             return Ok(());
         };
         let route = ops::route(header.op);
-        let cost = Cost::of(tree, route, body, &state.ids);
+        let cost = Cost::of(tree, route, body, state.ids());
         if self.is_output_contended
             && matches!(route, Route::Read(_))
             && cost.bytes - body.len() > SMALL_READ_BYTES_MAX
@@ -213,7 +213,7 @@ impl<'a> BatchFlow<'a> {
         end: usize,
         mut granted: Option<ThrottlePermit>,
     ) -> Verdict {
-        let op = match state.phase {
+        let op = match state.phase() {
             Phase::New => OpCode::CREATE_SESSION,
             _ => jute::from_slice::<RequestHeader>(frame).map_or(OpCode(0), |header| header.op),
         };

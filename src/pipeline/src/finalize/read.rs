@@ -24,7 +24,7 @@ pub(crate) fn execute(
     body: &[u8],
     ids: &[Id],
 ) -> usize {
-    let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
+    let session = state.session().map_or(SessionId::NONE, |s| s.id);
     let mut ctx = ReadContext {
         tree,
         watches,
@@ -37,10 +37,8 @@ pub(crate) fn execute(
         shared: Default::default(),
     };
     let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
-    // A client that reconnects sends its watches first, in several packets. If one is refused, the next attempt must
-    // compare that packet's watches with the same zxid, so these responses do not advance the client's zxid.
-    let zxid = if sets_watches && !state.has_sent_zxid {
-        state.zxid_seen
+    let zxid = if sets_watches {
+        state.set_watches_zxid(tree)
     } else {
         state.response_zxid(tree)
     };

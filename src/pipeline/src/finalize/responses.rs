@@ -94,7 +94,7 @@ impl FinalProcessor {
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
-                    state.has_sent_zxid = true;
+                    state.mark_zxid_sent();
                     let bytes = put_reply(state.out(), xid, header.zxid, |out| {
                         put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
                     });
@@ -190,7 +190,7 @@ impl FinalProcessor {
                 let recorder = WaitRecorder::new(context, client, state, Instant::now());
                 recorder.queued(since, request, Duration::ZERO);
                 let op = Read::Sync;
-                let ids = state.ids.clone();
+                let ids = state.ids().clone();
                 read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
                 return Some(since);
             }
@@ -209,7 +209,7 @@ impl FinalProcessor {
                 let zxid = state.response_zxid(tree);
                 put_reply(state.out(), xid, zxid, |_| Ok(()));
                 state.finish();
-                if let Some(session) = &state.session {
+                if let Some(session) = state.session() {
                     context.sessions.remove(session.id);
                 }
                 return Some(since);

@@ -173,7 +173,7 @@ impl<'a> WatchDispatcher<'a> {
             let Some((client, mut state)) = lock_if_open(self.watchers, *conn) else {
                 continue;
             };
-            if self.readers.may_read(*conn, &state.ids, acl) {
+            if self.readers.may_read(*conn, state.ids(), acl) {
                 output(client, &mut state, self.to_flush)
                     .tail()
                     .extend_from_slice(&self.frames);
@@ -202,7 +202,7 @@ impl<'a> WatchDispatcher<'a> {
                 let clients = &self.watchers.clients;
                 let readers = &mut self.readers;
                 let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
-                    (Some(acl), Some(client)) => readers.may_read(*conn, &client.state().ids, acl),
+                    (Some(acl), Some(client)) => readers.may_read(*conn, client.state().ids(), acl),
                     (None, Some(_)) => true,
                     (_, None) => false,
                 };
@@ -223,7 +223,7 @@ impl<'a> WatchDispatcher<'a> {
                     "closing a connection: one transaction triggered too many watch events"
                 );
                 client.set_end_reason(ConnectionState::Evicted);
-                client.give_up();
+                client.kill();
             }
             // Without this, the next event would find the connection again.
             self.watchers.watches.remove_some(*conn);

@@ -44,5 +44,6 @@ pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) ->
 /// Whether the connection still waits for its own fence. Until then the session's other fences are ignored: if one of
 /// them is from a newer connection, the awaited fence fails.
 pub(crate) fn is_awaited(state: &ClientState) -> bool {
-    state.phase != Phase::Established || matches!(state.queue.front(), Some(Waiting::Fence { .. }))
+    state.phase() != Phase::Established
+        || matches!(state.queue.front(), Some(Waiting::Fence { .. }))
 }

@@ -32,7 +32,7 @@ pub(crate) fn submit(
     }
     let _job = administration.submit(AdminRequest {
         client: client.clone(),
-        ids: state.ids.clone(),
+        ids: state.ids().clone(),
         command,
         body: body.to_vec(),
     });

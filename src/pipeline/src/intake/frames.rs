@@ -32,7 +32,7 @@ impl<'b> Frames<'b> {
             rest: input,
             count: 0,
             xid_extra_bytes: usize::from(state.output.xid64.is_some()) * xid64::EXTRA_BYTES,
-            is_xid64_handshake: state.phase == Phase::New && xid64::is_handshake(input),
+            is_xid64_handshake: state.phase() == Phase::New && xid64::is_handshake(input),
         }
     }
 
@@ -112,7 +112,7 @@ impl<'b> Frames<'b> {
         let state = &mut *router.state;
         match *error {
             FrameError::TooLong { length, .. }
-                if state.phase == Phase::Established && length <= SKIPPED_BYTES_MAX =>
+                if state.phase() == Phase::Established && length <= SKIPPED_BYTES_MAX =>
             {
                 if self.rest.len() < HEADER_LEN + length.min(SEEN_BYTES) {
                     return None;

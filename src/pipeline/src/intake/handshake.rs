@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::time::{AsMillis, millis};
-use connection::client::{Client, ClientState, Phase};
+use connection::client::{Client, ClientState};
 use connection::client_log::client_entry;
 use connection::handshake::{PendingHandshake, SessionTerms};
 use connection::request_queue::Waiting;
@@ -80,8 +80,7 @@ pub(crate) fn connect(
         arrived_at: batch.now,
         applied: Some(batch.tree.applied_zxid()),
     };
-    state.phase = Phase::Connecting;
-    state.handshake = Some(Box::new(pending));
+    state.begin_handshake(pending);
     if must_wait(&pending, batch) {
         return None;
     }
@@ -124,7 +123,7 @@ fn attempt(
         state.finish();
         return None;
     }
-    state.zxid_seen = pending.zxid_seen.min(batch.tree.last_zxid());
+    state.set_zxid_seen(pending.zxid_seen, &batch.tree);
     let handshake = Handshake {
         context: &batch.stages.context,
         client,
@@ -305,9 +304,8 @@ impl Handshake<'_> {
         let timeout = self.terms.timeout;
         let sessions = &context.sessions;
         sessions.touch_with(session, timeout, context.now());
-        let before = session.attach(self.client.id);
-        self.state.replaces = before;
-        self.state.session = Some(session.clone());
+        self.state.attach(self.client.id, session.clone());
+        let before = self.state.replaces();
         welcome(context, self.client, self.state, session.id, self.terms);
         context.stats.metrics.connection_revalidate_count.add(1);
         Resumed { before }
@@ -355,17 +353,7 @@ pub(crate) fn contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
-    let mut state = client.state();
-    match &mut state.handshake {
-        Some(pending) if !pending.may_be_abandoned() => {
-            pending.applied = None;
-            state.repeat_handshake();
-        }
-        _ => {
-            state.finish();
-            state.wake();
-        }
-    }
+    client.state().contest_handshake();
     None
 }
 
@@ -398,16 +386,15 @@ pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed)
     let mut before = resumed.before;
     while let Some(old) = before.and_then(|id| stages.connections.get(id)) {
         old.set_end_reason(ConnectionState::Moved);
-        old.give_up();
+        old.kill();
         // The old connection may not have closed its own predecessor yet, and that one's writes count too.
-        before = old.state().replaces;
+        before = old.state().replaces();
     }
     let mut batch = Batch::new(stages);
     let mut state = client.state();
-    state.replaces = None;
-    state.phase = Phase::Established;
+    state.establish();
     if state.is_open()
-        && let Some(session) = &state.session
+        && let Some(session) = state.session()
         && let Some(number) = submit_fence(&mut batch, client, session)
     {
         state.queue.push_back(Waiting::Fence { number });

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::ids::{SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::client::{Client, ClientState};
 use connection::client_log::client_entry;
 use connection::flow::Blocked;
@@ -60,7 +59,7 @@ fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i3
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
     };
-    let has_certificate = || state.ids.iter().any(|id| &*id.scheme == scheme::X509);
+    let has_certificate = || state.ids().iter().any(|id| &*id.scheme == scheme::X509);
     let outcome = match packet.scheme.as_str() {
         // The TLS handshake has already established this identity.
         Some(scheme::X509) if has_certificate() => AuthOutcome::Accepted,
@@ -161,7 +160,7 @@ fn log_success(state: &ClientState, proved: &Proved) {
         user,
         ..
     } = proved;
-    let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
+    let session = state.session().map_or(SessionId::NONE, |s| s.id);
     tracing::info!(
         "Successfully authenticated client: authenticationID={authentication};  authorizationID={authentication}."
     );
@@ -169,25 +168,17 @@ fn log_success(state: &ClientState, proved: &Proved) {
     tracing::info!("Session {session}: adding SASL authorization for authorizationID: {user}");
 }
 
-/// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check compares against all of
-/// them, and a learner forwards them with every write.
-const IDS_BYTES_MAX: usize = 16 << 10;
-
 /// Adds identities to the connection. Returns false if the connection would exceed the limit. Most calls add no new
 /// identity, or a single one.
 fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: &[Id]) -> bool {
-    let has = |id: &&Id| state.ids.contains(id);
-    if proved.iter().all(|id| has(&id)) {
+    if proved.iter().all(|id| state.ids().contains(id)) {
         return true;
     }
-    let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
-    let all = || state.ids.iter().chain(proved.iter().filter(|id| !has(id)));
-    if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX && !is_enabled(InjectedBug::ManyIdentities) {
+    if !state.try_add_ids(proved) {
         tracing::warn!(remote = %client.remote, "closing a connection: too many auth identities");
         return false;
     }
-    state.ids = all().cloned().collect();
-    if let Some(session) = &state.session {
+    if let Some(session) = state.session() {
         let entry = client_entry(session.id, ClientEvent::Authenticated, client, state);
         context.events.client_log.push(entry);
     }

@@ -74,7 +74,7 @@ pub(crate) fn forgets_upgrade(context: &Context, session: &Session, tree: &Tree)
 
 /// Closes a local session, after the client's earlier requests.
 pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut ClientState, xid: i32) {
-    if let Some(session) = &state.session {
+    if let Some(session) = state.session() {
         let record = session.record(SessionState::Closed);
         let client_log = &batch.stages.context.events.client_log;
         session.log_end(client_log, record, WallTime::now());

@@ -64,7 +64,7 @@ pub(crate) fn receive(
     let mut batch = Batch::new(stages);
     let mut state = client.state();
     let began = batch.now;
-    let is_established = state.phase == Phase::Established;
+    let is_established = state.phase() == Phase::Established;
     let mut intake = Intake {
         input_bytes: input.len(),
         frames: Frames::new(input, &state),
@@ -77,8 +77,8 @@ pub(crate) fn receive(
     let blocked = intake.take_requests().err();
     let (consumed, wanted) = intake.finish();
     let resumed = intake.resumed;
-    state.blocked = blocked;
-    if (blocked.is_some() || state.waits.input.is_some()) && is_established {
+    state.set_blocked(blocked);
+    if (blocked.is_some() || state.is_input_waiting()) && is_established {
         let mut recorder = WaitRecorder::new(context, client, &mut state, began);
         recorder.input(input, consumed, blocked, &connections.limits);
     }
@@ -167,7 +167,7 @@ impl<'b> Intake<'_, 'b> {
     #[inline]
     fn handle(&mut self, frame: &'b [u8], is_too_late: bool) -> Result<(), Blocked> {
         let router = &mut self.router;
-        if router.state.phase == Phase::New {
+        if router.state.phase() == Phase::New {
             if let Some(request) = self.frames.connect_request(router, frame) {
                 self.resumed =
                     handshake::connect(router.batch, router.client, router.state, &request);

@@ -35,11 +35,11 @@ pub(super) fn begin(
     body: &[u8],
     length: usize,
 ) {
-    let Some(session) = state.session.as_ref().filter(|one| !one.is_closing()) else {
+    let Some(session) = state.session().filter(|one| !one.is_closing()) else {
         return state.close_in_order();
     };
     let is_clickhouse = client.uses_extensions() || state.output.xid64.is_some();
-    let gets_error = is_clickhouse && may_get_error(op) && context.accepts_identities(&state.ids);
+    let gets_error = is_clickhouse && may_get_error(op) && context.accepts_identities(state.ids());
     let outcome = if gets_error {
         "refused"
     } else {

@@ -89,7 +89,7 @@ fn enforce_resend_limits(stages: &Stages) {
             let metrics = &stages.context.stats.metrics;
             metrics.election_closed_connections.increment();
             client.set_end_reason(ConnectionState::NoQuorum);
-            client.kill();
+            client.close();
         }
     }
 }
@@ -101,7 +101,7 @@ fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut ClientState) 
     if !state.is_open() {
         return;
     }
-    let Some(session) = &state.session else {
+    let Some(session) = &state.session().cloned() else {
         return;
     };
     let mut requests = state.queue.resume();

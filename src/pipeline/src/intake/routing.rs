@@ -70,11 +70,7 @@ impl<'a, 'b> Router<'a, 'b> {
     #[inline]
     pub(crate) fn touch_session(&mut self) -> bool {
         if !self.is_touched
-            && let Some(session) = self
-                .state
-                .session
-                .as_ref()
-                .filter(|session| !session.is_closing())
+            && let Some(session) = self.state.session().filter(|session| !session.is_closing())
         {
             let now = self.context.clock.at(self.batch.now);
             SessionTracker(self.batch.stages).touch(self.client, session, now);
@@ -95,7 +91,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let xid = header.xid;
         if route == Route::Identity {
             identity::authenticate(self.batch.stages, self.client, self.state, header, body)?;
-        } else if !self.context.accepts_identities(&self.state.ids) {
+        } else if !self.context.accepts_identities(self.state.ids()) {
             self.close_with(xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
             return Ok(());
         } else {
@@ -128,7 +124,7 @@ impl<'a, 'b> Router<'a, 'b> {
             self.client.stats.last_xid.store(xid, Ordering::Relaxed);
         }
         if hooks::SIMULATED {
-            hooks::charge(Cost::of(&self.batch.tree, route, body, &self.state.ids).time);
+            hooks::charge(Cost::of(&self.batch.tree, route, body, self.state.ids()).time);
         }
         route
     }
@@ -189,13 +185,13 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Whether the client has moved to another server.
     fn has_moved(&self) -> bool {
-        let session = self.state.session.as_ref();
+        let session = self.state.session();
         session.is_some_and(|session| !session.claim(Owner::Here))
     }
 
     #[inline]
     fn read_now(&mut self, op: Read, request: &Incoming<'_>) {
-        let ids = self.state.ids.clone();
+        let ids = self.state.ids().clone();
         let mut watches = self.batch.stages.connections.watches();
         let bytes = read::execute(
             self.context,
@@ -233,7 +229,7 @@ impl<'a, 'b> Router<'a, 'b> {
     /// Begins a client's sync on a member. A sync waits on the leader too: other servers may have applied more than
     /// this one, and another server may have become leader.
     fn sync(&mut self, Incoming { xid, body, large }: Incoming<'_>) {
-        let Some(session) = &self.state.session else {
+        let Some(session) = self.state.session() else {
             return;
         };
         if !self.batch.sync(self.client, session.id, xid, body) {
@@ -256,7 +252,7 @@ impl<'a, 'b> Router<'a, 'b> {
         if op == Write::CloseSession {
             self.state.set_end_reason(ConnectionState::SessionClosed);
         }
-        let Some(session) = &self.state.session else {
+        let Some(session) = self.state.session() else {
             return;
         };
         if op == Write::CloseSession
@@ -300,17 +296,17 @@ impl<'a, 'b> Router<'a, 'b> {
         if !context.settings.eager_acl_check || context.role() == Role::Standalone {
             return None;
         }
-        ops::early_refusal(&self.batch.tree, &context.rules, &self.state.ids, op, body)
+        ops::early_refusal(&self.batch.tree, &context.rules, self.state.ids(), op, body)
     }
 
     /// On a learner: forwards a write to the leader.
     fn forward(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let context = self.context;
         let Incoming { xid, body, large } = request;
-        let Some(session) = &self.state.session else {
+        let Some(session) = self.state.session() else {
             return;
         };
-        let ids = &self.state.ids;
+        let ids = self.state.ids();
         let (number, is_extended) = self.batch.forward(session.id, xid, op, body, ids);
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
@@ -347,10 +343,10 @@ impl<'a, 'b> Router<'a, 'b> {
     /// On a leader or a standalone server: makes a transaction of a write.
     fn prepare(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let Incoming { xid, body, large } = request;
-        let Some(session) = &self.state.session else {
+        let Some(session) = self.state.session() else {
             return;
         };
-        let ids = &self.state.ids;
+        let ids = self.state.ids();
         let seemed_open = is_enabled(InjectedBug::ClosingCheckedEarly) && !session.is_closing();
         let Some(prep) = self.batch.prep() else {
             // The role has ended, and the connection is about to be closed.

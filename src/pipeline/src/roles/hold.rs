@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use base::time::{AsMillis, SessionTime};
 use connection::client::{Client, Phase};
-use connection::flow::Blocked;
 use context::Role;
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -63,11 +62,11 @@ impl Stages {
     /// Suspends a connection's requests. Returns false if the connection cannot be held.
     fn suspend(&self, ended: Role, client: &Client) -> bool {
         let mut state = client.state();
-        if state.phase != Phase::Connecting {
+        if state.phase() != Phase::Connecting {
             return self.forwarder.suspend(ended, &mut state);
         }
         // A learner forgets what it has asked. If a createSession still commits, that session expires unused.
-        if ended == Role::Learner && state.handshake.is_some() {
+        if ended == Role::Learner && state.has_handshake() {
             state.repeat_handshake();
         }
         state.waiting_handshake().is_some()
@@ -177,11 +176,11 @@ impl Stages {
         let gate = &self.connections.gate;
         let deadline = gate.deadline(timeout);
         let mut state = client.state();
-        if state.blocked != Some(Blocked::Quorum) || gate.has_lease(timeout) {
+        if gate.has_lease(timeout) {
             return deadline;
         }
-        let since = *state.lease_lapsed_at.get_or_insert(now);
-        deadline.min(since + 3 * lease(timeout))
+        let since = state.note_lapsed_lease(now);
+        since.map_or(deadline, |since| deadline.min(since + 3 * lease(timeout)))
     }
 
     /// Closes the connections that have a session, because they would miss a watch event.
@@ -207,6 +206,6 @@ impl Stages {
             }
         }
         client.set_end_reason(ConnectionState::NoQuorum);
-        client.kill();
+        client.close();
     }
 }

@@ -226,12 +226,10 @@ fn connection_whose_leases_all_arrive_too_late_is_closed() {
     pipeline.connections().gate.set_contact_age(STALE);
     assert!(is_held(&learner, &peer));
     let now = pipeline.connections().gate.contact() + STALE;
-    pipeline.stages.close_overdue_at(now);
+    // The contact is recent, but the connection has been held for three leases.
+    peer.client.state().note_lapsed_lease(now - millis(3000));
+    pipeline.stages.close_overdue_at(now - millis(1));
     assert!(!has_ended(&peer));
-    // Three leases later, the contact is just as old.
-    let mut state = peer.client.state();
-    state.lease_lapsed_at = Some(state.lease_lapsed_at.unwrap() - millis(3000));
-    drop(state);
     pipeline.stages.close_overdue_at(now);
     assert!(has_ended(&peer));
 }

@@ -29,9 +29,9 @@ fn too_many_identities_close_connection() {
     for user in 0..100 {
         rig.send(&peer, &identify(&format!("user-{user}")));
     }
-    let before = peer.client.state().ids.clone();
+    let before = peer.client.state().ids().clone();
     rig.send(&peer, &identify("user-7"));
-    assert!(Arc::ptr_eq(&before, &peer.client.state().ids));
+    assert!(Arc::ptr_eq(&before, peer.client.state().ids()));
     assert!(rig.answers(&peer).iter().all(|(_, err)| *err == OK));
 
     let mut more = 100..;
@@ -43,7 +43,7 @@ fn too_many_identities_close_connection() {
     assert_eq!(rig.answers(&peer).last(), Some(&refused));
 
     // A leader accepts as many identities as a connection can have.
-    let ids = peer.client.state().ids.clone();
+    let ids = peer.client.state().ids().clone();
     let ids: Vec<_> = ids.iter().map(datatree::auth::Id::to_wire).collect();
     let mut packet = bytes::BytesMut::new();
     ForwardedRequest::put(
@@ -523,7 +523,7 @@ fn write_delivered_during_disconnect_is_not_charged() {
     let mut learner = Server::learner();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a"));
-    peer.client.give_up();
+    peer.client.kill();
     learner.pass_on(LINK, &leader);
     learner.follow(&leader.commit());
     learner.pipeline().disconnect(&peer.client);

@@ -168,7 +168,7 @@ fn unsent_responses_apply_backpressure() {
 fn session_id_contains_server_id() {
     let rig = Rig::new();
     let peer = rig.connected();
-    let session = peer.client.state().session.as_ref().map(|s| s.id.0 as u64);
+    let session = peer.client.state().session().map(|s| s.id.0 as u64);
     assert_eq!(session.map(|id| id >> 56), Some(0x5e));
 }
 

@@ -35,13 +35,8 @@ fn x509_auth_requires_client_certificate() {
     let rig = Rig::new();
     let shown = rig.connected();
     let other = rig.connected();
-    shown.client.state().ids = rig
-        .pipeline
-        .context()
-        .rules
-        .providers
-        .x509_ids("CN=a")
-        .into();
+    let ids = rig.pipeline.context().rules.providers.x509_ids("CN=a");
+    assert!(shown.client.state().try_add_ids(&ids));
     for (peer, error) in [(shown, ErrorCode::OK), (other, ErrorCode::AUTH_FAILED)] {
         let before = peer.client.ids();
         rig.send(&peer, &request(-4, OpCode::AUTH, &(0, "x509", "CN=b")));

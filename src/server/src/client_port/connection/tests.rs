@@ -238,7 +238,7 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
         .write_all(&request(2, OpCode::SET_DATA, &long))
         .unwrap();
     until(|| client.is_kept_waiting()).await;
-    client.kill();
+    client.close();
     settle().await;
     drop(large_write);
     assert!(!admission.is_contended());
@@ -518,7 +518,7 @@ async fn small_writes_bypass_queued_large_writes() {
     short.write_all(&write(100)).unwrap();
     until(|| rig.pipeline.connections().limits.admission.requests() > before).await;
     // The head of the queue disconnects.
-    writers[0].1.kill();
+    writers[0].1.close();
     assert_eq!(rig.disk(), before + 1);
     let late = rig
         .pipeline
