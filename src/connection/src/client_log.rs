@@ -113,7 +113,7 @@ impl Client {
     /// An entry with the connection's record. `None` if the connection has no session.
     pub fn entry(&self, state: ConnectionState, now: SessionTime) -> Option<ClientLogEntry> {
         let locked = self.state();
-        let session = locked.session.as_ref()?.id;
+        let session = locked.session()?.id;
         let event = ClientEvent::Connection(ConnectionRecord {
             state,
             since: self.since,

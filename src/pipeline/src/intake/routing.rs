@@ -210,8 +210,9 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Queues a read behind the connection's writes, unless the read is too expensive for the applying thread.
     fn queue_read(&mut self, op: Read, request: Incoming<'_>) -> Result<(), Blocked> {
-        let ClientState { queue, ids, .. } = &mut *self.state;
-        let cost = Cost::of_read(&self.batch.tree, op, request.body, ids);
+        let ids = self.state.ids().clone();
+        let queue = &mut self.state.queue;
+        let cost = Cost::of_read(&self.batch.tree, op, request.body, &ids);
         let admission = &self.batch.stages.connections.limits.admission;
         let bytes = queue.admit_read(op, cost.bytes, admission);
         queue.push_back(Waiting::Read {
@@ -219,7 +220,7 @@ impl<'a, 'b> Router<'a, 'b> {
             xid: request.xid,
             op,
             body: SmallVec::from_slice(request.body),
-            ids: ids.clone(),
+            ids,
             since: self.batch.now,
             held: self.batch.take_held(request.large),
         });
