@@ -25,7 +25,7 @@ use crate::sync::Proposal;
 /// The replicated state of one member: its log, its tree, its sessions and their clients.
 ///
 /// The quorum peer decides which role the member has, and what is proposed and committed. This trait is how the peer
-/// carries those decisions out. Besides, the peer only shares the server's `Context`.
+/// carries those decisions out. Once started, the peer otherwise only shares the server's `Context`.
 ///
 /// A write takes these steps:
 ///
@@ -89,7 +89,7 @@ pub trait Replica: Send + Sync {
     /// Reports how far this member's disk is behind the appends.
     fn backlog(&self) -> LogBacklog;
 
-    /// The bytes of the writes that have been admitted, and are not complete yet.
+    /// The bytes that admission has granted to the writes in flight, and to the reads queued behind them.
     fn admitted_bytes(&self) -> usize;
 
     /// The limit for [`Self::admitted_bytes`]: this server's own, or the leader's window if that is smaller.
@@ -115,14 +115,12 @@ pub trait Replica: Send + Sync {
     /// The zxid of the last prepared transaction, proposed or not. `None` unless this server leads.
     fn prepared(&self) -> Option<Zxid>;
 
-    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to [`Self::append_own`].
+    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to [`Self::append_own`],
+    /// all under one lock, which keeps proposals in order. `None` if nothing is prepared, or the backlog is full.
     fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)>;
 
-    /// Like [`Self::append`], for this leader's own proposal.
+    /// Queues this leader's own proposal for the log. The thread that asked for the proposal wakes the log writer.
     fn append_own(&self, proposal: Proposal);
-
-    /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
-    fn take_syncs(&self) -> Vec<Zxid>;
 
     /// Moves a session to the learner at which its client has reconnected, if the session is valid.
     fn revalidate(&self, link: LinkId, request: Revalidate) -> Validity;
@@ -150,13 +148,6 @@ pub trait Replica: Send + Sync {
     /// Continues the handshake that waits for the leader's decision. Returns the observer's link if an observer asked.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId>;
 
-    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
-    /// [`Self::complete_sync`] must follow.
-    fn record_sync_response(&self) -> Option<LinkId>;
-
-    /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
-    fn complete_sync(&self);
-
     /// Notes that an observer waits for the response to this packet, and calls `send` to pass the packet to the leader.
     fn forward_for_observer(
         &self,
@@ -165,9 +156,21 @@ pub trait Replica: Send + Sync {
         send: &dyn Fn(),
     ) -> Result<(), PacketError>;
 
+    // Syncs, on a leader or a learner. They get their responses in the order of the requests.
+
+    /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
+    fn take_syncs(&self) -> Vec<Zxid>;
+
+    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
+    /// [`Self::complete_sync`] must follow.
+    fn record_sync_response(&self) -> Option<LinkId>;
+
+    /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
+    fn complete_sync(&self);
+
     // Testing.
 
-    /// Has the queued transactions written. Only an injected bug calls this: an append wakes the log writer itself.
+    /// Has the queued transactions written. Only an injected bug calls this.
     fn schedule_flush(&self, wake: Wake);
 }
 
