@@ -101,8 +101,7 @@ class TestRelease:
         version = sandbox.run(["chroot", root, "/bin/ferrokeeper", "--version"]).stdout.strip()
         if (ROOT / ".git").exists():
             [commit] = re.findall(r" \(([0-9a-f]+).*, 20\d\d-\d\d-\d\d\)$", version)
-            linked = ["src/*.rs", ":!src/sim"]
-            sandbox.run(["git", "diff", "--exit-code", "--stat", commit, "HEAD", "--", *linked], cwd=ROOT)
+            sandbox.run(["git", "merge-base", "--is-ancestor", commit, "HEAD"], cwd=ROOT)
         else:
             assert re.match(r"\S+ \d+\.\d+\.\d+", version)
 

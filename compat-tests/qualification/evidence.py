@@ -36,7 +36,10 @@ def page(results, chart):
 def verdict(results):
     for result in results.values():
         if not missing_parts(results, result.sha256):
-            return f"**`{result.version}` is qualified:** every part has passed on this program."
+            hours = results["soak"].details["hours"]
+            return (
+                f"**`{result.version}` is qualified:** every part has passed on it, with a soak of {hours:.1f} hours."
+            )
     return "**These results qualify no program,** because not every part has passed on the same one."
 
 

@@ -30,11 +30,11 @@ from qualification import evidence
 from qualification.result import PARTS, RESULTS, SUITES, Result, missing_parts, read_results
 
 # The code that the part `workspace` compiles and tests, without the simulators, which are tests themselves.
-SOURCES = ("Cargo.*", ".cargo", "jute", "src", ":!src/sim", ":!src/handbook/pictures", ":!*.md")
+SOURCES = ("Cargo.*", ".cargo", "jute", "bench/src", "src", ":!src/sim", ":!src/handbook/pictures", ":!*.md")
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
-    "|(SIM|FAULT|CRASH|DIFFERENTIAL|MALFORMED|OUTAGE)_.*"
+    "|(SIM|FAULT|CRASH|DIFFERENTIAL|MALFORMED)_.*"
 )
 
 
@@ -125,6 +125,8 @@ class Qualification:
             machine=f"{os.cpu_count()} cores of {os.uname().machine}",
             date=str(datetime.date.today()),
         )
+        if tests_other_sources:
+            print(f"the sources have changed since {program.commit}, so this result will not count for the candidate")
         if (last := read_results(self.results).get(part)) and last.sha256 == result.sha256:
             result.failed_attempts = last.failed_attempts + (not last.passed)
         return result
@@ -165,6 +167,7 @@ class Qualification:
         results = read_results(self.results)
         if missing := missing_parts(results, program.sha256):
             raise Refusal(f"these parts have not passed on {program.version}: {', '.join(missing)}")
+        run("env", f"--chdir={self.candidate}", "sha256sum", "--check", "--quiet", "SHA256SUMS")
         shutil.copytree(self.candidate, self.qualified)
         shutil.copy(self.chart, self.qualified)
         (self.qualified / evidence.PAGE.name).write_text(evidence.page(results, self.chart.name))

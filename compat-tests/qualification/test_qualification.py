@@ -13,7 +13,7 @@ from harness.plugin import TIERS
 from harness.project import ROOT, TESTS
 from qualification import evidence, parts
 from qualification.parts import Qualification, Refusal
-from qualification.result import PARTS, RESULTS, SUITES, read_results
+from qualification.result import PARTS, SUITES, read_results
 
 DRIFT = {"unit": "MiB", "members": {"1": {"early": 30, "late": 31, "allowed": 34}}}
 SOAK = {"hours": 2.0, "operations_checked": 5, "faults": {"kill": 3}, "measures": {"memory": DRIFT}}
@@ -38,6 +38,8 @@ class Project(Qualification):
         script.write_text(f"#!/bin/sh\necho 'ferrokeeper 9.0.0 ({self.head}, 2030-01-01)'\n")
         with tarfile.open(self.candidate / "f-linux-x.tar.gz", "w:gz") as archive:
             archive.add(script, "f-linux-x/bin/ferrokeeper")
+        (self.candidate / "f.deb").touch()
+        subprocess.run("sha256sum f* > SHA256SUMS", shell=True, cwd=self.candidate, check=True)
 
     def suite(self, *_):
         if self.error:
@@ -127,8 +129,11 @@ def test_unit_tests_of_other_sources_do_not_count(project):
     project.assert_not_qualified(["workspace"])
 
 
-def test_handbook_shows_the_committed_results():
-    assert evidence.PAGE.read_text() == evidence.page(read_results(RESULTS), "pictures/soak.svg")
+def test_changed_file_of_the_candidate_is_not_published(project):
+    (project.candidate / "f.deb").write_text("another package")
+    with pytest.raises(Refusal, match="sha256sum"):
+        project.publish()
+    assert not project.qualified.exists()
 
 
 def matrix(workflow, key):

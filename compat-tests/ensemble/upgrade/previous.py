@@ -1,15 +1,16 @@
 """Finds and builds the previous release. FERROKEEPER_PREVIOUS=PATH names a binary instead."""
 
 import os
+import re
 import subprocess
 import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from harness.project import ROOT, cached
+from harness.project import FERROKEEPER, ROOT, cached
 
-# The baseline before the first release.
-BASELINE = "c847b411ffef6f115f0ae70ba3a05e23d949b41e"
+# Version 0.1.0, for a clone without tags.
+BASELINE = "b7976580edfffbb10be2ff05116532476049f290"
 # The beginnings of the variables that describe the build under test, and must not reach another build.
 BUILD_VARIABLES = ("CARGO_BUILD_TARGET", "CARGO_PROFILE_", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS", "FERROKEEPER_")
 ALTERNATIVE = "or set FERROKEEPER_PREVIOUS to the binary of the previous release"
@@ -31,7 +32,10 @@ def previous_release():
 def previous_commit():
     if git("rev-parse", "--is-shallow-repository") == "true":
         raise RuntimeError(f"the clone is shallow: run `git fetch --unshallow --tags`, {ALTERNATIVE}")
-    earlier = ("--list", "v*", "--merged", "HEAD", "--no-contains", "HEAD")
+    # A release names its commit, which may be older than that of the tests.
+    named = re.search(r"\((\w+)", subprocess.check_output([FERROKEEPER, "--version"], text=True))
+    tested = named[1] if named else "HEAD"
+    earlier = ("--list", "v*", "--merged", tested, "--no-contains", tested)
     tags = git("-c", "versionsort.suffix=-", "tag", "--sort=-version:refname", *earlier).split()
     return git("rev-parse", "--verify", f"{tags[0] if tags else BASELINE}^{{commit}}")
 
