@@ -2,14 +2,14 @@
 //!
 //! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so watches may use all
 //! that the tree does not, and the accounts for buffers divide what neither uses. Those limits shrink as the tree and
-//! the watches grow, and at every size the sum is at most 90 % of the total. The rest is for code, stacks, small objects
-//! and allocator slack.
+//! the watches grow, and at every size the sum is at most 90 % of the total. The rest is mostly for the pages that the
+//! allocator keeps for each thread. Those cannot be counted, so the budget limits the number of threads instead.
 //!
 //! An account only counts. Its owner reacts when the account is exhausted, and records that with
 //! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed, requests wait.
 //!
-//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. Java
-//! has no such budget: its heap overflows.
+//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. That
+//! only raises an alarm. Java has no such budget: its heap overflows.
 
 use std::fs;
 use std::path::Path;
@@ -32,6 +32,12 @@ const BACKLOGS: Share = Share(2, 10);
 const LINKS: Share = Share(4, 20);
 const ROCKSDB: Share = Share(5, 0);
 
+/// The percentage of the total for the threads that handle requests and transactions.
+const THREADS_PERCENT: usize = 10;
+/// What the allocator keeps for such a thread under writes of 50 to 500 kB, as measured: partly used pages of up to 4 MiB
+/// for each size. Small values cost far less.
+pub const THREAD_BYTES: usize = 24 << 20;
+
 const _: () = {
     let buffers = [INPUT, OUTPUT, OUTSTANDING, BACKLOGS, LINKS, ROCKSDB];
     let mut guaranteed = TREE.0 + WATCHES.0;
@@ -42,7 +48,7 @@ const _: () = {
         borrowed += buffers[index].1;
         index += 1;
     }
-    assert!(guaranteed <= 90 && borrowed <= 100);
+    assert!(guaranteed + THREADS_PERCENT <= 100 && borrowed <= 100);
 };
 
 /// All accounts of one server. Clones share the accounts.
@@ -96,6 +102,11 @@ impl MemoryBudget {
     /// A budget that is never exhausted. A test can replace single accounts with [`Account::with_limit`].
     pub fn unlimited() -> MemoryBudget {
         MemoryBudget::new(usize::MAX / 4)
+    }
+
+    /// How many threads that handle requests and transactions the budget covers.
+    pub fn threads_max(&self) -> usize {
+        self.total_bytes / 100 * THREADS_PERCENT / THREAD_BYTES
     }
 
     /// The accounts, with their names in metrics.
@@ -249,6 +260,11 @@ pub fn available_bytes() -> Option<u64> {
     let machine = machine_bytes(&read("/proc/meminfo"));
     let cgroup = cgroup_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
     machine.into_iter().chain(cgroup).min()
+}
+
+/// The memory that this process holds, without mapped files, which the kernel can drop. `None` if unknown.
+pub fn held_bytes() -> Option<u64> {
+    crate::proc_file::number("/proc/self/status", "RssAnon:", 0)?.checked_mul(1024)
 }
 
 fn machine_bytes(meminfo: &str) -> Option<u64> {

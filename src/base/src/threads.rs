@@ -1,5 +1,8 @@
 //! Starts the server's own threads.
 
+/// The largest number of I/O threads that a setting can ask for.
+pub const IO_THREADS_MAX: usize = 64;
+
 /// Starts a named thread with a small stack.
 pub fn spawn_named(
     name: &str,

@@ -80,7 +80,9 @@ pub struct Config {
     pub connections_max: u32,
     /// A connection that sends no connect request is closed after this long.
     pub sessionless_timeout: Duration,
-    /// The minimum number of threads that serve clients.
+    /// The number of threads that serve clients. `None`: the server chooses.
+    pub client_threads: Option<usize>,
+    /// The least number that the server may choose.
     pub client_threads_min: usize,
     /// The number of in-flight requests at which the server stops reading from sockets.
     pub global_outstanding_limit: u32,

@@ -55,7 +55,7 @@ pub fn grow_table(limit: u64) {
 }
 
 /// The soft limit.
-fn limit() -> io::Result<u64> {
+pub fn limit() -> io::Result<u64> {
     Ok(getrlimit(Resource::RLIMIT_NOFILE)?.0)
 }
 

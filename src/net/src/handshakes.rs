@@ -11,11 +11,12 @@ use rustls::pki_types::UnixTime;
 use security::tls::context::{Current, TlsContext};
 use security::tls::session::Session;
 
+use crate::denied;
 use crate::fair_semaphore::FairSemaphore;
-use crate::{denied, io_thread};
 
-/// Handshake steps computed concurrently, or half the cores if that is more.
-const STEPS_MAX: usize = 4;
+/// Half of the cores compute handshake steps concurrently, within these bounds.
+const STEPS_MIN: usize = 4;
+const STEPS_MAX: usize = 16;
 /// This many addresses get one spare permit each.
 const SPARE_STEPS_MAX: usize = 8;
 
@@ -25,7 +26,8 @@ pub static OF_CLIENTS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 pub(super) static OF_OTHERS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 
 fn pool() -> FairSemaphore {
-    FairSemaphore::new(io_thread::count(STEPS_MAX), SPARE_STEPS_MAX)
+    let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+    FairSemaphore::new(half.clamp(STEPS_MIN, STEPS_MAX), SPARE_STEPS_MAX)
 }
 
 /// The checks that follow every handshake: a resumed session's certificate, revocation, and the host name. `current` is

@@ -1,4 +1,4 @@
-//! The runtime of an I/O thread: how many threads there are, how a task yields, and when an idle thread spins.
+//! The runtime of an I/O thread: how a task yields, and when an idle thread spins.
 
 use std::cell::Cell;
 use std::io;
@@ -12,17 +12,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
 use crate::park::{ParkPolicy, SPIN_TIME};
-
-/// Cap on the configured thread count.
-const ASKED_THREADS_MAX: usize = 64;
-
-/// The number of I/O threads: half of the cores. The rest are for the disk, for applying transactions, and for the
-/// kernel's network stack. The configuration may only raise the count: in Java that setting counts only selector
-/// threads.
-pub fn count(min: usize) -> usize {
-    let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-    half.max(min.min(ASKED_THREADS_MAX))
-}
 
 /// Builds the single-threaded runtime of one I/O thread.
 pub fn runtime() -> io::Result<Runtime> {

@@ -17,6 +17,7 @@ mod sasl;
 mod sasl_pool;
 mod signals;
 mod systemd;
+mod thread_counts;
 mod threads;
 mod tls;
 
@@ -41,6 +42,7 @@ use tokio::runtime::{Builder, Runtime};
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
 use crate::systemd::Notifier;
+use crate::thread_counts::ThreadCounts;
 use crate::threads::Threads;
 use crate::tls::{Certificates, TlsContexts};
 
@@ -90,7 +92,8 @@ fn serve<Stop: Future<Output = ()>>(
     restart::wait_for_previous_stop(&config.data_dir);
     let (pipeline, stores, writers) = data::load(config, rules, settings)?;
     let backup = data::backup(config, &pipeline, &writers);
-    let runtime = runtime(config)?;
+    let counts = ThreadCounts::choose(config, &pipeline.context().settings.memory);
+    let runtime = runtime(config, counts.workers)?;
     let joining = join(config, &pipeline, stores, &tls, sasl.members);
     let (member, inbox) = runtime.block_on(joining)?.unzip();
     let in_runtime = runtime.enter();
@@ -102,7 +105,7 @@ fn serve<Stop: Future<Output = ()>>(
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
 
-    let threads = Threads::start(config, &status, writers, &tls, runtime.handle())?;
+    let threads = Threads::start(config, counts.io, &status, writers, &tls, runtime.handle())?;
     let listeners = ports::open_for_clients(config, listen, &tls, &threads.loops, &status)?;
     audit_start(config);
     match member.zip(inbox) {
@@ -142,19 +145,17 @@ fn raise_descriptor_limit() {
 }
 
 /// The runtime for everything but clients: links between members, the AdminServer and signals.
-fn runtime(config: &Config) -> io::Result<Runtime> {
+fn runtime(config: &Config, workers: usize) -> io::Result<Runtime> {
     let mut builder = if config.is_distributed() {
-        // Multi-threaded, because one worker may be applying transactions for a long time.
         Builder::new_multi_thread()
     } else {
         Builder::new_current_thread()
     };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     // A task cannot be sent to a certain worker, so each worker checks for itself.
     builder.on_thread_park(|| {
         storage::release_thread_memory_if_asked();
     });
-    builder.worker_threads(cores.max(2)).enable_all().build()
+    builder.worker_threads(workers).enable_all().build()
 }
 
 /// Creates the quorum peer, unless the server is standalone. The election has not started yet.

@@ -35,6 +35,7 @@ pub(crate) struct Threads {
 impl Threads {
     pub(crate) fn start(
         config: &Config,
+        io_threads: usize,
         status: &Arc<Status>,
         writers: Writers,
         tls: &TlsContexts,
@@ -44,7 +45,7 @@ impl Threads {
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
         let (sync, checkpoint) = start_writers(config, status, writers)?;
-        let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
+        let (loops, io) = Loops::start(io_threads)?;
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {

@@ -5,7 +5,7 @@
 use base::time::AsMillis;
 
 use crate::diagnostics::Level;
-use crate::settings::{BYTES, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
+use crate::settings::{BYTES, COUNT, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
 use crate::{
     ConnectionThrottleSettings, Container, GroupCommitSettings, LargeRequestSettings, MultiRead,
     RequestThrottleSettings, values,
@@ -106,6 +106,11 @@ pub(super) fn memory_limit_bytes(r: &mut Reader<'_>) -> Option<u64> {
     let parse = |text: &str| values::size_bytes(text).filter(|bytes| *bytes >= BYTES_MIN);
     let expected = "a size such as 512m or 4g, at least 64m";
     Some(r.parsed("memory.limit", 0, expected, parse)).filter(|bytes| *bytes > 0)
+}
+
+pub(super) fn client_threads(r: &mut Reader<'_>) -> Option<usize> {
+    let range = 0..=base::threads::IO_THREADS_MAX as i64;
+    Some(r.int("clientThreads", 0, range, COUNT) as usize).filter(|count| *count > 0)
 }
 
 pub(super) fn multi_read(r: &mut Reader<'_>) -> MultiRead {

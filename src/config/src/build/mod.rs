@@ -341,6 +341,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         connections_per_ip_max: r.count("maxClientCnxns", 60),
         connections_max: r.count("maxCnxns", 0),
         sessionless_timeout: r.positive_duration("nio.sessionlessCnxnTimeout", 10_000),
+        client_threads: limits::client_threads(r),
         client_threads_min: r.int("nio.numSelectorThreads", 1, POSITIVE, COUNT) as usize,
         global_outstanding_limit: r.positive("globalOutstandingLimit", 1000),
         frame_bytes_max: frame_bytes_max as u32,

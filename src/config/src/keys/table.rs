@@ -109,6 +109,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         direct("clientPortListenBacklog"),
         prop("clientTcpKeepAlive"),
         prop("nio.sessionlessCnxnTimeout"),
+        prop("clientThreads"),
         prop("nio.numSelectorThreads"),
         prop("serverCnxnFactory"),
         prop("watchManagerName"),
