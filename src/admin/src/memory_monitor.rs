@@ -1,16 +1,19 @@
 //! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than to track, and warns
-//! when the tree or the watches approach their limit.
+//! when the tree, the watches or the whole process approach their limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::hooks;
 use base::locks::Mutex;
-use base::memory::{Account, MemoryBudget, Reservation};
+use base::memory::{self, Account, MemoryBudget, Reservation};
 use pipeline::Pipeline;
 use telemetry::alarms::AlarmKind;
 
 /// The alarm is raised at this many tenths of a limit.
 const WARNING_TENTHS: usize = 7;
+/// The same for the memory that the process holds, which includes the buffers and the allocator's free pages.
+const PROCESS_WARNING_TENTHS: usize = 9;
 
 /// Samples the memory budget, and raises its alarm.
 pub struct MemoryMonitor {
@@ -51,7 +54,7 @@ impl MemoryMonitor {
         let bytes = context.tree.read().content_bytes();
         let bytes_max = limit.content_bytes_max();
         let was_low = alarms.is_raised(AlarmKind::MemoryLow);
-        let warning = is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
+        let warning = is_low(bytes / (bytes_max / 10).max(1), WARNING_TENTHS, was_low).then(|| {
             format!(
                 "the memory is filling up: the tree takes {} MiB, and {} has memory for {} MiB; delete znodes, or give \
                  that server more memory. Writes that grow the tree beyond that size are refused",
@@ -61,6 +64,7 @@ impl MemoryMonitor {
             )
         });
         let warning = warning.or_else(|| watch_warning(&context.settings.memory.watches, was_low));
+        let warning = warning.or_else(|| process_warning(&context.settings.memory, was_low));
         alarms.set(AlarmKind::MemoryLow, warning);
     }
 
@@ -80,7 +84,7 @@ impl MemoryMonitor {
 fn watch_warning(watches: &Account, was_low: bool) -> Option<String> {
     let bytes = watches.used();
     let bytes_max = watches.limit();
-    is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
+    is_low(bytes / (bytes_max / 10).max(1), WARNING_TENTHS, was_low).then(|| {
         format!(
             "the memory is filling up: watches take {} MiB of the {} MiB that the tree leaves; find their owners with \
              `ferrokeeper top --sort watches`, or give this server more memory. At that size new watches are refused",
@@ -90,9 +94,27 @@ fn watch_warning(watches: &Account, was_low: bool) -> Option<String> {
     })
 }
 
+/// Warns of memory that is in no account, such as fragments and the pages of threads.
+fn process_warning(budget: &MemoryBudget, was_low: bool) -> Option<String> {
+    if hooks::shares_process() {
+        return None;
+    }
+    let bytes = memory::held_bytes()? as usize;
+    let bytes_max = budget.total_bytes;
+    is_low(bytes / (bytes_max / 10).max(1), PROCESS_WARNING_TENTHS, was_low).then(|| {
+        format!(
+            "the memory is filling up: the process holds {} MiB of its {} MiB, of which the tree takes {} MiB; give this \
+             server more memory. Beyond the limit the kernel may kill the process",
+            bytes >> 20,
+            bytes_max >> 20,
+            budget.tree.used() >> 20
+        )
+    })
+}
+
 /// Whether the alarm is due. The usage must shrink by a tenth before the alarm ends, so that the alarm does not flap.
-fn is_low(tenths: usize, was_low: bool) -> bool {
-    tenths + usize::from(was_low) >= WARNING_TENTHS
+fn is_low(tenths: usize, warning_tenths: usize, was_low: bool) -> bool {
+    tenths + usize::from(was_low) >= warning_tenths
 }
 
 #[cfg(test)]
@@ -103,7 +125,7 @@ mod tests {
     fn alarm_lasts_until_the_tree_has_shrunk() {
         let mut was_low = false;
         let lows = [6, 7, 6, 9, 5, 6].map(|tenths| {
-            was_low = is_low(tenths, was_low);
+            was_low = is_low(tenths, WARNING_TENTHS, was_low);
             was_low
         });
         assert_eq!(lows, [false, true, true, true, false, false]);

@@ -111,7 +111,7 @@ impl Usage {
             start_unix_s: booted + field(22) as f64 / ticks,
             virtual_bytes: field(23),
             resident_bytes: kilobytes("/proc/self/status", "VmRSS:") * 1024,
-            heap_bytes: kilobytes("/proc/self/status", "RssAnon:") * 1024,
+            heap_bytes: memory::held_bytes().unwrap_or(0),
             memory_bytes_max: memory::available_bytes().unwrap_or(0),
             threads: field(20),
         }
