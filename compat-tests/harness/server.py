@@ -112,6 +112,7 @@ class Server:
     env         additional environment variables
     admin       switches the AdminServer on, at `admin_port`
     memory_mib  the size of the machine that the server sees; nothing enforces it; needs the marker `mounts`
+    cores       the number of cores that the server sees; the server then chooses the number of its threads
     jvm         options of the JVM, and `classpath`, for a Java server
     stand_in    a link named java, through which Ferrokeeper is started
     """
@@ -127,6 +128,7 @@ class Server:
         admin=False,
         port=None,
         memory_mib=None,
+        cores=None,
         jvm=java.TEST_JVM,
         classpath=None,
         stand_in=None,
@@ -138,6 +140,7 @@ class Server:
         self.disk_faults = self.directory / "disk-faults"
         self.kind, self.settings, self.flags, self.env = kind, dict(settings or {}), list(flags), dict(env or {})
         self.memory_mib, self.jvm, self.classpath, self.stand_in = memory_mib, jvm, classpath, stand_in
+        self.cores = cores
         self.binary = FERROKEEPER  # A test may choose another release for the next start.
         self.port = port or free_port()
         self.admin_port = free_port() if admin else None
@@ -156,6 +159,8 @@ class Server:
     def configure(self):
         """Writes zoo.cfg. `start` does that only if the file is missing, because servers rewrite the file."""
         settings = {"dataDir": self.data, **COMMON_SETTINGS, **self.default_settings()}
+        if self.cores:
+            del settings["nio.numSelectorThreads"]
         if self.admin_port:
             settings |= {
                 "admin.enableServer": "true",
@@ -234,6 +239,9 @@ class Server:
         command = server_command(self.kind, self.config, self.flags, self.jvm, classpath, self.binary)
         if self.stand_in and self.kind == "ferrokeeper":
             command = [self.stand_in, *self.flags, MAIN_CLASS, self.config]
+        if self.cores:
+            preload = 'export LD_PRELOAD="$LD_PRELOAD $0" && exec "$@"'
+            command = ["env", f"APPARENT_CORES={self.cores}", "sh", "-c", preload, preload_library("cores"), *command]
         if self.disk_faults.exists():
             libraries = f"{disk_library()} {self.env.get('LD_PRELOAD', '')}"
             command = ["env", f"LD_PRELOAD={libraries}", f"FAULT_DISK={self.disk_faults}", *command]
