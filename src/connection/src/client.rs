@@ -22,7 +22,6 @@ use datatree::auth::Id;
 use datatree::session::Session;
 use datatree::tree::Tree;
 use telemetry::client_log::ConnectionState;
-use telemetry::metrics::NamespaceCache;
 use telemetry::slow_log::Cause;
 
 use super::client_stats::ClientStats;
@@ -105,8 +104,6 @@ pub struct ClientState {
 
     pub queue: RequestQueue,
     pub output: SendBuffer,
-    /// Caches the last key of the metric `read_per_namespace`.
-    pub namespace: NamespaceCache,
     pub drain_class: DrainClass,
     /// The SASL exchange in progress, waiting for the next token.
     pub sasl: Option<Exchange>,
@@ -177,7 +174,6 @@ impl Client {
             ids,
             zxid_seen: Zxid::ZERO,
             has_sent_zxid: false,
-            namespace: NamespaceCache::default(),
             drain_class: DrainClass::Movable,
             sasl: None,
             oversized: None,

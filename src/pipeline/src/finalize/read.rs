@@ -75,11 +75,7 @@ pub(crate) fn execute(
     );
     if reads_znode && frame_bytes > HEAD_BYTES {
         let reads = &context.stats.metrics.read_per_namespace;
-        reads.record(
-            &mut state.namespace,
-            ops::leading_bytes(body),
-            frame_bytes - HEAD_BYTES,
-        );
+        reads.record(ops::leading_bytes(body), frame_bytes - HEAD_BYTES);
     }
     state.output.end_response(start, ctx.shared) + ctx.work_meter.acl_bytes()
 }

@@ -22,7 +22,7 @@ use datatree::tree::watch::Table;
 use hashbrown::HashMap;
 use proto::EventType;
 use telemetry::client_log::ConnectionState;
-use telemetry::metrics::{Metrics, NamespaceCache};
+use telemetry::metrics::Metrics;
 
 /// Sends watch notifications while transactions are applied.
 pub(super) struct WatchDispatcher<'a> {
@@ -32,7 +32,6 @@ pub(super) struct WatchDispatcher<'a> {
     pub to_flush: &'a mut Vec<Arc<Client>>,
     pub sent: u64,
     pub sent_bytes: usize,
-    namespace: NamespaceCache,
     /// Bytes of events and read responses added to output buffers.
     pub output_bytes: usize,
     readers: Readers<'a>,
@@ -125,7 +124,6 @@ impl<'a> WatchDispatcher<'a> {
             to_flush,
             sent: 0,
             sent_bytes: 0,
-            namespace: NamespaceCache::default(),
             output_bytes: 0,
             readers: Readers {
                 providers: &rules.providers,
@@ -350,7 +348,7 @@ impl ChangeListener for WatchDispatcher<'_> {
     fn written(&mut self, path: &str, data_bytes: usize) {
         self.metrics
             .write_per_namespace
-            .record(&mut self.namespace, path.as_bytes(), data_bytes);
+            .record(path.as_bytes(), data_bytes);
     }
 
     fn ttl_node_created(&mut self) {

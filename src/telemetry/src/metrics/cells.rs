@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use base::java_text;
 
-use super::slot::{CELLS, Slot};
+use super::slot::{Cells, Slot};
 use super::{Sink, Value};
 
 /// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale values that an
@@ -18,13 +18,13 @@ struct CounterCell(AtomicU64);
 
 #[derive(Default)]
 pub struct Counter {
-    cells: [CounterCell; CELLS],
+    cells: Cells<CounterCell>,
 }
 
 impl Counter {
     pub fn add(&self, amount: u64) {
         let slot = Slot::of_this_thread();
-        slot.add(&self.cells[slot.index()].0, amount);
+        slot.add(&self.cells.of(slot).0, amount);
     }
 
     pub fn increment(&self) {
@@ -38,7 +38,7 @@ impl Counter {
     }
 
     pub fn reset(&self) {
-        for cell in (0..RESET_PASSES).flat_map(|_| &self.cells) {
+        for cell in (0..RESET_PASSES).flat_map(|_| self.cells.iter()) {
             cell.0.store(0, Relaxed);
         }
     }
@@ -69,7 +69,7 @@ impl Default for SummaryCell {
 /// Count, sum, minimum and maximum of the recorded values.
 #[derive(Default)]
 pub struct Summary {
-    cells: [SummaryCell; CELLS],
+    cells: Cells<SummaryCell>,
 }
 
 /// A snapshot of a summary.
@@ -96,7 +96,7 @@ impl Summary {
     /// Records `count` values at once, given their sum, minimum and maximum.
     pub fn record_many(&self, sum: i64, min: i64, max: i64, count: u64) {
         let slot = Slot::of_this_thread();
-        let cell = &self.cells[slot.index()];
+        let cell = self.cells.of(slot);
         slot.add(&cell.count, count);
         slot.add(&cell.sum, sum.cast_unsigned());
         cell.last.store(max, Relaxed);
@@ -140,7 +140,7 @@ impl Summary {
     }
 
     pub fn reset(&self) {
-        for cell in (0..RESET_PASSES).flat_map(|_| &self.cells) {
+        for cell in (0..RESET_PASSES).flat_map(|_| self.cells.iter()) {
             cell.count.store(0, Relaxed);
             cell.sum.store(0, Relaxed);
             cell.min.store(i64::MAX, Relaxed);

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::cells::{RESET_PASSES, Summary, Totals};
-use super::slot::{CELLS, Slot};
+use super::slot::{Cells, Slot};
 use super::{Sink, Value};
 
 /// Each value below 2^`EXACT_BITS` has its own bucket. Above that, each power of two gets half as many buckets.
@@ -24,7 +24,7 @@ const BUCKETS: usize = EXACT + (BITS_MAX - EXACT_BITS) as usize * PER_POWER;
 pub struct DetailedSummary {
     pub(super) summary: Summary,
     // Allocated lazily, because most of a server's summaries are never used.
-    buckets: [OnceLock<Box<[AtomicU64]>>; CELLS],
+    buckets: Cells<OnceLock<Box<[AtomicU64]>>>,
 }
 
 impl DetailedSummary {
@@ -37,7 +37,9 @@ impl DetailedSummary {
         self.summary
             .record_many(value.wrapping_mul(count as i64), value, value, count);
         let slot = Slot::of_this_thread();
-        let buckets = self.buckets[slot.index()]
+        let buckets = self
+            .buckets
+            .of(slot)
             .get_or_init(|| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
         slot.add(&buckets[bucket(value)], count);
     }

@@ -1,6 +1,6 @@
 //! Counters and summaries, under the names that ZooKeeper dashboards use.
 //!
-//! Recording is cheap enough to do on every request: it writes one cache line that few threads share, and never blocks.
+//! Recording is cheap enough to do on every request: it writes a cache line of the thread's own, and never blocks.
 //! Reading sums the per-thread values. Every metric exists from startup with a value of zero, even for stages that this
 //! server lacks, because a missing series breaks dashboards.
 //!
@@ -11,6 +11,7 @@
 
 mod cells;
 mod histogram;
+mod keyed;
 pub mod recent_latency;
 mod sets;
 mod slot;
@@ -20,7 +21,7 @@ mod windows;
 
 pub use cells::{Counter, Summary, Totals};
 pub use histogram::{DetailedSummary, Recent};
-pub use sets::{CounterSet, DetailedSummarySet, NamespaceCache, SummarySet, namespace};
+pub use sets::{CounterSet, DetailedSummarySet, SummarySet, namespace};
 pub use stages::Stages;
 pub use tally::Tally;
 pub use windows::Windows;
@@ -318,9 +319,7 @@ mod tests {
             metrics.fsynctime.record(ms);
             metrics.readlatency.record(ms);
         }
-        metrics
-            .write_per_namespace
-            .record(&mut NamespaceCache::default(), b"/app/a", 4);
+        metrics.write_per_namespace.record(b"/app/a", 4);
         metrics.quota_exceeded_error_per_namespace.increment("app");
         let found = samples(&metrics);
         for (name, value) in [

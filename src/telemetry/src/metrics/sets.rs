@@ -4,52 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::hashing::RandomState;
-use base::locks::RwLock;
-use hashbrown::HashMap;
-
 use super::cells::Summary;
 use super::histogram::DetailedSummary;
+use super::keyed::Keyed;
 use super::windows::Windows;
 use super::{Sink, Value};
 use crate::prometheus::{DETAILED_QUANTILES, Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
-const KEY_BYTES_MAX: usize = 255;
 /// Larger than any real ensemble. The cap is needed because anyone who can reach the quorum port can claim any id.
 const LEARNERS_MAX: usize = 255;
-
-/// Values by key. A lookup takes the read lock; only inserting a key takes the write lock.
-#[derive(Default)]
-pub struct Keyed<T> {
-    entries: RwLock<HashMap<Box<str>, T, RandomState>>,
-}
-
-impl<T: Default> Keyed<T> {
-    /// `None` if the key is new, and exceeds a limit.
-    fn with<R>(&self, key: &str, read: impl FnOnce(&T) -> R) -> Option<R> {
-        let entries = self.entries.read();
-        if let Some(value) = entries.get(key) {
-            return Some(read(value));
-        }
-        if entries.len() >= KEYS_MAX || key.len() > KEY_BYTES_MAX {
-            return None;
-        }
-        drop(entries);
-        Some(read(self.entries.write().entry(key.into()).or_default()))
-    }
-}
 
 impl<T: Default> Keyed<Arc<T>> {
     /// Returns one learner's value. The caller keeps the handle and records without further lookups.
     pub fn of(&self, key: &str) -> Arc<T> {
-        let mut entries = self.entries.write();
-        if entries.len() < LEARNERS_MAX || entries.contains_key(key) {
-            entries.entry(key.into()).or_default().clone()
-        } else {
-            Arc::default()
-        }
+        let value = self.get_or_insert(key.as_bytes(), LEARNERS_MAX);
+        value.cloned().unwrap_or_default()
     }
 }
 
@@ -57,19 +28,19 @@ pub type CounterSet = Keyed<AtomicU64>;
 
 impl CounterSet {
     pub fn increment(&self, key: &str) {
-        self.with(key, |counter| {
+        if let Some(counter) = self.get_or_insert(key.as_bytes(), KEYS_MAX) {
             counter.fetch_add(1, Relaxed);
-        });
+        }
     }
 
     pub(super) fn reset(&self) {
-        for counter in self.entries.read().values() {
+        for (_, counter) in self.iter() {
             counter.store(0, Relaxed);
         }
     }
 
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        for (key, counter) in self.entries.read().iter() {
+        for (key, counter) in self.iter() {
             sink(
                 &format!("{key}_{name}"),
                 Value::Int(counter.load(Relaxed) as i64),
@@ -80,14 +51,13 @@ impl CounterSet {
     pub(super) fn expose(&self, name: &str, out: &mut Exposition) {
         for name in out.counter_names(name) {
             out.family(&name, Kind::Counter);
-            for (key, counter) in self.entries.read().iter() {
+            for (key, counter) in self.iter() {
                 out.sample(&name, &[("key", key)], counter.load(Relaxed) as f64);
             }
         }
     }
 }
 
-/// The summaries are behind pointers, so that growing the table does not move the cache-line-sized cells.
 pub type SummarySet = Keyed<Arc<Summary>>;
 
 /// The name of a path's top-level znode. Empty for the root.
@@ -95,39 +65,26 @@ pub fn namespace(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }
 
-/// The summary that a caller of one [`SummarySet`] has used last. Consecutive requests usually share a namespace, and
-/// then need neither the lock nor a lookup.
-#[derive(Default)]
-pub struct NamespaceCache {
-    namespace: String,
-    summary: Option<Arc<Summary>>,
-}
-
 impl SummarySet {
     /// Records the length of the path plus `bytes`, under the path's namespace.
     #[inline]
-    pub fn record(&self, cache: &mut NamespaceCache, path: &[u8], bytes: usize) {
+    pub fn record(&self, path: &[u8], bytes: usize) {
         let key = path.split(|byte| *byte == b'/').nth(1).unwrap_or_default();
-        if key != cache.namespace.as_bytes() {
-            let (Ok(key), 1..=KEY_BYTES_MAX) = (str::from_utf8(key), key.len()) else {
-                return;
-            };
-            key.clone_into(&mut cache.namespace);
-            cache.summary = self.with(key, Arc::clone);
-        }
-        if let Some(summary) = &cache.summary {
+        if !key.is_empty()
+            && let Some(summary) = self.get_or_insert(key, KEYS_MAX)
+        {
             summary.record((path.len() + bytes) as i64);
         }
     }
 
     pub(super) fn reset(&self) {
-        for summary in self.entries.read().values() {
+        for (_, summary) in self.iter() {
             summary.reset();
         }
     }
 
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        for (key, summary) in self.entries.read().iter() {
+        for (key, summary) in self.iter() {
             summary.dump(&format!("{key}_{name}"), sink);
         }
     }
@@ -135,12 +92,10 @@ impl SummarySet {
     /// If the set is empty, writes zeros under the key `always`, because a missing series breaks dashboards.
     pub(super) fn expose(&self, name: &str, always: Option<&str>, out: &mut Exposition) {
         out.family(name, Kind::Summary);
-        let entries = self.entries.read();
         let nothing = Arc::<Summary>::default();
-        let first = always.filter(|_| entries.is_empty());
+        let first = always.filter(|_| self.iter().next().is_none());
         let first = first.map(|key| (key, &nothing));
-        let all = entries.iter().map(|(key, summary)| (&**key, summary));
-        for (key, summary) in first.into_iter().chain(all) {
+        for (key, summary) in first.into_iter().chain(self.iter()) {
             let totals = summary.totals();
             let key = ("key", key);
             // Sets have no percentiles. Java also reports NaN when few values were recorded recently.
@@ -155,15 +110,14 @@ pub type DetailedSummarySet = Keyed<Arc<DetailedSummary>>;
 
 impl DetailedSummarySet {
     pub(super) fn reset(&self) {
-        for summary in self.entries.read().values() {
+        for (_, summary) in self.iter() {
             summary.reset();
         }
     }
 
     /// As in Java, a key appears only after its first recorded value.
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
-        let entries = self.entries.read();
-        let recorded = entries.iter().filter(|(_, s)| s.totals().count > 0);
+        let recorded = self.iter().filter(|(_, s)| s.totals().count > 0);
         for (key, summary) in recorded {
             summary.dump(&format!("{key}_{name}"), sink);
         }
@@ -171,7 +125,7 @@ impl DetailedSummarySet {
 
     pub(super) fn expose(&self, name: &'static str, windows: &mut Windows, out: &mut Exposition) {
         out.family(name, Kind::Summary);
-        for (key, summary) in self.entries.read().iter() {
+        for (key, summary) in self.iter() {
             windows.expose_one((name, Some(key)), summary, &DETAILED_QUANTILES, out);
         }
     }

@@ -1,23 +1,43 @@
 //! Assigns each thread the metric cell that it writes to.
 //!
-//! The first few threads each own a cell exclusively and add with a plain load and store (about 1 ns, against 10 ns for
-//! an atomic read-modify-write). All later threads share the last cell.
+//! A thread owns its cell, and adds with a plain load and store (about 1 ns, against 10 ns for an uncontended atomic
+//! read-modify-write). Only threads that are exiting, or that find all cells taken, share the last cell.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The number of single-writer cells: enough for the runtime's workers, the log writer thread, and a few more.
-const OWNED: usize = 8;
+/// Twice the largest number of I/O threads. The others that record metrics are far fewer.
+const CELLS: usize = 2 * base::threads::IO_THREADS_MAX;
+/// The number of single-writer cells.
+const OWNED: usize = CELLS - 1;
 /// The cell shared by all other threads.
 const SHARED: usize = OWNED;
-pub(super) const CELLS: usize = OWNED + 1;
+const CELLS_PER_BLOCK: usize = 8;
+
+/// The cells of one metric. They are allocated in blocks on first use, because most servers have few threads, and most
+/// metrics are never recorded.
+#[derive(Default)]
+pub(super) struct Cells<T>([OnceLock<Box<[T; CELLS_PER_BLOCK]>>; CELLS / CELLS_PER_BLOCK]);
+
+impl<T: Default> Cells<T> {
+    #[inline]
+    pub(super) fn of(&self, Slot(index): Slot) -> &T {
+        &self.0[index / CELLS_PER_BLOCK].get_or_init(Box::default)[index % CELLS_PER_BLOCK]
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        let blocks = self.0.iter().filter_map(OnceLock::get);
+        blocks.flat_map(|block| block.iter())
+    }
+}
 
 /// The cell of the current thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(usize);
 
-/// A bit for each cell that has an owner.
-static TAKEN: AtomicU32 = AtomicU32::new(0);
+/// Which cells have an owner.
+static TAKEN: [AtomicBool; OWNED] = [const { AtomicBool::new(false) }; OWNED];
 
 const UNSET: usize = usize::MAX;
 
@@ -34,7 +54,7 @@ impl Drop for Ownership {
     fn drop(&mut self) {
         // Destructors that run later may still record values.
         MINE.set(SHARED);
-        TAKEN.fetch_and(!(1 << self.0), Ordering::Release);
+        TAKEN[self.0].store(false, Ordering::Release);
     }
 }
 
@@ -45,10 +65,6 @@ impl Slot {
             return Slot(mine);
         }
         claim()
-    }
-
-    pub(super) fn index(self) -> usize {
-        self.0
     }
 
     /// Adds to a number in this slot's cell.
@@ -66,15 +82,11 @@ impl Slot {
 fn claim() -> Slot {
     // Use the shared cell until the destructor that releases the owned cell is registered.
     MINE.set(SHARED);
-    let taken = TAKEN.fetch_update(Ordering::Acquire, Ordering::Relaxed, |taken| {
-        let free = (!taken).trailing_zeros();
-        ((free as usize) < OWNED).then_some(taken | 1 << free)
-    });
-    let Ok(before) = taken else {
+    let try_take = |taken: &AtomicBool| !taken.swap(true, Ordering::Acquire);
+    let Some(mine) = TAKEN.iter().position(try_take) else {
         return Slot(SHARED);
     };
-    let ownership = Ownership((!before).trailing_zeros() as usize);
-    let mine = ownership.0;
+    let ownership = Ownership(mine);
     if OWNERSHIP
         .try_with(|cell| cell.set(Some(ownership)))
         .is_err()
@@ -93,8 +105,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_owned_cell_has_one_owner() {
-        let threads = 3 * OWNED;
+    fn all_io_threads_can_own_a_cell_and_a_cell_has_one_owner() {
+        let threads = 2 * OWNED;
         let all_have_one = Barrier::new(threads);
         let slots = std::thread::scope(|scope| {
             let running: Vec<_> = (0..threads)
@@ -103,7 +115,7 @@ mod tests {
                         let slot = Slot::of_this_thread();
                         all_have_one.wait();
                         assert_eq!(slot, Slot::of_this_thread());
-                        slot.index()
+                        slot.0
                     })
                 })
                 .collect();
@@ -119,5 +131,7 @@ mod tests {
             );
         }
         assert!(slots.contains(&SHARED));
+        let owners = slots.iter().filter(|slot| **slot != SHARED).count();
+        assert!(owners > base::threads::IO_THREADS_MAX, "{slots:?}");
     }
 }
