@@ -8,10 +8,11 @@ const [scenario, port, screenshots, json] = process.argv.slice(2);
 const parameters = JSON.parse(json);
 const url = `http://127.0.0.1:${port}/`;
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox", "--disable-gpu"] });
-// The Content-Security-Policy forbids eval, which waitForFunction needs. operations/admin tests the policy.
+// The Content-Security-Policy forbids eval, which waitForFunction needs. One check runs under the policy.
 const context = await browser.newContext({ bypassCSP: true, viewport: { width: 1200, height: 900 } });
 // Never an expectation, like PATIENCE in the harness.
-context.setDefaultTimeout(120_000);
+const PATIENCE_MS = 120_000;
+context.setDefaultTimeout(PATIENCE_MS);
 const page = await context.newPage();
 const pageErrors = [];
 const foreignRequests = [];
@@ -144,7 +145,10 @@ const scenarios = {
     },
     async "deeply nested JSON is formatted in bounded size"() {
       await page.goto(url);
-      const length = await page.evaluate(() => shown({ data: "[".repeat(4000) + "]".repeat(4000) })[1].length);
+      const length = await page.evaluate(async () => {
+        const { formatData } = await import("/dashboard/data.js");
+        return formatData({ data: "[".repeat(4000) + "]".repeat(4000) })[1].length;
+      });
       assert.ok(length < 1e6, `${length} characters`);
     },
     async "binary data is shown as a hex dump"() {
@@ -228,6 +232,22 @@ const scenarios = {
         await page.waitForFunction(() => document.querySelector("#state").textContent === "standalone");
       }
     },
+    async "the modules load under the security policy, and below a proxy's prefix"() {
+      const strict = await browser.newPage();
+      strict.setDefaultTimeout(PATIENCE_MS);
+      const prefix = url + "proxy/";
+      await strict.route("**", async (route) => {
+        const asked = route.request().url();
+        if (!asked.startsWith(prefix)) return route.abort();
+        await route.fulfill({ response: await route.fetch({ url: asked.replace(prefix, url) }) });
+      });
+      for (const path of ["", "dashboard", "dashboard/"]) {
+        await strict.goto(prefix + path);
+        await strict.locator("#state", { hasText: "standalone" }).waitFor();
+      }
+      await strict.unrouteAll({ behavior: "ignoreErrors" });
+      await strict.close();
+    },
   },
   idle: {
     async "the state of every member is shown"() {
@@ -283,8 +303,9 @@ const scenarios = {
       await shows("#sessions-note", /^3 connected$/);
       for (const user of ["billing", "shipping", "reports"]) await shows("#sessions tbody tr", user);
       await page.fill("#why-who", "billing");
+      const explain = async () => (await import("/dashboard/session.js")).explainSessions();
       // On a busy machine a member may miss one question.
-      while (!(await text("#why-list")).includes(`connected to server ${parameters.holder}`)) await page.evaluate(() => explainSessions());
+      while (!(await text("#why-list")).includes(`connected to server ${parameters.holder}`)) await page.evaluate(explain);
       await shot("sessions");
     },
     async "a slow request at another member is listed"() {

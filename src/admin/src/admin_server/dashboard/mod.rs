@@ -2,9 +2,10 @@
 //! request's `Authorization` header; without one, the permissions of `world:anyone` apply. It changes nothing.
 //! For the views of all members see `relay`.
 //!
-//! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is compiled
-//! in from `dashboard/page`. Java has no dashboard.
+//! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is in
+//! `assets`. Java has no dashboard.
 
+mod assets;
 mod children;
 mod history;
 mod members;
@@ -30,33 +31,11 @@ use telemetry::logging::abridged;
 use view_request::ViewRequest;
 
 use super::auth;
-use super::response::{HTML, error, json};
+use super::response::{error, json};
 use crate::query::{Inquiry, NoResponse, Period, Query, sourced};
 use crate::report::Role;
 use crate::status::Status;
 use crate::{clients, events, lock, sessions, slow};
-
-/// A single document, so that one request loads everything.
-const PAGE: &str = concat!(
-    include_str!("page/head.html"),
-    "<style>\n",
-    include_str!("page/page.css"),
-    "</style>\n",
-    include_str!("page/page.html"),
-    "<script>\n",
-    include_str!("page/page.js"),
-    include_str!("page/events.js"),
-    include_str!("page/session.js"),
-    include_str!("page/charts.js"),
-    include_str!("page/overview.js"),
-    include_str!("page/waits.js"),
-    include_str!("page/tree.js"),
-    include_str!("page/tabs.js"),
-    "</script>\n",
-);
-/// The page loads no external resources, contacts no other server and cannot be framed.
-const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
-                      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const DATA_BYTES_MAX: usize = 64 << 10;
 /// A longer ACL is shown truncated. An ACL can be megabytes long.
@@ -109,15 +88,9 @@ impl Dashboard {
         if !request.head.is_get() {
             return None;
         }
-        let rest = match &*request.head.path {
-            "/" | "/dashboard" | "/dashboard/" => {
-                let page = Response::new(StatusCode::OK, HTML, PAGE);
-                return Some(
-                    page.with("Content-Security-Policy", POLICY)
-                        .with("Referrer-Policy", "no-referrer"),
-                );
-            }
-            path => path.strip_prefix("/dashboard/api/")?,
+        let path = &request.head.path;
+        let Some(rest) = path.strip_prefix("/dashboard/api/") else {
+            return assets::get(path);
         };
         if rest == "children" {
             return Some(match self.children(request).await {
