@@ -145,9 +145,10 @@ class Results:
         setup = self.setup
         commit = f" at commit {setup['commit']}" if "commit" in setup else ""
         rounds = f"the median of {setup['rounds']} alternating rounds, with their range in brackets"
+        storage = "**tmpfs, where fsync costs nothing**" if setup.get("tmpfs") else "one disk, with fsync on"
         sentences = [
             f"Measured on {self.date}{commit} by `bench/compare`. All members and the load generator share one machine "
-            f"({setup['cpu']}, {setup['memory']}) and one disk, with fsync on. Values have 100 bytes unless a size is "
+            f"({setup['cpu']}, {setup['memory']}) and {storage}. Values have 100 bytes unless a size is "
             f"named. A figure is {rounds if setup['rounds'] > 1 else 'one round'}. A round of load takes at least "
             f"{setup['seconds']:g} s, from `ferrokeeper bench` unless a client is named."
         ]

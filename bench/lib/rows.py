@@ -142,7 +142,8 @@ def common_rows(group):
     is_ensemble = group == "ensemble"
     kinds = WITH_ETCD if is_ensemble else (JAVA, FERRO)
     yield Row(f"{group}/get", "get, 50 x 20", load("get", 50, 20), kinds=kinds)
-    bounds = (Bound(THROUGHPUT, JAVA, at_least=7),) if is_ensemble else ()
+    bounds = (Bound(THROUGHPUT, JAVA, at_least=10),) if is_ensemble else ()
+    kinds += (FLOOR,) if is_ensemble else ()
     yield Row(f"{group}/set", "set, 50 x 20", load("set", 50, 20), bounds=bounds, kinds=kinds)
     yield Row(f"{group}/create", "create, 50 x 20", load("create", 50, 20))
     yield Row(f"{group}/mixed", "90 % get, 50 x 20", MOSTLY_READS)
@@ -171,7 +172,13 @@ ROWS = [
         (JAVA, FERRO, EARLY),
         delay_ms=1,
     ),
-    Row("ensemble/set-synchronous", "set, 50 x 1", load("set", 50, 1), kinds=WITH_ETCD),
+    Row(
+        "ensemble/set-synchronous",
+        "set, 50 x 1",
+        load("set", 50, 1),
+        bounds=(Bound(THROUGHPUT, JAVA, at_least=3),),
+        kinds=(*WITH_ETCD, FLOOR),
+    ),
     large_values("set-100kB", "set of 100 kB, 10 x 1", SET_100_KB),
     large_values("set-900kB", "set of 900 kB, 2 x 1", SET_900_KB),
     *common_rows("ensemble"),
