@@ -1,5 +1,6 @@
-/* What Debian 12's libstdc++ asks of the C library and Debian 11's does not have; see docker/compile. */
+/* Supplies what libstdc++ and RocksDB, compiled on Debian 12, need and glibc 2.28 lacks; see docker/compile. */
 #include <stdlib.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 /* Zero is always right: threads may run. */
@@ -10,3 +11,5 @@ unsigned arc4random(void) {
   if (getentropy(&number, sizeof number) != 0) abort();
   return number;
 }
+
+pid_t gettid(void) { return syscall(SYS_gettid); }

@@ -93,6 +93,7 @@ NEEDS = {
     ],
     "dist": [
         program("clang++", "clang", "libclang-dev"),
+        program("micromamba"),
         # Debian's package fits the Rust that the workflows pin. For another one, `docker/train` says what to install.
         succeeds(
             "llvm-profdata",

@@ -12,9 +12,9 @@ pytestmark = pytest.mark.extended
 NOTICES = ROOT / "docker/notices"
 
 
-def generate(sandbox, *options):
+def generate(sandbox, *options, env=None):
     directory = sandbox.directory("notices")
-    sandbox.run([NOTICES, directory, *options])
+    sandbox.run([NOTICES, directory, *options], env=env)
     components = json.loads((directory / "sbom.cdx.json").read_text())["components"]
     return {component["name"] for component in components}, (directory / "NOTICES.txt").read_text()
 
@@ -25,6 +25,13 @@ def test_covers_what_is_linked(sandbox):
     assert not names & {"bindgen", "proptest", "bash"}
     for phrase in ("The LevelDB Authors", "xxHash", "Daan Leijen", "Tokio Contributors", "GCC RUNTIME LIBRARY"):
         assert phrase in text
+
+
+@pytest.mark.micromamba
+def test_covers_the_pinned_sysroot(sandbox):
+    sysroot = sandbox.run([ROOT / "docker/sysroot", "x86_64"], env={"CARGO_TARGET_DIR": sandbox.path}).stdout.strip()
+    names, _ = generate(sandbox, env={"LINKED_SYSROOT": sysroot})
+    assert names >= {"sysroot_linux-64", "libgcc-devel_linux-64"}
 
 
 def test_covers_the_programs_of_an_image(sandbox):

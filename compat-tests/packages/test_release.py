@@ -54,9 +54,10 @@ def release(module_sandbox, docker_environment):
 
 @pytest.fixture
 def root(sandbox, release):
-    """A root directory with only the C library of Debian 11, against which the release was linked."""
+    """A root directory with only the C library against which the release was linked."""
     root = sandbox.directory("root")
-    sandbox.run(["cp", "--archive", *(TARGET / f"debian-11-{platform.machine()}").glob("lib*"), root])
+    pinned = sandbox.run([ROOT / "docker/sysroot", platform.machine()], env={"CARGO_TARGET_DIR": TARGET}).stdout.strip()
+    sandbox.run(["cp", "--recursive", "--dereference", *Path(pinned).glob("*/sysroot/lib*"), root])
     return root
 
 
@@ -68,6 +69,7 @@ def unpack_archive(sandbox, release, root):
 def assert_has_notices(directory):
     for name in ("NOTICES.txt", "sbom.cdx.json"):
         assert "RocksDB" in (directory / name).read_text()
+        assert "sysroot_linux" in (directory / name).read_text()
     assert (directory / "NOTICES-rust.html").exists()
 
 
