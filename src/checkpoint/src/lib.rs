@@ -10,6 +10,9 @@
 //! the disk budget reserves space for the next one. On a tight disk, old history and the state are deleted.
 //!
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
+//!
+//! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the log or an I/O error in a
+//! write stops the server: see [`storage::warn_or_exit`].
 
 #![forbid(unsafe_code)]
 
@@ -37,7 +40,7 @@ pub use snapshots::Policy;
 use snapshots::Snapshots;
 use storage::{
     Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError,
-    lower_background_priority, release_memory,
+    lower_background_priority, release_memory, warn_or_exit,
 };
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
@@ -56,6 +59,8 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(250);
 /// How often the thread looks for files that have vanished.
 const CHECK_FILES: Duration = Duration::from_secs(2);
+/// After failed work, and between the snapshots that settings ask for, the disk rests this many times as long as that took.
+const REST_FACTOR: u32 = 9;
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// Znodes marked per acquisition of the tree's lock, before a checkpoint of the whole tree.
 const MARKED_AT_ONCE: u32 = 4096;
@@ -181,11 +186,10 @@ impl Checkpointer<'_> {
         let mut charge = self.context.settings.memory.rocksdb.reserve(0);
         let mut is_last = false;
         self.reserve_snapshot();
-        if files.damage().is_none() {
-            files.verify(self.state.durable_zxid(), || !stop.is_stopping())?;
-        }
+        let mut is_verified = files.damage().is_some();
         let mut worker = Worker::new(self, stop, policy);
         while !is_last {
+            is_verified = is_verified || self.verify(stop);
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
             is_last = stop.stops_within(LOOK);
             worker.round(is_last)?;
@@ -195,6 +199,19 @@ impl Checkpointer<'_> {
             worker.round(true)?;
         }
         Ok(())
+    }
+
+    /// Reads the files that the start has skipped. Returns `false` if that must be tried again.
+    fn verify(&self, stop: &StopReceiver) -> bool {
+        let files = self.state.files();
+        if let Err(error) = files.verify(self.state.durable_zxid(), || !stop.is_stopping()) {
+            warn_or_exit("verify version-2", &error);
+            return false;
+        }
+        if files.newest_snapshot().is_none() {
+            self.report_lost("version-2 had no intact snapshot");
+        }
+        true
     }
 
     /// Reserves disk space for a snapshot of the current tree.
@@ -222,7 +239,7 @@ impl Checkpointer<'_> {
     }
 
     /// Gives up the state, on a disk that only has space for `version-2`.
-    fn run_without_state(&self) -> Result<(), StorageError> {
+    fn free_state_space(&self) -> Result<(), StorageError> {
         if !self.state.is_empty() {
             tracing::warn!("{NO_SPACE_FOR_STATE}");
             self.state.close();
@@ -230,6 +247,11 @@ impl Checkpointer<'_> {
         if self.state.is_worth_deleting() {
             self.delete_spare_state()?;
         }
+        Ok(())
+    }
+
+    /// Forgets the tree's changes, which an empty state does not need.
+    fn skip_changes(&self) {
         let mut tree = self.context.tree.write();
         if !tree.is_placeholder() {
             let installs = self.context.installs();
@@ -237,23 +259,26 @@ impl Checkpointer<'_> {
             drop(tree);
             self.skip(&mut image, installs);
         }
-        Ok(())
     }
 
     /// Handles an error of the state. A later checkpoint writes the whole tree.
-    fn give_up_state(&self, error: StorageError) -> Result<(), StorageError> {
+    fn give_up_state(&self, error: &StorageError) {
         self.state.close();
-        match (error.damage(), error) {
-            (Some(damage), _) => self.report_lost(&damage),
-            (None, StorageError::NoSpace { .. }) => tracing::warn!("{NO_SPACE_FOR_STATE}"),
+        if let Some(damage) = error.damage() {
+            return self.report_lost(&damage);
+        }
+        if error.is_fatal() {
             // Memory may have the only complete copy.
-            (None, error) if !self.state.files().is_complete() => {
-                self.report_lost(&error.to_string())
+            if !self.state.files().is_complete() {
+                return self.report_lost(&error.to_string());
             }
             // The process stops, and the next one must not meet the same files.
-            (None, error) => return self.delete_spare_state().and(Err(error)),
+            attempt("delete the state", self.delete_spare_state());
         }
-        Ok(())
+        warn_or_exit(
+            "write the state in RocksDB, which only speeds up a start",
+            error,
+        );
     }
 
     /// Deletes the files of a closed state, unless they may be the only complete copy.
@@ -273,14 +298,10 @@ impl Checkpointer<'_> {
         raise_files_lost(&self.context.alarms, text);
     }
 
-    fn checkpoint(
-        &self,
-        batch: &mut CheckpointBatch,
-        mut pace: Pace<'_>,
-    ) -> Result<(), StorageError> {
+    fn checkpoint(&self, batch: &mut CheckpointBatch, mut pace: Pace<'_>) {
         let began = Instant::now();
         let Some((mut image, installs)) = self.begin_image(&mut pace) else {
-            return Ok(());
+            return;
         };
         match self.write(&mut image, installs, batch, &mut pace) {
             Ok(true) => {
@@ -293,11 +314,10 @@ impl Checkpointer<'_> {
             }
             Ok(false) => {}
             Err(error) => {
-                self.give_up_state(error)?;
+                self.give_up_state(&error);
                 self.skip(&mut image, installs);
             }
         }
-        Ok(())
     }
 
     /// Begins an image of all that the state lacks, and returns the number of installs too. `None` if the tree is being
@@ -409,6 +429,8 @@ pub(crate) struct Worker<'a> {
     snapshots: Snapshots<'a>,
     due: Due,
     check_at: Instant,
+    /// After a failure: when an empty state may be written or deleted again.
+    retry_at: Instant,
     batch: CheckpointBatch,
 }
 
@@ -424,11 +446,12 @@ impl<'a> Worker<'a> {
             snapshots: Snapshots::new(checkpointer, stop, policy),
             due: Due::new(checkpointer.log),
             check_at: Instant::now(),
+            retry_at: Instant::now(),
             batch: CheckpointBatch::new(Zxid::ZERO),
         }
     }
 
-    /// Does all that is due.
+    /// Does all that is due. Fails only if the log does.
     pub(crate) fn round(&mut self, is_last: bool) -> Result<(), StorageError> {
         let checkpointer = self.checkpointer;
         let Checkpointer { state, log, .. } = checkpointer;
@@ -438,22 +461,35 @@ impl<'a> Worker<'a> {
         checkpointer.reserve_snapshot();
         if is_last || self.check_at <= Instant::now() {
             self.check_at = Instant::now() + CHECK_FILES;
-            self.snapshots.check_files()?;
-            state
-                .check()
-                .or_else(|error| checkpointer.give_up_state(error))?;
+            self.snapshots.check_files();
+            if let Err(error) = state.check() {
+                checkpointer.give_up_state(&error);
+            }
             state.files().ensure_ballast();
         } else if checkpointer.context.disk_space.warning().is_some() {
-            self.snapshots.free_space()?;
+            self.snapshots.free_space();
         }
         self.snapshots.advance(&mut self.batch)?;
         self.due.look(log);
+        let began = Instant::now();
+        let is_resting = began < self.retry_at && !is_last;
         // A new state would replace the files of a closed one, which may be the only complete copy.
-        if !state.fits() || (state.is_empty() && !state.files().is_complete()) {
-            checkpointer.run_without_state()?;
+        if state.is_empty() && (is_resting || !state.files().is_complete()) {
+            checkpointer.skip_changes();
+        } else if !state.fits() {
+            if let Err(error) = checkpointer.free_state_space() {
+                warn_or_exit("delete the state", &error);
+                self.retry_at = retry_time(began);
+            }
+            checkpointer.skip_changes();
         } else if is_last || checkpointer.is_due(&self.due) {
             let was_empty = state.is_empty();
-            checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop))?;
+            let installs = checkpointer.context.installs();
+            checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop));
+            // On a full disk the state's files must go at once.
+            if state.is_empty() && state.fits() && checkpointer.context.installs() == installs {
+                self.retry_at = retry_time(began);
+            }
             if was_empty || self.due.is_at_rest() {
                 self.batch = CheckpointBatch::new(Zxid::ZERO);
                 release_memory();
@@ -462,6 +498,18 @@ impl<'a> Worker<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the result of a task that may fail, or logs the error and returns the default.
+fn attempt<T: Default>(task: &'static str, result: Result<T, StorageError>) -> T {
+    result
+        .inspect_err(|error| warn_or_exit(task, error))
+        .unwrap_or_default()
+}
+
+/// When to repeat work that has just failed.
+fn retry_time(began: Instant) -> Instant {
+    Instant::now() + CHECK_FILES.max(began.elapsed() * REST_FACTOR)
 }
 
 /// The growth of the log at which a checkpoint is due, if that growth consists of `txns` transactions.

@@ -10,16 +10,13 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
-use telemetry::logging::RepeatFilter;
 
 use super::log_age::Ages;
-use super::{Checkpointer, LOOK, Pace, StopReceiver};
+use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Between the snapshots that settings ask for, the disk rests this many times as long as the last one took.
-const REST_FACTOR: u32 = 9;
 /// Bytes per acquisition of the tree's lock, and per write.
 const PIECE_BYTES: usize = 8 << 10;
 const WRITE_BYTES: usize = 256 << 10;
@@ -30,6 +27,7 @@ const PURGE_PAUSE: Duration = Duration::from_millis(4);
 const PACED_PURGE_MAX: Duration = Duration::from_secs(5);
 /// How long transactions that were lost from the log may take to reach the tree.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
+const PURGE: &str = "purge old files";
 
 /// When snapshots are written, and how much history is retained while there is disk space.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +53,8 @@ pub(super) struct Snapshots<'a> {
     policy: Policy,
     ages: Ages,
     rests_until: Instant,
-    failures: RepeatFilter,
+    /// After a failed snapshot: when the next one may begin.
+    retry_at: Instant,
 }
 
 impl<'a> Snapshots<'a> {
@@ -64,57 +63,67 @@ impl<'a> Snapshots<'a> {
         stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
-        let files = checkpointer.state.files();
-        if files.newest_snapshot().is_none() && files.damage().is_none() {
-            checkpointer.report_lost("version-2 had no intact snapshot");
-        }
         Snapshots {
             checkpointer,
-            files,
+            files: checkpointer.state.files(),
             stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
             rests_until: Instant::now(),
-            failures: RepeatFilter::default(),
+            retry_at: Instant::now(),
         }
     }
 
     /// Writes vanished files again, or leaves them to the next snapshot.
-    pub(super) fn check_files(&mut self) -> Result<(), StorageError> {
-        let vanished = self.unless_postponed(self.files.restore())?;
+    pub(super) fn check_files(&self) {
+        let vanished = attempt(
+            "check or write the files in version-2",
+            self.files.restore(),
+        );
         if !vanished.is_empty() {
             self.checkpointer
                 .report_lost(&format!("{} vanished from version-2", vanished.join(", ")));
         }
-        self.free_space()
+        self.free_space();
     }
 
-    /// Writes a snapshot if one is due, and purges what that has made obsolete.
+    /// Writes a snapshot if one is due, and purges what that has made obsolete. Fails only if the log does.
     pub(super) fn advance(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let log_generation = self.checkpointer.log.generation();
         let lost = self.lost_file()?;
+        if Instant::now() < self.retry_at && !self.stop.is_stopping() {
+            return Ok(());
+        }
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
         let is_due = is_urgent || self.is_due();
         if is_due || self.is_first_due() {
+            let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
+            // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a hopeless attempt.
+            if written.is_err() && !self.checkpointer.context.disk_space.is_low() {
+                self.retry_at = retry_time(began);
+            }
             // A few restarts must not purge the history from which an operator would undo a mistake.
-            if self.unless_postponed(written)? && is_due {
-                self.apply_retention(log_generation)?;
-                self.free_space()?;
+            if attempt("write a snapshot", written) && is_due {
+                attempt(PURGE, self.apply_retention(log_generation));
+                self.free_space();
             }
             // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
             self.checkpointer.reserve_snapshot();
-            self.free_space()?;
+            self.free_space();
         }
-        match lost.filter(|_| self.files.newest_snapshot() >= needed) {
-            Some(lost) => self.unless_postponed(self.files.give_up(&lost, log_generation)),
-            None => Ok(()),
+        if let Some(lost) = lost.filter(|_| self.files.newest_snapshot() >= needed) {
+            attempt(
+                "quarantine a damaged log",
+                self.files.give_up(&lost, log_generation),
+            );
         }
+        Ok(())
     }
 
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.
-    pub(super) fn free_space(&self) -> Result<(), StorageError> {
+    pub(super) fn free_space(&self) {
         let log_generation = self.checkpointer.log.generation();
         // A stop may have interrupted the check of that snapshot.
         let Some(newest) = self
@@ -122,15 +131,14 @@ impl<'a> Snapshots<'a> {
             .newest_snapshot()
             .filter(|_| !self.stop.is_stopping())
         else {
-            return Ok(());
+            return;
         };
-        for oldest_kept in self.files.snapshots()? {
-            if !self.files.is_history_too_large(newest)? {
+        for oldest_kept in attempt(PURGE, self.files.snapshots()) {
+            if !attempt(PURGE, self.files.is_history_too_large(newest)) {
                 break;
             }
             self.purge(oldest_kept, log_generation, || false);
         }
-        Ok(())
     }
 
     /// A file of the log that cannot be read, once the tree has all its transactions. Fails if the tree needs the file.
@@ -217,7 +225,7 @@ impl<'a> Snapshots<'a> {
         };
         // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
         if !self.checkpointer.state.is_empty() {
-            self.checkpointer.checkpoint(batch, Pace::new(self.stop))?;
+            self.checkpointer.checkpoint(batch, Pace::new(self.stop));
         }
         // A released tree may be reloading, from the files that this snapshot would make obsolete.
         if self.checkpointer.context.installs() != installs {
@@ -308,31 +316,10 @@ impl<'a> Snapshots<'a> {
             is_pressing: self.checkpointer.context.disk_space.is_low(),
         };
         // A later snapshot is not ours, and replaces nothing.
-        if Some(oldest_kept) <= self.files.newest_snapshot()
-            && (self.checkpointer.may_purge)(purge)
-            && let Err(e) = self.files.purge(oldest_kept, log_generation, pause)
+        if Some(oldest_kept) <= self.files.newest_snapshot() && (self.checkpointer.may_purge)(purge)
         {
-            tracing::warn!("cannot purge old files: {e}");
+            attempt(PURGE, self.files.purge(oldest_kept, log_generation, pause));
         }
-    }
-
-    /// A full disk, or files that are just being deleted, must not end the process that has the data in memory.
-    fn unless_postponed<T: Default>(
-        &mut self,
-        result: Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
-        let Err(StorageError::NoSpace { place, why } | StorageError::Damaged { place, why, .. }) =
-            &result
-        else {
-            return result;
-        };
-        if self.failures.should_log("", Instant::now()) {
-            tracing::error!(
-                "cannot write to {}, and will try again: {why}",
-                place.display()
-            );
-        }
-        Ok(T::default())
     }
 
     fn applied(&self) -> Zxid {

@@ -4,12 +4,16 @@
 //! RocksDB: `state` translates RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
 //! (whose messages are kept verbatim) and `IOException`.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Instant;
 
 use base::ids::{Epoch, Zxid};
+use base::locks::Mutex;
 use datatree::tree::stored::InvalidNode;
+use telemetry::logging::RepeatFilter;
 
 use crate::java::JavaError;
 
@@ -112,6 +116,14 @@ pub enum StorageError {
         why: String,
     },
 
+    /// A write or an fsync has returned EIO.
+    #[error("{doing} in {place}: {why}")]
+    DiskFailed {
+        doing: &'static str,
+        place: PathBuf,
+        why: String,
+    },
+
     #[error(
         "{place} accepts no more writes because an earlier write failed. Restart the server; everything that was \
          acknowledged is kept."
@@ -181,12 +193,28 @@ impl StorageError {
             | Self::OlderFormat { .. }
             | Self::NewerFormat { .. }
             | Self::NoData { .. } => 3,
-            Self::NoSpace { .. } | Self::Io { .. } | Self::Poisoned { .. } => EXIT_DISK_FAILED,
+            Self::NoSpace { .. }
+            | Self::Io { .. }
+            | Self::DiskFailed { .. }
+            | Self::Poisoned { .. } => EXIT_DISK_FAILED,
             Self::Damaged { .. }
             | Self::RepairedRecently { .. }
             | Self::Restore { .. }
             | Self::NotRetained { .. }
             | Self::EpochsCrossed { .. } => 1,
+        }
+    }
+
+    /// Whether this error stops the server even in housekeeping: the disk or the log has failed.
+    pub fn is_fatal(&self) -> bool {
+        matches!(self, Self::DiskFailed { .. } | Self::Poisoned { .. })
+    }
+
+    /// What has happened, without the advice for a server that has stopped.
+    fn cause(&self) -> String {
+        match self {
+            Self::NoSpace { place, why } => format!("no space in {}: {why}", place.display()),
+            _ => self.damage().unwrap_or_else(|| self.to_string()),
         }
     }
 
@@ -221,6 +249,10 @@ impl StorageError {
                 dir: place,
                 source,
             },
+            _ if source.raw_os_error() == Some(libc::EIO) => {
+                let why = source.to_string();
+                Self::DiskFailed { doing, place, why }
+            }
             _ => {
                 let why = source.to_string();
                 Self::Io { doing, place, why }
@@ -237,8 +269,17 @@ impl StorageError {
         if why.contains("No space left") || why.contains("Disk quota exceeded") {
             return Self::NoSpace { place, why };
         }
+        if ends_with_error(&why, libc::EIO) {
+            return Self::DiskFailed { doing, place, why };
+        }
         Self::Io { doing, place, why }
     }
+}
+
+/// Whether a message from RocksDB reports this errno. RocksDB appends the C library's text, and drops the code.
+fn ends_with_error(message: &str, code: i32) -> bool {
+    let error = std::io::Error::from_raw_os_error(code).to_string();
+    message.ends_with(error.trim_end_matches(&format!(" (os error {code})")))
 }
 
 impl From<JavaError> for StorageError {
@@ -248,7 +289,11 @@ impl From<JavaError> for StorageError {
                 doing,
                 path,
                 source,
-            } => Self::io(doing, &path, source),
+            } => match Self::io(doing, &path, source) {
+                // A server only reads, lists and purges through `java`, and can try those again.
+                Self::DiskFailed { doing, place, why } => Self::Io { doing, place, why },
+                error => error,
+            },
             JavaError::Snapshot { path, error } => {
                 Self::damaged("the snapshot", &path, error.to_string())
             }
@@ -286,13 +331,17 @@ pub fn fatal(error: &StorageError) -> ! {
     telemetry::process::exit(error.exit_code(), error)
 }
 
-/// Logs a failed write of a file that the server can do without, as when the disk is full or no descriptor is free.
-/// Exits if `message` has glibc's text for EIO, because the disk is then failing.
-pub fn warn_or_exit(message: &str) {
-    if message.contains("Input/output error") {
-        telemetry::process::exit(EXIT_DISK_FAILED, &message);
+/// Handles the failure of a housekeeping task, which the server can do without, as when the disk is full or no descriptor
+/// is free. Logs at most once a minute for each `task`, and exits only if the error [is fatal](StorageError::is_fatal).
+pub fn warn_or_exit(task: &'static str, error: &StorageError) {
+    static FILTERS: Mutex<BTreeMap<&str, RepeatFilter>> = Mutex::new(BTreeMap::new());
+    if error.is_fatal() {
+        fatal(error);
     }
-    tracing::warn!("{message}");
+    let now = Instant::now();
+    if FILTERS.lock().entry(task).or_default().should_log("", now) {
+        tracing::warn!("cannot {task}: {}", error.cause());
+    }
 }
 
 static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
@@ -300,4 +349,23 @@ static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 /// Makes [`fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end the process.
 pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
     RESTART.get_or_init(|| Box::new(restart));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_eio_is_fatal_whatever_the_path_says() {
+        let place = Path::new("Input/output error");
+        for code in [libc::EIO, libc::EMFILE, libc::EACCES, libc::ENOSPC] {
+            let error = StorageError::io("syncing", place, std::io::Error::from_raw_os_error(code));
+            assert_eq!(error.is_fatal(), code == libc::EIO, "{error}");
+        }
+        for (text, is_fatal) in [("Input/output error", true), ("Permission denied", false)] {
+            let why = format!("IO error: While fsync: {}: {text}", place.display());
+            let error = StorageError::of_state("syncing", place, false, why);
+            assert_eq!(error.is_fatal(), is_fatal, "{error}");
+        }
+    }
 }

@@ -107,7 +107,7 @@ impl Records {
             if record != *epochs.record()
                 && let Err(e) = epochs.set_record(record)
             {
-                storage::warn_or_exit(&format!("cannot record the positions of the voters: {e}"));
+                storage::warn_or_exit("record the positions of the voters", &e);
             }
         });
     }

@@ -147,7 +147,7 @@ pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     match stores.epochs.set_record(record) {
         // A full disk must not keep a server from starting that has no ensemble to return to.
         Err(e) if !was_member => {
-            storage::warn_or_exit(&format!("cannot give the data an identity: {e}"));
+            storage::warn_or_exit("give the data an identity", &e);
             Ok(())
         }
         result => result,

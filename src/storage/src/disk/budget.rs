@@ -16,6 +16,7 @@ use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
 use super::layout::Directory;
+use crate::{StorageError, warn_or_exit};
 
 const MIB: u64 = 1 << 20;
 
@@ -152,10 +153,10 @@ impl DiskBudget {
             return;
         }
         if let Err(e) = make_ballast(&path, len) {
-            crate::warn_or_exit(&format!(
-                "cannot create the ballast file {}: {e}",
-                path.display()
-            ));
+            warn_or_exit(
+                "create the ballast file",
+                &StorageError::io("writing", &path, e),
+            );
             let _ = fs::remove_file(&path);
         }
     }

@@ -98,6 +98,13 @@ impl Directory {
         create_dir(&self.own)
     }
 
+    /// Whether this process may create files in both directories.
+    pub(crate) fn is_writable(&self) -> bool {
+        [&self.files, &self.own]
+            .into_iter()
+            .all(|dir| access(dir, AccessFlags::W_OK).is_ok())
+    }
+
     /// Makes the directories and their entries durable. A killed server, or a script, may have created them without a sync.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         let sync = |dir: &Path| File::open(dir)?.sync_all();
@@ -158,7 +165,8 @@ impl Directory {
             if mode != found.mode()
                 && let Err(e) = fs::set_permissions(&own, Permissions::from_mode(mode))
             {
-                tracing::warn!("{} is more readable than version-2: {e}", own.display());
+                let error = StorageError::io("setting the permissions", &own, e);
+                crate::warn_or_exit("make ferrokeeper as private as version-2", &error);
             }
         }
     }

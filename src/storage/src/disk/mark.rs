@@ -16,7 +16,7 @@ use base::atomic_file;
 use base::ids::Zxid;
 
 use super::layout::Directory;
-use crate::java;
+use crate::{StorageError, java, os, warn_or_exit};
 
 const ACK_MARK: &str = "ack-mark";
 const SNAPSHOT_MARK: &str = "snapshot-mark";
@@ -50,7 +50,7 @@ impl AckMark {
 
     /// Creates the file again if it was deleted.
     pub(crate) fn restore(&mut self, dir: &Directory) -> io::Result<()> {
-        if !dir.own.join(ACK_MARK).exists() {
+        if os::is_gone(&dir.own.join(ACK_MARK)) {
             *self = AckMark::create(dir, self.zxid)?;
         }
         Ok(())
@@ -71,14 +71,17 @@ pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
         let Err(e) = atomic_file::replace(&path, &encode([checksum as i64])) else {
             return;
         };
-        crate::warn_or_exit(&format!("cannot write the snapshot mark: {e}"));
+        warn_or_exit(
+            "write the snapshot mark",
+            &StorageError::io("writing", &path, e),
+        );
     }
     let _ = atomic_file::remove(&path);
 }
 
 /// Sets the snapshot mark if it is missing. A mark that differs stays, because somebody has replaced the snapshot.
 pub(crate) fn restore_snapshot_mark(dir: &Directory, snapshot: &Path) {
-    if !dir.own.join(SNAPSHOT_MARK).exists() {
+    if os::is_gone(&dir.own.join(SNAPSHOT_MARK)) {
         note_snapshot(dir, snapshot);
     }
 }

@@ -210,8 +210,10 @@ impl Epochs {
             return;
         }
         self.committed = Some(zxid);
-        if let Err(e) = mark::write_hint(&self.files.dir.own.join(COMMITTED), zxid) {
-            crate::warn_or_exit(&format!("cannot record the last committed zxid: {e}"));
+        let path = self.files.dir.own.join(COMMITTED);
+        if let Err(e) = mark::write_hint(&path, zxid) {
+            let error = StorageError::io("writing", &path, e);
+            crate::warn_or_exit("record the last committed zxid", &error);
         }
     }
 

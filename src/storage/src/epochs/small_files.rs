@@ -8,8 +8,8 @@ use std::sync::Arc;
 use base::atomic_file;
 use base::locks::Mutex;
 
-use crate::StorageError;
 use crate::disk::layout::Directory;
+use crate::{StorageError, os};
 
 /// How much of a file is read. Enough for a record of tens of thousands of members. A longer file fails its checksum.
 const BYTES_MAX: u64 = 1 << 20;
@@ -71,7 +71,7 @@ impl SmallFiles {
         let contents = self.contents.lock();
         let missing = contents
             .iter()
-            .filter(|(name, _)| !self.dir.files.join(name).exists());
+            .filter(|(name, _)| os::is_gone(&self.dir.files.join(name)));
         missing
             .map(|(name, content)| self.dir.replace(name, content).map(|()| *name))
             .collect()

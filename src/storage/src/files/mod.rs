@@ -21,7 +21,7 @@ use crate::disk::budget::DiskBudget;
 use crate::disk::layout::{Layout, Locks};
 use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
-use crate::os::reclaim;
+use crate::os::{self, reclaim};
 use crate::quarantine::Reason;
 use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
@@ -122,8 +122,12 @@ impl Files {
                 why: format!("a snapshot needs {} MiB", self.tree_bytes() >> 20),
             });
         }
-        self.0.log.end_file()?;
-        StagedSnapshot::create(self, "next-snapshot.tmp")
+        let staged = StagedSnapshot::create(self, "next-snapshot.tmp")?;
+        // An append that cannot create its file stops the server, so the log stays in the open file while that is likely.
+        if self.0.layout.log.is_writable() {
+            self.0.log.end_file()?;
+        }
+        Ok(staged)
     }
 
     /// Gives a complete snapshot its name. The log must have all transactions that the snapshot reflects.
@@ -193,15 +197,18 @@ impl Files {
     }
 
     /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for as long as `goes_on`
-    /// agrees. Returns whether they are known to be intact. A finding makes a snapshot urgent.
+    /// agrees. Returns whether they are known to be intact. A finding makes a snapshot urgent. An error is no finding.
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         let generation = log.generation();
         let Some(mut last) = self.newest_snapshot().filter(|_| self.is_complete()) else {
             return Ok(false);
         };
-        let mut snapshots = java::snapshots(&config.data_dir)?.into_iter();
-        if snapshots.all(|(zxid, path)| zxid != last || java::has_broken_seal(&path, &goes_on)) {
+        let mut is_broken = true;
+        for (zxid, path) in java::snapshots(&config.data_dir)? {
+            is_broken &= zxid != last || java::has_broken_seal(&path, &goes_on)?;
+        }
+        if is_broken {
             self.change(generation, |newest| {
                 *newest = None;
                 Ok(())
@@ -210,12 +217,11 @@ impl Files {
         }
         let mut files = config.logs_after(last)?;
         while last < up_to && goes_on() {
-            let next = files.next_entry();
-            if matches!(&next, Err(java::JavaError::Io { source, .. }) if source.raw_os_error() == Some(libc::EMFILE))
-            {
-                return Ok(false);
-            }
-            let Ok(Some((_, entry))) = next else {
+            let next = files.next_entry().or_else(|error| match &error {
+                java::JavaError::Io { source, .. } if os::is_shortage(source) => Err(error),
+                _ => Ok(None),
+            })?;
+            let Some((_, entry)) = next else {
                 self.change(generation, |_| {
                     log.note_unreadable(last.next());
                     Ok(())

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use base::ids::Zxid;
 
 use super::{JavaError, io};
-use crate::group;
+use crate::{group, os};
 
 const MAGIC: &[u8] = b"ZKLG\0\0\0\x02";
 pub(crate) const HEADER_BYTES: u64 = 16;
@@ -50,7 +50,7 @@ fn checksum(txn: &[u8]) -> u64 {
 pub(crate) fn has_header(path: &Path) -> bool {
     match LogFile::open(path, 0) {
         Ok(file) => file.offset > 0,
-        Err(_) => path.exists(),
+        Err(_) => !os::is_gone(path),
     }
 }
 

@@ -44,7 +44,7 @@ pub fn read_snapshot(
 }
 
 /// Whether a snapshot cannot be read, or differs from its last seal. Builds no tree. False if `goes_on` ends the check.
-pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> bool {
+pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result<bool, JavaError> {
     const SEAL_BYTES: usize = 13;
     let differs = |file: File| {
         let mut decoder = Decoder::new(file, path);
@@ -63,7 +63,10 @@ pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> bool {
         }
         Ok(false)
     };
-    File::open(path).and_then(differs).unwrap_or(true)
+    match File::open(path).and_then(differs) {
+        Err(e) if crate::os::is_shortage(&e) => Err(io("reading", path)(e)),
+        checked => Ok(checked.unwrap_or(true)),
+    }
 }
 
 /// Reads a snapshot file in chunks, with the compression that its name shows. Corresponds to Java's `SnapStream`.

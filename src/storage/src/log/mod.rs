@@ -31,7 +31,7 @@ pub(crate) use writer::cut;
 use crate::disk::budget::{DiskBudget, Headroom};
 use crate::disk::layout::{Directory, Layout, Locks};
 use crate::disk::mark::AckMark;
-use crate::{StorageConfig, StorageError, group};
+use crate::{StorageConfig, StorageError, group, os};
 
 /// How far the ack mark on disk may lag behind the log.
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
@@ -440,7 +440,7 @@ impl LogHandle {
     pub(super) fn restore_files(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         let restored = self.write("syncing the log", |writer| {
-            let Some((file, path, end)) = self.deleted_newest()? else {
+            let Some((file, path, end)) = self.deleted_newest() else {
                 return Ok(writer.mark.restore(&writer.layout.log).map(|()| false));
             };
             writer.end_file()?;
@@ -465,17 +465,18 @@ impl LogHandle {
     }
 
     /// The newest file with its path and its end, if that path no longer leads to the file.
-    fn deleted_newest(&self) -> io::Result<Option<(Arc<File>, PathBuf, u64)>> {
+    fn deleted_newest(&self) -> Option<(Arc<File>, PathBuf, u64)> {
         let table = self.shared.table.lock();
-        let (Some(file), Some(segment)) = (table.newest.clone(), table.segments.last()) else {
-            return Ok(None);
-        };
+        let file = table.newest.clone()?;
+        let segment = table.segments.last()?;
         let path = segment.path.clone();
         let end = segment.end;
         drop(table);
-        let inode = file.metadata()?.ino();
-        let is_there = path.metadata().is_ok_and(|found| found.ino() == inode);
-        Ok((!is_there).then_some((file, path, end)))
+        let is_deleted = match path.metadata() {
+            Ok(found) => found.ino() != file.metadata().ok()?.ino(),
+            Err(e) => os::is_not_found(&e),
+        };
+        is_deleted.then_some((file, path, end))
     }
 
     pub(super) fn note_unreadable(&self, zxid: Zxid) {

@@ -25,12 +25,27 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a file is known to be missing. Unlike `!path.exists()`, this is false if the file cannot be examined.
+pub(crate) fn is_gone(path: &Path) -> bool {
+    path.metadata().is_err_and(|e| is_not_found(&e))
+}
+
+pub(crate) fn is_not_found(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// Whether a call has failed for lack of descriptors or memory, which says nothing about the file.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)
+    )
+}
+
 /// The sorted entries of a directory, which need not exist.
 pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(dir) {
-        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
+        Err(e) if is_not_found(&e) => return Ok(Vec::new()),
         entries => entries?,
     };
     let mut paths = entries

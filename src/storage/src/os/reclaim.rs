@@ -12,7 +12,7 @@ use std::path::Path;
 
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 
-use crate::error::{StorageError, fatal};
+use crate::error::{StorageError, warn_or_exit};
 
 /// How many files of one purge are kept open. A usual purge has one snapshot and five logs.
 pub(crate) const FILES_MAX: usize = 8;
@@ -38,7 +38,7 @@ pub(crate) fn open(path: &Path) -> Option<File> {
 }
 
 /// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and returns `false` if the
-/// rest must be freed at once. A failed fsync stops the server.
+/// rest must be freed at once. An I/O error in the fsync stops the server.
 pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !pause() {
@@ -47,7 +47,8 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
     // A power failure must not bring back the name of a truncated file. Unlike a failed fsync, a failed open is harmless.
     let directory = path.with_file_name(".");
     if let Err(e) = File::open(&directory)?.sync_all() {
-        fatal(&StorageError::io("syncing", &directory, e));
+        warn_or_exit("sync a purge", &StorageError::io("syncing", &directory, e));
+        return Ok(());
     }
     let mut len = metadata.len();
     while len > 0 && pause() && is_only_open_here(&file) {

@@ -200,10 +200,13 @@ impl StateStore {
                 .unwrap_or_default()
                 .into_iter()
                 .map(|table| table.name);
-            let manifest = std::fs::read_to_string(self.dir.join("CURRENT")).unwrap_or_default();
-            Vec::from_iter(tables.chain([manifest]))
+            let manifest = std::fs::read_to_string(self.dir.join("CURRENT"));
+            Vec::from_iter(tables.chain([manifest.unwrap_or("CURRENT".to_owned())]))
         };
-        let is_gone = |name: &String| !self.dir.join(name.trim_matches(['/', '\n'])).is_file();
+        let is_gone = |name: &String| match name.trim_matches(['/', '\n']) {
+            "" => true,
+            name => os::is_gone(&self.dir.join(name)),
+        };
         // A compaction may have replaced the file in between.
         if names()
             .iter()
