@@ -52,6 +52,9 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
+    /// When the daily snapshot is due: a day after the first write that no snapshot covers. Each such snapshot purges, so
+    /// neither the wall clock nor the leader's timestamps have a say.
+    pub(super) daily_at: Instant,
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
     retry_at: Instant,
@@ -69,6 +72,7 @@ impl<'a> Snapshots<'a> {
             stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
+            daily_at: Instant::now() + AGE_MAX,
             rests_until: Instant::now(),
             retry_at: Instant::now(),
         }
@@ -182,20 +186,20 @@ impl<'a> Snapshots<'a> {
             && !self.stop.is_stopping()
     }
 
-    fn is_due(&self) -> bool {
+    fn is_due(&mut self) -> bool {
         let Checkpointer {
             log, checkpoints, ..
         } = self.checkpointer;
         let is_requested = checkpoints.wants_snapshot.swap(false, Ordering::AcqRel);
         let newest = self.files.newest_snapshot().unwrap_or_default();
         if self.applied() <= newest || self.stop.is_stopping() {
+            self.daily_at = Instant::now() + AGE_MAX;
             return false;
         }
         // A snapshot does not cover what a learner has logged but not applied.
         let unapplied = log.bytes_from(self.applied().next());
         let bytes = log.bytes_from(newest.next()).saturating_sub(unapplied);
-        let is_old = |began_at: WallTime| WallTime::now() - began_at >= AGE_MAX;
-        let is_scheduled = log.began_after(newest).is_some_and(is_old)
+        let is_scheduled = self.daily_at <= Instant::now()
             || self
                 .policy
                 .snapshot_txns
@@ -233,6 +237,7 @@ impl<'a> Snapshots<'a> {
         }
         self.files.add_snapshot(staged, zxid, log_generation)?;
         let took = began.elapsed();
+        self.daily_at = began + AGE_MAX;
         self.rests_until = Instant::now() + took * REST_FACTOR;
         tracing::info!("Snapshot taken in {} ms, at zxid {zxid}", took.as_millis());
         Ok(true)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::ids::Zxid;
 use base::time::WallTime;
@@ -90,10 +91,15 @@ impl Standalone {
     }
 
     pub(super) fn round(&self) {
+        self.round_after(Duration::ZERO);
+    }
+
+    /// Runs a round as if the server had been up for this long.
+    pub(super) fn round_after(&self, uptime: Duration) {
         let checkpointer = self.checkpointer();
-        Worker::new(&checkpointer, &self.stop, self.policy)
-            .round(false)
-            .unwrap();
+        let mut worker = Worker::new(&checkpointer, &self.stop, self.policy);
+        worker.snapshots.daily_at -= uptime;
+        worker.round(false).unwrap();
     }
 
     /// Runs the checkpoint thread of a server that is stopping.

@@ -68,21 +68,21 @@ fn each_start_writes_one_snapshot_and_purges_nothing() {
 }
 
 #[test]
-fn snapshot_is_due_when_the_log_is_a_day_old() {
+fn daily_snapshot_is_due_by_uptime_whatever_the_timestamps_say() {
     for (hours, expected) in [(12, &[0][..]), (25, &[0, 1])] {
         let dir = tempfile::tempdir().unwrap();
         let header = proto::txn::TxnHeader {
             client_id: SessionId(1),
             cxid: 1,
             zxid: Zxid(1),
-            time: WallTime::now().as_millis() - hours * 3_600_000,
+            time: WallTime::now().as_millis() - 48 * 3_600_000,
             op: OpCode::ERROR,
         };
         let mut group = Vec::new();
         storage::group::push(&mut group, &jute::to_vec(&(header, NO_NODE)).unwrap());
         stores(dir.path()).0.append(Zxid(1), &group).unwrap();
         let server = Standalone::at(dir.path());
-        server.round();
+        server.round_after(Duration::from_secs(hours * 3600));
         assert_eq!(snapshots(&server), expected);
     }
 }

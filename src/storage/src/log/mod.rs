@@ -319,12 +319,6 @@ impl LogHandle {
             .sum()
     }
 
-    /// When the file with the transaction after `zxid` was begun, by the leader's clock.
-    pub fn began_after(&self, zxid: Zxid) -> Option<WallTime> {
-        let table = self.shared.table.lock();
-        Some(table.segments_from(zxid.next()).first()?.began_at)
-    }
-
     /// A zxid up to which the log is older than `time`. The clocks of different leaders may be skewed.
     pub fn last_before(&self, time: WallTime) -> Zxid {
         let table = self.shared.table.lock();

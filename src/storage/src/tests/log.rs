@@ -179,10 +179,6 @@ fn files_are_found_by_time() {
         [1, 2, 5, 99].map(|ms| log.last_before(WallTime::from_millis(ms)).0),
         [0, 1, 3, 5]
     );
-    assert_eq!(
-        [1, 2, 5].map(|zxid| log.began_after(Zxid(zxid)).map(WallTime::as_millis)),
-        [Some(1), Some(3), None]
-    );
 }
 
 #[test]
