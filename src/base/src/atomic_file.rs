@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Replaces the content of `path`, durably.
@@ -26,6 +27,7 @@ fn write(
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
     let beside = Path::new(&beside);
+    remove_if_linked(beside)?;
     let mut file = File::create(beside)?;
     prepare(&file)?;
     file.write_all(content)?;
@@ -35,6 +37,22 @@ fn write(
         let _ = fs::remove_file(beside);
     })?;
     sync_parent(path)
+}
+
+/// Whether a file has another hard link. Such a file must be replaced and not changed, because either name may belong to
+/// a running server, and the other to its backup.
+pub fn is_linked(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|file| file.is_file() && file.nlink() > 1)
+}
+
+/// Gives up this name of a file that [is linked](is_linked), and whose content does not matter.
+pub fn remove_if_linked(path: &Path) -> io::Result<()> {
+    if is_linked(path) {
+        fs::remove_file(path)
+    } else {
+        Ok(())
+    }
 }
 
 /// Durably removes a file. A missing file is not an error.

@@ -29,6 +29,9 @@
 //! snapshot, the server loads the state. Otherwise the server loads the snapshot as Java would, and writes the state in the
 //! background. So older files are served, with an alarm, and a state with writes that they lack goes into the quarantine.
 //!
+//! A start changes no file that has another hard link, because the directory may be a backup of a running server. Such a
+//! file is left alone or replaced.
+//!
 //! # A running server
 //!
 //! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power failure, unless syncs

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
+use base::atomic_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -29,6 +30,11 @@ impl LineFile {
         }
         if fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max) {
             fs::rename(&self.path, self.older())?;
+        } else if atomic_file::is_linked(&self.path) {
+            let copy = self.path.with_extension("tmp");
+            atomic_file::remove_if_linked(&copy)?;
+            fs::copy(&self.path, &copy)?;
+            fs::rename(copy, &self.path)?;
         }
         let mut options = OpenOptions::new();
         // Addresses and user names are sensitive.

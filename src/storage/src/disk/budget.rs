@@ -225,6 +225,7 @@ pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
 
 /// Durably allocates the blocks, because a sparse file would not reserve any space.
 fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
+    base::atomic_file::remove_if_linked(path)?;
     let file = File::create(path)?;
     let len = len.try_into().map_err(io::Error::other)?;
     posix_fallocate(&file, 0, len)?;

@@ -215,6 +215,7 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
                 source,
             });
         }
+        lock::unshare(&own);
         for dir in [own, files].into_iter().filter(|dir| dir.exists()) {
             if let Err(errno) = access(&dir, AccessFlags::W_OK) {
                 let source = errno.into();

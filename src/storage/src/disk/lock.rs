@@ -7,6 +7,8 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use base::atomic_file;
+
 use crate::StorageError;
 
 /// The exclusive lock on one directory, held until this is dropped.
@@ -44,10 +46,25 @@ impl DirectoryLock {
             return Err(failed(source));
         }
         // The PID is only a hint, so ignore errors: a full disk must not prevent startup.
-        let _ = file
-            .set_len(0)
-            .and_then(|()| writeln!(file, "{}", std::process::id()));
+        if !atomic_file::is_linked(&path) {
+            let _ = file
+                .set_len(0)
+                .and_then(|()| writeln!(file, "{}", std::process::id()));
+        }
         Ok(Self { file, directory })
+    }
+}
+
+/// Gives a directory that is not in use a `LOCK` file of its own, so that a server on a hard-linked copy does not lock the
+/// original. If that fails, as on a full disk, the shared file serves.
+pub(crate) fn unshare(dir: &Path) {
+    let path = dir.join("LOCK");
+    if atomic_file::is_linked(&path)
+        && let Ok(directory) = File::open(dir)
+        && directory.try_lock().is_ok()
+    {
+        let _ = atomic_file::replace(&path, b"");
+        let _ = directory.unlock();
     }
 }
 

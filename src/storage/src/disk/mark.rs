@@ -24,7 +24,8 @@ const MAGIC: &[u8] = b"FKzx";
 
 /// The open file of the ack mark, and its value.
 pub(crate) struct AckMark {
-    pub file: Arc<File>,
+    /// `None` while the disk has no space to replace a mark that had another link.
+    pub file: Option<Arc<File>>,
     zxid: Zxid,
 }
 
@@ -38,19 +39,24 @@ impl AckMark {
     pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);
-        if AckMark::read(dir).is_none() {
+        if atomic_file::is_linked(&path) {
+            if let Err(e) = atomic_file::replace(&path, &encode([zxid.0])) {
+                warn_or_exit("write the ack mark", &StorageError::io("writing", &path, e));
+                return atomic_file::remove(&path).map(|()| AckMark { file: None, zxid });
+            }
+        } else if AckMark::read(dir).is_none() {
             atomic_file::replace(&path, &encode([0]))?;
         }
-        let file = Arc::new(File::options().write(true).open(&path)?);
+        let file = Some(Arc::new(File::options().write(true).open(&path)?));
         let mut mark = AckMark { file, zxid };
         mark.set(zxid)?;
-        mark.file.sync_data()?;
+        mark.sync()?;
         Ok(mark)
     }
 
     /// Creates the file again if it was deleted.
     pub(crate) fn restore(&mut self, dir: &Directory) -> io::Result<()> {
-        if os::is_gone(&dir.own.join(ACK_MARK)) {
+        if self.file.is_none() || os::is_gone(&dir.own.join(ACK_MARK)) {
             *self = AckMark::create(dir, self.zxid)?;
         }
         Ok(())
@@ -59,7 +65,12 @@ impl AckMark {
     /// Overwrites the mark without a sync. A write within one sector is never torn.
     pub(crate) fn set(&mut self, zxid: Zxid) -> io::Result<()> {
         self.zxid = zxid;
-        self.file.write_all_at(&encode([zxid.0]), 0)
+        let write = |file: &File| file.write_all_at(&encode([zxid.0]), 0);
+        self.file.as_deref().map_or(Ok(()), write)
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.as_deref().map_or(Ok(()), File::sync_data)
     }
 }
 
@@ -100,8 +111,8 @@ pub(crate) fn read(path: &Path) -> Option<i64> {
 pub(crate) fn write_hint(path: &Path, zxid: Zxid) -> io::Result<()> {
     let mark = encode([zxid.0]);
     match File::options().write(true).open(path) {
-        Ok(file) => file.write_all_at(&mark, 0),
-        Err(_) => atomic_file::replace(path, &mark),
+        Ok(file) if !atomic_file::is_linked(path) => file.write_all_at(&mark, 0),
+        _ => atomic_file::replace(path, &mark),
     }
 }
 

@@ -219,12 +219,12 @@ impl Log {
             shared.last.store(last, Ordering::Release);
             // The mark is lowered first, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
-            writer.mark.file.sync_data()?;
+            writer.mark.sync()?;
             // The newest file goes first, so that a crash leaves a prefix of the log.
             for path in paths[1..].iter().rev() {
                 atomic_file::remove(path)?;
             }
-            cut(&paths[0], removed.offset)?;
+            cut(&writer.layout.log, &paths[0], removed.offset)?;
             self.handle.open_newest()
         })
     }
@@ -407,7 +407,7 @@ impl LogHandle {
             is_running = stopped.recv_timeout(MARK_AGE_MAX) == Err(RecvTimeoutError::Timeout);
             let last = self.last_zxid();
             if synced.replace(last) != Some(last)
-                && let Ok(file) = self.write(DOING, |writer| Ok(Arc::clone(&writer.mark.file)))
+                && let Ok(Some(file)) = self.write(DOING, |writer| Ok(writer.mark.file.clone()))
                 && let Err(e) = file.sync_data()
                 && let Err(e) = self.write::<()>(DOING, |_| Err(e))
             {

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::{Epoch, Zxid};
@@ -16,7 +16,8 @@ use base::locks::Mutex;
 use base::{atomic_file, hooks};
 
 use super::table::{Segment, SegmentTable};
-use crate::disk::layout::Layout;
+use crate::disk::budget::DiskBudget;
+use crate::disk::layout::{Directory, Layout};
 use crate::disk::mark::AckMark;
 use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
@@ -143,17 +144,8 @@ impl LogAppender {
     }
 
     /// Writes a deleted file again from its descriptor, up to the offset `end`.
-    pub(super) fn rewrite(
-        &mut self,
-        mut deleted: &File,
-        end: u64,
-        path: &Path,
-    ) -> io::Result<File> {
-        let (staged, mut file) = self.layout.log.create_staged(NEXT_FILE)?;
-        deleted.rewind()?;
-        io::copy(&mut deleted.take(end), &mut file)
-            .inspect_err(|_| drop(fs::remove_file(&staged)))?;
-        cut(&staged, end)?;
+    pub(super) fn rewrite(&mut self, deleted: &File, end: u64, path: &Path) -> io::Result<File> {
+        let (staged, file) = stage_copy(&self.layout.log, deleted, end)?;
         if path.exists() {
             tracing::error!(
                 "{} was replaced, and goes into the quarantine: stop the server before you restore files",
@@ -171,11 +163,33 @@ impl LogAppender {
 }
 
 /// Durably replaces everything from the offset `end` on with padding. Removes a file that has no entry left.
-pub(crate) fn cut(path: &Path, end: u64) -> io::Result<()> {
+/// A file with another link is replaced by a copy, because another server may be appending to that file.
+pub(crate) fn cut(dir: &Directory, path: &Path, end: u64) -> io::Result<()> {
     if end <= HEADER_BYTES {
         return atomic_file::remove(path);
     }
-    let file = File::options().write(true).open(path)?;
+    if !atomic_file::is_linked(path) {
+        return pad(&File::options().write(true).open(path)?, end);
+    }
+    DiskBudget::of_files(dir).free_space_for_start(end);
+    let (staged, _) = stage_copy(dir, &File::open(path)?, end)?;
+    LogAppender::publish(&staged, path)
+}
+
+/// Durably copies a file of the log up to the offset `end`, under a name that no server reads.
+fn stage_copy(dir: &Directory, mut source: &File, end: u64) -> io::Result<(PathBuf, File)> {
+    let (staged, mut file) = dir.create_staged(NEXT_FILE)?;
+    // Not every file system has permissions.
+    let _ = file.set_permissions(source.metadata()?.permissions());
+    source.rewind()?;
+    io::copy(&mut source.take(end), &mut file)
+        .and_then(|_| pad(&file, end))
+        .inspect_err(|_| drop(fs::remove_file(&staged)))?;
+    Ok((staged, file))
+}
+
+/// Durably ends a file with padding at the offset `end`.
+fn pad(file: &File, end: u64) -> io::Result<()> {
     file.set_len(end)?;
     file.set_len(end + ENTRY_HEAD_BYTES as u64)?;
     file.sync_all()

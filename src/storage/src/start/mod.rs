@@ -12,8 +12,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::hooks;
 use base::ids::Zxid;
+use base::{atomic_file, hooks};
 use datatree::tree::Tree;
 use proto::additions::identity::{Identity, MemberRecord};
 use view::View;
@@ -148,7 +148,13 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
         dir.sync_names()?;
     }
     for end in &view.ends {
-        if matches!(end.tail, Tail::Cut | Tail::Zeros) && end.offset > HEADER_BYTES {
+        let may_stay = match end.tail {
+            Tail::Cut | Tail::Zeros => true,
+            // Both servers skip such a tail. A cut would need space for a copy, and a full disk is the usual cause.
+            Tail::Interrupted => !end.may_be_damage && atomic_file::is_linked(&end.path),
+            Tail::Torn | Tail::Corrupt => false,
+        };
+        if may_stay && end.offset > HEADER_BYTES {
             File::open(&end.path)?.sync_all()?;
         } else {
             tracing::warn!(
@@ -164,7 +170,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
                     .free_space_for_start(end.path.metadata()?.len());
                 quarantine::copy_file(&view.config.data_log_dir, &end.path)?;
             }
-            log::cut(&end.path, end.offset)?;
+            log::cut(&layout.log, &end.path, end.offset)?;
         }
     }
     Ok(())

@@ -312,6 +312,7 @@ impl StateStore {
         os::remove(&self.tables_dir)
             .and_then(|()| os::create_dir(&self.tables_dir))
             .and_then(|()| os::create_dir(&self.dir))
+            .and_then(|()| atomic_file::remove_if_linked(&self.dir.join("LOCK")))
             .map_err(|e| StorageError::io("creating", &self.dir, e))?;
         manifest::check(&self.dir)?;
         let mut options = self.options.clone();

@@ -236,3 +236,30 @@ fn version_2_may_be_on_a_disk_of_its_own() {
         assert_eq!(server.quarantined("reset"), [1, 2]);
     });
 }
+
+#[test]
+#[ignore = "needs a mount namespace"]
+fn start_beside_a_linked_backup_needs_no_space() {
+    on_small_disk(&[LogDir::Same], |server, disk| {
+        let mut storage = server.open();
+        storage.append([1]);
+        storage.checkpoint(1);
+        let backup = disk.dir.path().join("backup");
+        links::link_dir(disk.dir.path(), &backup);
+        disk.leave(MIB);
+        fill(&mut storage);
+        let last = storage.log.last_zxid();
+        drop(storage);
+        let contents = || Vec::from_iter(walk(&backup).iter().flat_map(fs::read));
+        let before = contents();
+
+        let mut storage = server.open();
+        assert_eq!(storage.log.last_zxid(), last);
+        disk.leave_all();
+        storage.append([E1 + 1]);
+        storage.files.restore().unwrap();
+        let mark = disk::mark::AckMark::read(&Layout::of(&server.config).log);
+        assert_eq!(mark, Some(Zxid(E1 + 1)));
+        assert!(contents() == before);
+    });
+}

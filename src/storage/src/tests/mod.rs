@@ -8,6 +8,7 @@ mod directories;
 mod files;
 mod full_disk;
 mod install;
+mod links;
 mod log;
 mod repair;
 mod rollback;
