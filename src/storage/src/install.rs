@@ -41,10 +41,9 @@ impl Files {
         })
     }
 
-    /// Forgets that the log ran out of space. Call before a leader's snapshot is staged. If the snapshot does not fit,
-    /// the next start tries the log instead.
-    pub fn clear_out_of_space(&self) {
-        self.0.log.budget().clear_out_of_space();
+    /// Lets the next start catch up from the log, if that leaves the reserve alone. Call if a leader's snapshot does not fit.
+    pub fn fall_back_to_log(&self) {
+        self.0.log.budget().fall_back_to_log();
     }
 }
 
@@ -101,6 +100,7 @@ impl Install {
             let mut obsolete = old.iter().filter(|(_, path)| *path != new);
             obsolete.try_for_each(|(_, path)| remove(path))
         })?;
+        files.0.log.budget().clear_out_of_space();
         *newest = Some(zxid);
         *files.0.damage.lock() = None;
         os::remove(&layout::interim_dir(config)).map_err(failed)

@@ -153,8 +153,9 @@ impl Synchroniser {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        files.clear_out_of_space();
-        let install = files.stage(&snapshot.tree)?;
+        let install = files
+            .stage(&snapshot.tree)
+            .inspect_err(|_| files.fall_back_to_log())?;
         let diverged = self.record_divergence(verdict())?;
         self.keep_replaced_data(&install, diverged)?;
         let damage = files.damage();

@@ -117,8 +117,20 @@ impl DiskBudget {
         was
     }
 
-    /// Clears the out-of-space marker. Call when a snapshot or the log starts to use the ballast's space, which merely
-    /// opening the stores does not. If the snapshot does not fit, the next startup tries catching up from the log.
+    /// Clears the out-of-space marker if the log can grow again beside a new ballast. Otherwise the ballast's space stays
+    /// free for a snapshot, which fits once the tree has shrunk.
+    pub(crate) fn fall_back_to_log(&self) {
+        if self.covers_own() && self.own.join(OUTGROWN).exists() {
+            if !self.has_space_for(self.ballast_bytes() + self.kept()) {
+                return;
+            }
+            self.create_ballast();
+        }
+        self.clear_out_of_space();
+    }
+
+    /// Clears the out-of-space marker. Call when a snapshot or the log has used the ballast's space, which merely opening
+    /// the stores does not.
     pub(crate) fn clear_out_of_space(&self) {
         let _ = fs::remove_file(self.own.join(OUTGROWN));
     }
@@ -142,9 +154,8 @@ impl DiskBudget {
 
     /// Creates the ballast file if it is missing and the disk has space.
     pub(crate) fn ensure_ballast(&self, snapshot_bytes: u64) {
-        let path = self.ballast();
-        let len = BALLAST_UNITS * self.unit_bytes();
-        let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
+        let len = self.ballast_bytes();
+        let is_there = fs::metadata(self.ballast()).is_ok_and(|file| file.len() >= len);
         if is_there
             || !self.covers_own()
             || is_enabled(InjectedBug::NoBallast)
@@ -152,7 +163,12 @@ impl DiskBudget {
         {
             return;
         }
-        if let Err(e) = make_ballast(&path, len) {
+        self.create_ballast();
+    }
+
+    fn create_ballast(&self) {
+        let path = self.ballast();
+        if let Err(e) = make_ballast(&path, self.ballast_bytes()) {
             warn_or_exit(
                 "create the ballast file",
                 &StorageError::io("writing", &path, e),
@@ -184,6 +200,10 @@ impl DiskBudget {
 
     fn kept(&self) -> u64 {
         KEPT_UNITS * self.unit_bytes()
+    }
+
+    fn ballast_bytes(&self) -> u64 {
+        BALLAST_UNITS * self.unit_bytes()
     }
 
     fn ballast(&self) -> PathBuf {

@@ -66,7 +66,7 @@ fn out_of_space_marker_persists_until_append_or_install() {
     let server = Server::new();
     let ways_on: [fn(&mut Storage); 2] = [
         |storage| storage.append([1]),
-        |storage| storage.files.clear_out_of_space(),
+        |storage| storage.install([9]),
     ];
     for go_on in ways_on {
         server
@@ -261,5 +261,28 @@ fn start_beside_a_linked_backup_needs_no_space() {
         let mark = disk::mark::AckMark::read(&Layout::of(&server.config).log);
         assert_eq!(mark, Some(Zxid(E1 + 1)));
         assert!(contents() == before);
+    });
+}
+
+#[test]
+#[ignore = "needs a mount namespace"]
+fn member_falls_back_to_the_log_only_beside_a_new_ballast() {
+    on_small_disk(&[LogDir::Same], |server, disk| {
+        server.open().files.ensure_ballast();
+        disk.leave(MIB / 2);
+        server
+            .open()
+            .log
+            .handle()
+            .check_space(usize::MAX / 4)
+            .unwrap_err();
+        server.open().files.fall_back_to_log();
+        assert!(server.open().opened.ran_out_of_space);
+
+        disk.leave_all();
+        disk.leave(7 * MIB);
+        server.open().files.fall_back_to_log();
+        assert!(!server.open().opened.ran_out_of_space);
+        assert!(server.own("log/ballast").exists());
     });
 }
