@@ -1,12 +1,13 @@
-//! Snapshot install: replaces all files with one snapshot, from a leader or from a backup.
+//! Snapshot install: continues the history from one snapshot, from a leader or from a backup.
 //!
 //! Either server must be able to start after a crash between any two steps:
 //!
-//! - A snapshot that is newer than all files takes effect with its rename. The old files are removed afterwards.
+//! - A snapshot that is newer than all files takes effect with its rename. The old files are removed afterwards, or
+//!   stay until a purge, so that an operator can still undo a mistake ([`Install::keep_history`]).
 //! - Otherwise the old files are removed first, from the newest on, so a crash leaves a prefix of the old history. Only a
 //!   member takes this way, after it has recorded that it may have lost data.
 //!
-//! No old log remains, so none can be sent as a continuation of the snapshot (ZOOKEEPER-2846). A later checkpoint writes
+//! The log starts anew, so no old file is sent as if it led to the snapshot (ZOOKEEPER-2846). A later checkpoint writes
 //! the state. Corresponds to how Java's `Learner` and `ZKDatabase` handle a snapshot from the leader.
 
 use std::path::Path;
@@ -27,6 +28,7 @@ pub struct Install {
     files: Files,
     zxid: Zxid,
     staged: StagedSnapshot,
+    keeps_history: bool,
 }
 
 impl Files {
@@ -38,6 +40,7 @@ impl Files {
             files: self.clone(),
             zxid: tree.applied_zxid(),
             staged,
+            keeps_history: false,
         })
     }
 
@@ -48,6 +51,16 @@ impl Files {
 }
 
 impl Install {
+    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the disks have spare space. A
+    /// later start must see the gap, so the snapshot must be marked as fuzzy, or be of a later epoch than the log.
+    pub fn keep_history(&mut self) {
+        let files = &self.files;
+        self.keeps_history = files.damage().is_none()
+            && files.is_complete()
+            && files.spare_bytes() > files.tree_bytes()
+            && files.0.log.left().spare_bytes() > 0;
+    }
+
     /// Keeps the old files in the quarantine. `why` follows the word "because".
     pub fn keep_old(&self, reason: Reason, why: &str) -> Result<(), StorageError> {
         quarantine::keep(&self.files.0.config, reason, why).map(drop)
@@ -75,6 +88,7 @@ impl Install {
             files,
             zxid,
             staged,
+            keeps_history,
         } = self;
         let SharedFiles { config, layout, .. } = &*files.0;
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
@@ -82,14 +96,17 @@ impl Install {
         state.abandon_checkpoint();
         state.discard()?;
         let mut newest = files.0.snapshot.lock();
-        let old = [
-            java::all_snapshots(&config.data_dir)?,
-            java::logs(&config.data_log_dir)?,
-        ]
-        .concat();
+        let snapshots = java::all_snapshots(&config.data_dir)?;
+        let mut old = [snapshots.clone(), java::logs(&config.data_log_dir)?].concat();
         let acknowledged = AckMark::read(&layout.log);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
         let reached = known.fold(log.last_zxid(), Zxid::max);
+        if keeps_history && zxid >= reached {
+            files.0.log.end_file()?;
+            // Only a compressed snapshot of the same zxid would be in the way.
+            old = snapshots;
+            old.retain(|(begun, _)| *begun == zxid);
+        }
         log.restart_after(zxid, layout, || {
             if zxid < reached {
                 AckMark::create(&layout.log, Zxid::ZERO).map_err(failed)?;

@@ -8,7 +8,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `start` | judges the files, loads the tree and opens the stores: begin at [`open`] |
-//! | `install` | replaces all files with one snapshot |
+//! | `install` | continues from a leader's snapshot or a backup |
 //! | `state` | the tree in RocksDB |
 //! | `files` | a running server's snapshots, purges and lost files; builds a tree from `version-2` |
 //! | `log` | appends, truncates and reads the log |

@@ -233,6 +233,7 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     let mut found = None;
     let mut previous = None;
     let mut is_before_log = true;
+    let snapshots = java::snapshots(&config.data_dir)?;
     let base = read_logs(&config.data_log_dir, |entry| {
         match entry {
             Logged::Txn(txn) => {
@@ -250,9 +251,14 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
         Ok(())
     })?;
     let is_earlier = |file: Metadata| file.mtime() <= time.as_secs();
-    let mut snapshots = java::snapshots(&config.data_dir)?.into_iter();
+    // A snapshot from the leader may have left a gap after the last transaction.
+    if found == previous && snapshots.last().map(|(zxid, _)| *zxid) > previous {
+        found = None;
+    }
     if is_before_log
-        && snapshots.any(|(zxid, path)| zxid == base && path.metadata().is_ok_and(is_earlier))
+        && snapshots
+            .iter()
+            .any(|(zxid, path)| *zxid == base && path.metadata().is_ok_and(is_earlier))
     {
         return Ok(base);
     }

@@ -153,11 +153,11 @@ impl Synchroniser {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        let install = files
+        let mut install = files
             .stage(&snapshot.tree)
             .inspect_err(|_| files.fall_back_to_log())?;
         let diverged = self.record_divergence(verdict())?;
-        self.keep_replaced_data(&install, diverged)?;
+        self.keep_replaced_data(&mut install, diverged)?;
         let damage = files.damage();
         let is_newer = zxid > log.last_zxid();
         replace::install(

@@ -1,7 +1,7 @@
 //! Counts a member's self-repairs, raises their alarm, and decides whether the data that a snapshot replaces goes into
 //! the quarantine.
 //!
-//! A snapshot usually replaces a prefix of the leader's history, which is worthless. To recognise the exceptions, a
+//! A snapshot usually replaces a prefix of the leader's history, which stays until a purge. To recognise the exceptions, a
 //! Ferrokeeper leader puts the last zxid of each epoch in its log into the SNAP packet, whose data Java ignores.
 
 use std::sync::atomic::Ordering;
@@ -62,10 +62,10 @@ impl Synchroniser {
         }
     }
 
-    /// Decides whether the files that the leader's snapshot replaces go into the quarantine.
+    /// Decides whether the files that the leader's snapshot replaces stay as history, or go into the quarantine.
     pub(super) fn keep_replaced_data(
         &self,
-        install: &Install,
+        install: &mut Install,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
@@ -76,6 +76,12 @@ impl Synchroniser {
         let has = self.leader_history.lock().has(committed);
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
+        }
+        // Restored files may have other transactions under the same zxids.
+        let is_restored =
+            epochs.read(|epochs| epochs.is_restored() || epochs.record().has_lost_data);
+        if has != Some(false) && !is_restored {
+            install.keep_history();
         }
         let lacks = match has {
             Some(true) => return Ok(()),

@@ -239,6 +239,11 @@ impl Epochs {
         self.is_fuzzy || self.exact_from > Some(marker)
     }
 
+    /// Whether a snapshot with this zxid may have come from a leader.
+    pub(crate) fn may_be_from_leader(&self, snapshot: Zxid) -> bool {
+        self.is_fuzzy || self.exact_from >= Some(snapshot)
+    }
+
     /// Durably sets [`Epochs::is_fuzzy`].
     pub fn set_fuzzy(&mut self, is_fuzzy: bool) -> Result<(), StorageError> {
         self.set_flag(FUZZY, is_fuzzy)?;

@@ -47,12 +47,23 @@ fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
 
 /// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be running.
 pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
-    let is_fuzzy = crate::Epochs::salvage(&config.data_dir)?.is_fuzzy_at(zxid);
-    let why = match from_files(config, zxid, |tree| tree.exact_from() <= zxid)? {
-        Some(_) if is_fuzzy => "the snapshot from the leader shows later changes".to_owned(),
-        Some(tree) if tree.applied_zxid() == zxid => return Ok(tree),
-        Some(tree) => format!("the last transaction before it is {}", tree.applied_zxid()),
-        None => match java::snapshots(&config.data_dir)?.first() {
+    let epochs = crate::Epochs::salvage(&config.data_dir)?;
+    let snapshots = java::snapshots(&config.data_dir)?;
+    // The marks describe the last snapshot from a leader, and not the history before that snapshot.
+    let is_earlier = snapshots
+        .iter()
+        .any(|(begun, _)| zxid < *begun && epochs.may_be_from_leader(*begun));
+    let is_fuzzy = epochs.is_fuzzy_at(zxid) && !is_earlier;
+    let why = match from_files(config, zxid, |tree| tree.exact_from() <= zxid) {
+        // A snapshot from the leader leaves a gap, which needs no recovery.
+        Err(StorageError::Damaged { place, why, .. }) if is_earlier => {
+            format!("{why} ({})", place.display())
+        }
+        Err(error) => return Err(error),
+        Ok(Some(_)) if is_fuzzy => "the snapshot from the leader shows later changes".to_owned(),
+        Ok(Some(tree)) if tree.applied_zxid() == zxid => return Ok(tree),
+        Ok(Some(tree)) => format!("the last transaction before it is {}", tree.applied_zxid()),
+        Ok(None) => match snapshots.first() {
             Some((oldest, _)) => format!("the oldest snapshot was begun at zxid {oldest}"),
             None => "there is no snapshot".to_owned(),
         },

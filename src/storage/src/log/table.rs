@@ -120,7 +120,12 @@ impl SegmentTable {
 
     /// Adds the files before those that were scanned, as far as their links reach. Only their first entries are read.
     /// Java's files are left out, because a snapshot from a leader leaves a gap in them (ZOOKEEPER-2846).
-    pub(crate) fn add_earlier_files(&mut self, config: &StorageConfig) -> Result<(), JavaError> {
+    /// Our files end at a link that `may_be_installed`: one that names such a snapshot, and not the previous file's end.
+    pub(crate) fn add_earlier_files(
+        &mut self,
+        config: &StorageConfig,
+        may_be_installed: impl Fn(Zxid) -> bool,
+    ) -> Result<(), JavaError> {
         let Some(scanned) = self.segments.first_mut() else {
             return Ok(());
         };
@@ -133,6 +138,9 @@ impl SegmentTable {
         self.base = link;
         let logs = java::logs(&config.data_log_dir)?;
         for (_, path) in logs.iter().rev().filter(|(first, _)| *first < whole.first) {
+            if may_be_installed(self.base) {
+                break;
+            }
             let Some((link, segment)) = unscanned(path, self.base, config) else {
                 break;
             };

@@ -122,7 +122,8 @@ impl View {
     pub(crate) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
         let layout = Layout::of(config);
         // Read before the log, because a running server writes these after the log.
-        let snapshot = java::snapshots(&config.data_dir)?.pop();
+        let snapshots = java::snapshots(&config.data_dir)?;
+        let snapshot = snapshots.last().cloned();
         let state = StateView::open(config).ok();
         let epochs = Epochs::open(&config.data_dir)?;
         let acknowledged = AckMark::read(&layout.log);
@@ -144,7 +145,9 @@ impl View {
         };
         let mut table = SegmentTable::after(origin.zxid());
         table.scan(&mut files)?;
-        table.add_earlier_files(config)?;
+        table.add_earlier_files(config, |link| {
+            epochs.may_be_from_leader(link) && snapshots.iter().any(|(zxid, _)| *zxid == link)
+        })?;
         let mut view = View {
             ends: check_ends(files, table.last(), acknowledged)?,
             log: LogHandle::new(table, config),

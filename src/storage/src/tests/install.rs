@@ -111,3 +111,46 @@ fn epoch_of_the_history_is_announced_to_java_until_it_is_current() {
     storage.join_epoch(3);
     assert_eq!(announced(), None);
 }
+
+/// Installs a leader's snapshot as a member with an ordinary history does.
+fn install_beside_history(storage: &mut Storage, zxid: i64) {
+    storage.epochs.set_fuzzy(true).unwrap();
+    let mut install = storage.files.stage(&tree_of([zxid])).unwrap();
+    install.keep_history();
+    install.switch(&mut storage.log, &storage.state).unwrap();
+    storage.epochs.set_exact_from(Zxid(zxid)).unwrap();
+}
+
+#[test]
+fn kept_history_is_readable_but_never_offered_to_a_learner() {
+    for zxid in [4, 9, E3 + 1] {
+        let server = Server::with_logs(&[&[1, 2], &[3, 4]]);
+        install_beside_history(&mut server.open(), zxid);
+        assert_eq!(server.history(), [zxid]);
+        server.open().append([zxid + 1]);
+        assert_eq!(server.history(), [zxid, zxid + 1]);
+        let storage = server.open();
+        assert_eq!(storage.log.handle().runs().base, Zxid(zxid));
+        assert_eq!(history(&storage.tree_at(3)), [1, 2, 3]);
+        let missed = tree_at(&server.config, Zxid(7));
+        assert!(matches!(missed, Err(StorageError::NotRetained { .. })));
+    }
+}
+
+#[test]
+fn history_that_would_continue_the_snapshot_is_not_kept() {
+    let server = Server::with_logs(&[&[1, 2], &[3, 4]]);
+    install_beside_history(&mut server.open(), 3);
+    assert_eq!(server.listing(), "snapshot.3");
+}
+
+#[test]
+fn kept_history_never_stands_in_for_a_damaged_snapshot() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    install_beside_history(&mut server.open(), E1 + 9);
+    server.open().append([E2 + 1]);
+    flip(&server.file("snapshot.100000009"), 100);
+    server.assert_damaged("transactions are missing");
+    delete(&server.file("snapshot.100000009"));
+    server.assert_damaged("transactions are missing");
+}
