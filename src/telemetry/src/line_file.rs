@@ -28,13 +28,10 @@ impl LineFile {
             lines.push(b'\n');
             serde_json::to_writer(&mut lines, record)?;
         }
-        if fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max) {
+        let is_full = fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max);
+        // A copy of a linked file could take the space that the transaction log needs.
+        if is_full || atomic_file::is_linked(&self.path) {
             fs::rename(&self.path, self.older())?;
-        } else if atomic_file::is_linked(&self.path) {
-            let copy = self.path.with_extension("tmp");
-            atomic_file::remove_if_linked(&copy)?;
-            fs::copy(&self.path, &copy)?;
-            fs::rename(copy, &self.path)?;
         }
         let mut options = OpenOptions::new();
         // Addresses and user names are sensitive.

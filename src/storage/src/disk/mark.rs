@@ -24,7 +24,7 @@ const MAGIC: &[u8] = b"FKzx";
 
 /// The open file of the ack mark, and its value.
 pub(crate) struct AckMark {
-    /// `None` while the disk has no space to replace a mark that had another link.
+    /// `None` while the file cannot be created, as on a full disk.
     pub file: Option<Arc<File>>,
     zxid: Zxid,
 }
@@ -39,13 +39,13 @@ impl AckMark {
     pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);
-        if atomic_file::is_linked(&path) {
-            if let Err(e) = atomic_file::replace(&path, &encode([zxid.0])) {
+        let is_linked = atomic_file::is_linked(&path);
+        if is_linked || AckMark::read(dir).is_none() {
+            let first = if is_linked { zxid } else { Zxid::ZERO };
+            if let Err(e) = atomic_file::replace(&path, &encode([first.0])) {
                 warn_or_exit("write the ack mark", &StorageError::io("writing", &path, e));
                 return atomic_file::remove(&path).map(|()| AckMark { file: None, zxid });
             }
-        } else if AckMark::read(dir).is_none() {
-            atomic_file::replace(&path, &encode([0]))?;
         }
         let file = Some(Arc::new(File::options().write(true).open(&path)?));
         let mut mark = AckMark { file, zxid };

@@ -253,6 +253,8 @@ fn start_beside_a_linked_backup_needs_no_space() {
         let contents = || Vec::from_iter(walk(&backup).iter().flat_map(fs::read));
         let before = contents();
 
+        // The first start gives up the linked ack mark, and the second finds none.
+        drop(server.open());
         let mut storage = server.open();
         assert_eq!(storage.log.last_zxid(), last);
         disk.leave_all();
