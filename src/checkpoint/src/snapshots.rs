@@ -52,8 +52,8 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
-    /// When the daily snapshot is due: a day after the first write that no snapshot covers. Each such snapshot purges, so
-    /// neither the wall clock nor the leader's timestamps have a say.
+    /// When the daily snapshot is due: a day after the first write that no snapshot covers. Uses the monotonic clock,
+    /// because each such snapshot purges, and a wrong wall clock would erase the history.
     pub(super) daily_at: Instant,
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
