@@ -2,7 +2,7 @@
 //! when the tree, the watches or the whole process approach their limit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::hooks;
 use base::locks::Mutex;
@@ -21,6 +21,8 @@ pub struct MemoryMonitor {
     outstanding: Mutex<Reservation>,
     /// The number of refused writes when the tree last had space.
     old_refusals: AtomicU64,
+    /// The alarm is raised for the whole process, and so must not lower the thresholds of the tree and the watches.
+    is_process_low: AtomicBool,
 }
 
 impl MemoryMonitor {
@@ -30,6 +32,7 @@ impl MemoryMonitor {
             pipeline: pipeline.clone(),
             outstanding: Mutex::new(budget.outstanding.reserve(0)),
             old_refusals: AtomicU64::new(0),
+            is_process_low: AtomicBool::new(false),
         }
     }
 
@@ -53,7 +56,8 @@ impl MemoryMonitor {
         let limit = &context.rules.tree_limit;
         let bytes = context.tree.read().content_bytes();
         let bytes_max = limit.content_bytes_max();
-        let was_low = alarms.is_raised(AlarmKind::MemoryLow);
+        let was_process_low = self.is_process_low.load(Ordering::Relaxed);
+        let was_low = alarms.is_raised(AlarmKind::MemoryLow) && !was_process_low;
         let warning = is_low(bytes / (bytes_max / 10).max(1), WARNING_TENTHS, was_low).then(|| {
             format!(
                 "the memory is filling up: the tree takes {} MiB, and {} has memory for {} MiB; delete znodes, or give \
@@ -64,8 +68,11 @@ impl MemoryMonitor {
             )
         });
         let warning = warning.or_else(|| watch_warning(&context.settings.memory.watches, was_low));
-        let warning = warning.or_else(|| process_warning(&context.settings.memory, was_low));
-        alarms.set(AlarmKind::MemoryLow, warning);
+        let of_process = process_warning(&context.settings.memory, was_process_low)
+            .filter(|_| warning.is_none());
+        self.is_process_low
+            .store(of_process.is_some(), Ordering::Relaxed);
+        alarms.set(AlarmKind::MemoryLow, warning.or(of_process));
     }
 
     /// Explains the refusals from the first refused write until the tree has shrunk.
