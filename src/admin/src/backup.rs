@@ -53,6 +53,10 @@ impl Backup {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();
         if streaming {
+            if !self.state.is_supported() {
+                let why = "RocksDB cannot run on the file system of dataDir: back up from the server's files";
+                return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+            }
             self.checkpoints.request_checkpoint();
             let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted;
             wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;

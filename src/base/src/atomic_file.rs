@@ -7,6 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use nix::libc::{EINVAL, ENOLCK, ENOSYS, EOPNOTSUPP};
+
 /// Replaces the content of `path`, durably.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write(path, content, |_| Ok(()))
@@ -50,10 +52,26 @@ pub fn remove(path: &Path) -> io::Result<()> {
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         // A bare name is in the current directory.
-        Some(parent) if parent.as_os_str().is_empty() => File::open(".")?.sync_all(),
-        Some(parent) => File::open(parent)?.sync_all(),
+        Some(parent) if parent.as_os_str().is_empty() => sync_directory(Path::new(".")),
+        Some(parent) => sync_directory(parent),
         None => Ok(()),
     }
+}
+
+/// Makes the entries of a directory durable, if the file system can. Java never syncs a directory.
+pub fn sync_directory(dir: &Path) -> io::Result<()> {
+    match File::open(dir)?.sync_all() {
+        Err(error) if is_unsupported(&error) => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Whether a link, a lock or the fsync of a directory has failed because the file system has no such operation.
+pub fn is_unsupported(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(EINVAL | ENOLCK | ENOSYS | EOPNOTSUPP)
+    )
 }
 
 /// Size limit for reads, since the file may have been replaced with arbitrary content.

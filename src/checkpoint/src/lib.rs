@@ -432,6 +432,10 @@ impl<'a> Worker<'a> {
     pub(crate) fn round(&mut self, is_last: bool) -> Result<(), StorageError> {
         let checkpointer = self.checkpointer;
         let Checkpointer { state, log, .. } = checkpointer;
+        if !state.is_supported() {
+            // The start may have read a state that was copied from another file system.
+            state.close();
+        }
         if state.files().damage().is_some() || checkpointer.context.tree.read().is_placeholder() {
             return Ok(());
         }

@@ -100,7 +100,7 @@ impl Directory {
 
     /// Makes the directories and their entries durable. A killed server, or a script, may have created them without a sync.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
-        let sync = |dir: &Path| File::open(dir)?.sync_all();
+        let sync = atomic_file::sync_directory;
         sync(&self.files)?;
         self.own.ancestors().take(2).try_for_each(sync)?;
         // dataDir and its parent need not be readable, or on a file system that can sync.

@@ -2,10 +2,14 @@
 //!
 //! Uses an advisory lock (flock) on a `LOCK` file that also records the holder's PID. The lock is released when the
 //! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
+//!
+//! On a file system without locks, the lock counts as taken while the recorded process has the file open.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::Path;
+
+use base::atomic_file::is_unsupported;
 
 use crate::StorageError;
 
@@ -29,19 +33,22 @@ impl DirectoryLock {
             .open(&path)
             .map_err(failed)?;
         let directory = File::open(dir).map_err(failed)?;
-        let locked = file.try_lock();
-        let is_taken = |lock: &_| matches!(lock, Err(TryLockError::WouldBlock));
+        let is_taken = match file.try_lock() {
+            Ok(()) => false,
+            Err(TryLockError::WouldBlock) => true,
+            Err(TryLockError::Error(e)) if is_unsupported(&e) => {
+                holder(dir).is_some_and(|pid| is_open_in_other_process(&path, pid))
+            }
+            Err(TryLockError::Error(e)) => return Err(failed(e)),
+        };
         // Some network file systems cannot lock directories: only `WouldBlock` is an error.
-        if is_taken(&locked) || is_taken(&directory.try_lock()) {
+        if is_taken || matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) {
             let holder = match holder(dir) {
                 Some(pid) => format!("pid {pid}"),
                 None => "pid unknown".to_owned(),
             };
             let dir = dir.to_path_buf();
             return Err(StorageError::InUse { dir, holder });
-        }
-        if let Err(TryLockError::Error(source)) = locked {
-            return Err(failed(source));
         }
         // The PID is only a hint, so ignore errors: a full disk must not prevent startup.
         let _ = file
@@ -55,6 +62,20 @@ impl DirectoryLock {
 pub(crate) fn holder(dir: &Path) -> Option<i32> {
     let file = File::open(dir.join("LOCK")).ok()?;
     io::read_to_string(file.take(64)).ok()?.trim().parse().ok()
+}
+
+fn is_open_in_other_process(path: &Path, pid: i32) -> bool {
+    // In a restarted container, the old PID may belong to one of our own threads.
+    if !Path::new(&format!("/proc/self/task/{pid}")).exists()
+        && let Ok(path) = path.canonicalize()
+        && let Ok(descriptors) = fs::read_dir(format!("/proc/{pid}/fd"))
+    {
+        let mut open = descriptors
+            .flatten()
+            .flat_map(|fd| fs::read_link(fd.path()));
+        return open.any(|file| file == path);
+    }
+    false
 }
 
 impl Drop for DirectoryLock {

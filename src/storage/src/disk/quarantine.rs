@@ -166,7 +166,7 @@ fn link_all(files: &[PathBuf], dir: &Path) -> io::Result<()> {
             Err(_) => copy_sparse(file, &target)?,
         }
     }
-    File::open(dir)?.sync_all()
+    atomic_file::sync_directory(dir)
 }
 
 /// Copies and syncs a file. Runs of zeros take no space, because Java pads each log with a hole of up to 64 MiB.

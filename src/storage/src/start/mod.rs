@@ -114,7 +114,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
     let mut storage = Storage {
         log: Log::open(view.log, &layout, Arc::clone(&locks))?,
-        state: StateStore::new(&files, is_stored.then_some(marker)),
+        state: StateStore::new(&files, is_stored.then_some(marker))?,
         epochs: view.epochs,
         files,
         opened,

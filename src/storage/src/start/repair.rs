@@ -64,7 +64,7 @@ pub fn open_interim(
     *files.0.damage.lock() = Some(damage);
     let storage = Storage {
         log,
-        state: StateStore::new(&files, None),
+        state: StateStore::new(&files, None)?,
         epochs,
         files,
         opened: Opened::default(),

@@ -31,6 +31,7 @@ pub use db::DbMetrics;
 use load::TreeBuilder;
 use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties};
 
+use crate::disk::file_system::FileSystem;
 use crate::disk::layout::Directory;
 use crate::disk::mark;
 use crate::error::unless_damaged;
@@ -114,6 +115,7 @@ pub struct StateStore {
     /// Where tables are written before ingestion.
     tables_dir: PathBuf,
     files: Files,
+    file_system: FileSystem,
 }
 
 #[derive(Default)]
@@ -125,16 +127,17 @@ struct Database {
 }
 
 impl StateStore {
-    pub(super) fn new(files: &Files, marker: Option<Zxid>) -> StateStore {
+    pub(super) fn new(files: &Files, marker: Option<Zxid>) -> Result<StateStore, StorageError> {
         let data = &files.0.layout.data;
-        StateStore {
+        Ok(StateStore {
             store: Rank::Store.rw_lock(Database::default()),
             marker: Mutex::new(marker),
             options: db::options(),
             dir: data.db(),
             tables_dir: data.own.join("tables"),
             files: files.clone(),
-        }
+            file_system: FileSystem::probe(&files.0.layout)?,
+        })
     }
 
     pub fn files(&self) -> &Files {
@@ -169,8 +172,17 @@ impl StateStore {
         self.property(&properties::num_files_at_level(0)) > WAITING_TABLES_MAX
     }
 
-    /// Whether the disk has spare space for a compaction, and for the state itself if that is empty.
+    /// Whether RocksDB can write to this file system.
+    pub fn is_supported(&self) -> bool {
+        self.file_system.can_run_rocksdb()
+    }
+
+    /// Whether the state is supported, and the disk has spare space for a compaction, and for the state itself if that
+    /// is empty.
     pub fn fits(&self) -> bool {
+        if !self.is_supported() {
+            return false;
+        }
         let tree_bytes = self.files.tree_bytes();
         let margin = self.files.data_disk().unit_bytes();
         let needed = if self.is_empty() {
@@ -445,8 +457,13 @@ impl Checkpoint<'_> {
             return Ok(false);
         }
         let mut ingest = IngestExternalFileOptions::default();
-        ingest.set_move_files(true);
-        let tables = std::mem::take(&mut self.tables);
+        // RocksDB moves a table by linking it. Tables that it copies instead are removed by `drop`.
+        let tables = if state.file_system.has_hard_links() {
+            ingest.set_move_files(true);
+            std::mem::take(&mut self.tables)
+        } else {
+            self.tables.clone()
+        };
         let ingested = state
             .open(&store)?
             .ingest_external_file_opts(&ingest, tables);

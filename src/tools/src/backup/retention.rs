@@ -103,8 +103,7 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
             Err(e) => bail!("cannot delete {}: {e}", path.display()),
         }
     }
-    fs::File::open(super::files(dir))
-        .and_then(|files| files.sync_all())
+    atomic_file::sync_directory(&super::files(dir))
         .and_then(|()| atomic_file::remove(&previous_path))
         .map_err(in_file(dir))
 }

@@ -61,7 +61,7 @@ impl Directory {
         self.path = path::absolute(path)?;
         let name = path.display();
         let lock = File::open(path).map_err(in_file(path))?;
-        if lock.try_lock().is_err() {
+        if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
             bail!("another `dev` uses {name}: run `ferrokeeper dev stop`, or change --data-dir");
         }
         self.locks.push(lock);
