@@ -79,6 +79,18 @@ NEEDS = {
         program("iptables-restore", "iptables"),
         succeeds("the right to create namespaces", " ".join([*UNSHARE, "true"])),
     ],
+    "ipv6": [succeeds("IPv6 on the loopback interface", "grep -qw lo /proc/net/if_inet6")],
+    "file_systems": [
+        ROOT,
+        file("/dev/loop-control"),
+        file("/dev/fuse"),
+        program("mkfs.ext4", "e2fsprogs"),
+        program("mkfs.xfs", "xfsprogs"),
+        program("mkfs.btrfs", "btrfs-progs"),
+        program("bindfs", "bindfs"),
+    ],
+    "gvisor": [ROOT, program("runsc", "runsc")],
+    "x86_emulator": [succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]'), program("qemu-x86_64", "qemu-user")],
     "nftables": [program("nft", "nftables")],
     "docker": [
         program("dockerd", "docker.io", "iptables"),

@@ -40,7 +40,8 @@ pub fn open(
     if settings.provider != MetricsProvider::Prometheus {
         return Ok(None);
     }
-    let address = resolve(&settings.address)?;
+    let addresses = resolve(&settings.address, status.config.preferred_family)?;
+    let address = addresses.preferred;
     let exports_process_metrics = settings.exports_process_metrics;
     let scraped = status.clone();
     let windows = Rank::AboveLeaves.mutex(Windows::new(Instant::now()));
@@ -55,7 +56,7 @@ pub fn open(
         }
         Some(context) => (Transport::Tls(context), "HTTPS"),
     };
-    let port = HttpPort::bind(address, transport, IDLE, Arc::new(site))
+    let port = HttpPort::bind(addresses, transport, IDLE, Arc::new(site))
         .map_err(|error| OpenError::Metrics { address, error })?;
     tracing::info!(
         "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {exports_process_metrics}",

@@ -28,6 +28,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::address_family::PreferredFamily;
 use base::ids::ServerId;
 pub use diagnostics::{ConfigError, Invalid, Level, Notice};
 pub use load::{SourceFile, Sources};
@@ -67,6 +68,7 @@ pub struct Config {
     /// The plaintext port, if any.
     pub client_address: Option<ListenAddress>,
     pub secure_client_address: Option<ListenAddress>,
+    pub preferred_family: PreferredFamily,
     /// listen(2)'s argument; `None`: the platform's default (Java: 50, `conf` prints -1).
     pub listen_backlog: Option<u32>,
     pub client_tcp_keepalive: bool,

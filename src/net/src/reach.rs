@@ -9,11 +9,13 @@
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
+use base::address_family::PreferredFamily;
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use crate::{names, within};
 
@@ -24,22 +26,71 @@ const HEAD_START: Duration = Duration::from_millis(30);
 /// How often a connection attempt without a response is repeated.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long one address family waits for the other. The value is that of Happy Eyeballs (RFC 8305).
+const FAMILY_DELAY: Duration = Duration::from_millis(250);
+
 /// The address of a server to connect to.
 pub(crate) trait Address {
-    fn connect(&self) -> Connecting<'_>;
+    fn connect(&self, family: PreferredFamily) -> Connecting<'_>;
 }
 
 pub(crate) type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send + 'a>>;
 
 impl Address for String {
-    fn connect(&self) -> Connecting<'_> {
-        Box::pin(async { connect(&names::look_up_address(self).await?).await })
+    fn connect(&self, family: PreferredFamily) -> Connecting<'_> {
+        Box::pin(
+            async move { connect_by_family(&names::look_up_address(self).await?, family).await },
+        )
     }
 }
 
 impl Address for (String, u16) {
-    fn connect(&self) -> Connecting<'_> {
-        Box::pin(async { connect(&names::look_up(&self.0, self.1).await?).await })
+    fn connect(&self, family: PreferredFamily) -> Connecting<'_> {
+        Box::pin(
+            async move { connect_by_family(&names::look_up(&self.0, self.1).await?, family).await },
+        )
+    }
+}
+
+/// Connects to one of the addresses of a name.
+async fn connect_by_family(
+    addresses: &[SocketAddr],
+    family: PreferredFamily,
+) -> io::Result<TcpStream> {
+    let (preferred, other) = family.split(addresses);
+    if other.is_empty() {
+        return connect(&preferred).await;
+    }
+    with_fallback(connect(&preferred), connect(&other)).await
+}
+
+/// Runs the attempt of the preferred family, and that of the other family once the first has failed or is late.
+///
+/// Firewalls often drop all packets of one family. A refusal shows that the host is up, and how far away, so a silent
+/// family is then given up soon. Otherwise a learner that dials just before its leader listens would wait for `initLimit`.
+async fn with_fallback<T, F: Future<Output = io::Result<T>>>(
+    preferred: F,
+    other: F,
+) -> io::Result<T> {
+    let began = Instant::now();
+    let mut preferred = pin!(preferred);
+    let mut other = pin!(other);
+    let (first, remaining) = match tokio::time::timeout(FAMILY_DELAY, &mut preferred).await {
+        Ok(first) => (first, other),
+        Err(_) => tokio::select! {
+            biased;
+            first = &mut preferred => (first, other),
+            first = &mut other => (first, preferred),
+        },
+    };
+    match first {
+        Ok(connected) => Ok(connected),
+        Err(refusal) if refusal.kind() == io::ErrorKind::ConnectionRefused => {
+            within(began.elapsed() + FAMILY_DELAY, remaining)
+                .await
+                .or(Err(refusal))
+        }
+        Err(_) => remaining.await,
     }
 }
 
@@ -65,6 +116,7 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Iterates over the addresses, trying each once.
 pub(crate) struct Tries<'a, A> {
+    family: PreferredFamily,
     connect_timeout: Duration,
     answered: Option<(&'a A, TcpStream)>,
     left: std::vec::IntoIter<&'a A>,
@@ -75,16 +127,18 @@ impl<'a, A: Address> Tries<'a, A> {
     /// each later attempt at a single address.
     pub(crate) async fn begin(
         addresses: &'a [A],
+        family: PreferredFamily,
         check: Option<Duration>,
         connect_timeout: Duration,
     ) -> Self {
         let answered = match check.filter(|_| addresses.len() > 1) {
-            Some(limit) => first_to_answer(addresses, limit).await,
+            Some(limit) => first_to_answer(addresses, family, limit).await,
             None => None,
         };
         let mut left = Vec::from_iter(addresses);
         let answered = answered.map(|(place, tcp)| (left.remove(place), tcp));
         Tries {
+            family,
             connect_timeout,
             answered,
             left: left.into_iter(),
@@ -97,13 +151,14 @@ impl<'a, A: Address> Tries<'a, A> {
             return Some((address, Ok(tcp)));
         }
         let address = self.left.next()?;
-        let connected = within(self.connect_timeout, address.connect()).await;
+        let connected = within(self.connect_timeout, address.connect(self.family)).await;
         Some((address, connected))
     }
 }
 
 async fn first_to_answer<A: Address>(
     addresses: &[A],
+    family: PreferredFamily,
     limit: Duration,
 ) -> Option<(usize, TcpStream)> {
     let head_start = HEAD_START.min(limit / (2 * addresses.len() as u32));
@@ -112,7 +167,7 @@ async fn first_to_answer<A: Address>(
         if place > 0 {
             tokio::time::sleep(head_start * place as u32).await;
         }
-        Some((place, addresses[place].connect().await.ok()?))
+        Some((place, addresses[place].connect(family).await.ok()?))
     };
     let mut pending: Vec<_> = (0..addresses.len()).map(attempt).map(Box::pin).collect();
     let first = poll_fn(|cx| {
@@ -142,7 +197,7 @@ pub(super) mod tests {
     const LONG: Duration = Duration::from_secs(600);
 
     impl Address for SocketAddr {
-        fn connect(&self) -> Connecting<'_> {
+        fn connect(&self, _: PreferredFamily) -> Connecting<'_> {
             Box::pin(TcpStream::connect(*self))
         }
     }
@@ -207,12 +262,45 @@ pub(super) mod tests {
         check: Option<Duration>,
         connect_timeout: Duration,
     ) -> Vec<(SocketAddr, bool)> {
-        let mut tries = Tries::begin(addresses, check, connect_timeout).await;
+        let mut tries =
+            Tries::begin(addresses, PreferredFamily::Ipv4, check, connect_timeout).await;
         let mut all = Vec::new();
         while let Some((address, connected)) = tries.next().await {
             all.push((*address, connected.is_ok()));
         }
         all
+    }
+
+    #[tokio::test]
+    async fn neither_family_blocks_the_other() {
+        use io::ErrorKind::{ConnectionRefused, NetworkUnreachable};
+        let attempt = async |(delay, result): (Duration, Result<&'static str, io::ErrorKind>)| {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            result.map_err(io::Error::from)
+        };
+        let open = |name| (Duration::ZERO, Ok(name));
+        let distant = (2 * FAMILY_DELAY, Ok("distant"));
+        let silent = (LONG, Ok("too late"));
+        let refused = (Duration::ZERO, Err(ConnectionRefused));
+        let unreachable = (Duration::ZERO, Err(NetworkUnreachable));
+        for (preferred, other, expected) in [
+            (open("preferred"), open("other"), Ok("preferred")),
+            (refused, open("other"), Ok("other")),
+            (silent, open("other"), Ok("other")),
+            (unreachable, distant, Ok("distant")),
+            (distant, unreachable, Ok("distant")),
+            (refused, silent, Err(ConnectionRefused)),
+            (silent, refused, Err(ConnectionRefused)),
+        ] {
+            let result = with_fallback(attempt(preferred), attempt(other)).await;
+            assert_eq!(
+                result.map_err(|e| e.kind()),
+                expected,
+                "{preferred:?} {other:?}"
+            );
+        }
     }
 
     #[tokio::test]
@@ -236,7 +324,10 @@ pub(super) mod tests {
         let (other, second) = answers().await;
         let addresses = [first, second];
         let busy = async { std::thread::sleep(2 * HEAD_START) };
-        let (mut tries, ()) = tokio::join!(Tries::begin(&addresses, Some(LONG), LONG), busy);
+        let (mut tries, ()) = tokio::join!(
+            Tries::begin(&addresses, PreferredFamily::Ipv4, Some(LONG), LONG),
+            busy
+        );
         let (address, connected) = tries.next().await.unwrap();
         assert_eq!((*address, connected.is_ok()), (first, true));
         // The other addresses saw no connection.

@@ -2,8 +2,12 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 
+use base::address_family::PreferredFamily;
 use nix::net::if_::if_nametoindex;
 use proto::membership::{ListenAddress, with_zone};
+use socket2::{Domain, Socket, Type};
+
+use crate::listener::PerFamily;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot resolve {host}: {why}")]
@@ -12,16 +16,16 @@ pub struct Unresolved {
     why: String,
 }
 
-/// The socket address to bind. A wildcard means dual-stack if the machine has IPv6.
-pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
+/// The socket addresses to bind. A wildcard means dual-stack if the machine has IPv6.
+pub fn resolve(
+    address: &ListenAddress,
+    family: PreferredFamily,
+) -> Result<PerFamily<SocketAddr>, Unresolved> {
     let Some(host) = address.host.as_deref().filter(|_| !address.is_wildcard()) else {
         let v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port));
         let v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port));
-        return Ok(if std::path::Path::new("/proc/net/if_inet6").exists() {
-            v6
-        } else {
-            v4
-        });
+        let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
+        return Ok(PerFamily::from(if has_ipv6 { v6 } else { v4 }));
     };
     let unresolved = |why: String| Unresolved {
         host: host.to_owned(),
@@ -31,12 +35,12 @@ pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
     if let Some((ip, Some(zone))) = with_zone(host) {
         let interface = zone.parse().ok().or_else(|| if_nametoindex(zone).ok());
         let interface = interface.ok_or_else(|| unresolved(format!("no interface {zone}")))?;
-        return Ok(SocketAddrV6::new(ip, address.port, 0, interface).into());
+        return Ok(SocketAddr::V6(SocketAddrV6::new(ip, address.port, 0, interface)).into());
     }
-    (host, address.port)
+    let resolved = (host, address.port)
         .to_socket_addrs()
-        .map_err(|e| unresolved(e.to_string()))?
-        .next()
+        .map_err(|e| unresolved(e.to_string()))?;
+    PerFamily::choose(resolved.as_slice(), family)
         .ok_or_else(|| unresolved("no address found".to_owned()))
 }
 
@@ -47,7 +51,10 @@ mod tests {
 
     #[test]
     fn addresses_may_name_their_interface() {
-        let resolved = |host| resolve(&ListenAddress::new(Some(host), 2181));
+        let resolved = |host| {
+            resolve(&ListenAddress::new(Some(host), 2181), PreferredFamily::Ipv4)
+                .map(|at| at.preferred)
+        };
         let loopback = resolved("::1%lo").unwrap();
         assert_eq!(loopback.ip(), Ipv6Addr::LOCALHOST);
         assert_eq!(resolved("::1%1").unwrap().port(), 2181);

@@ -68,6 +68,7 @@ impl Settings {
                 limit: ensemble.connect_limit,
                 pause: ensemble.leader_connect_retry,
                 check: ensemble.reachability_check,
+                family: config.preferred_family,
             },
             observer_reconnect_max: ensemble.observer_reconnect_max,
             link_limits: LinkLimits {
@@ -139,6 +140,7 @@ pub fn election_config(
         last_seen: config.last_seen.clone(),
         unlisted: config.unlisted.clone(),
         listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
+        family: config.preferred_family,
         connect_timeout: port.connect_timeout,
         handshake_timeout: port.handshake_timeout,
         tcp_keepalive: port.tcp_keepalive,

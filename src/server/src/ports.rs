@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin::{AdminServer, Backup, Status};
 use config::{Config, ListenAddress};
+use net::listener::PerFamily;
 use net::resolve::resolve;
 use quorum::{Listeners, QuorumPeer};
 use storage::LogHandle;
@@ -45,8 +46,9 @@ pub(crate) fn open_for_clients(
 ) -> Result<ClientPorts, ServerError> {
     let open = |at: Option<Resolved>, security| {
         let port = ClientPort::new(config, security, loops, &status.pipeline, status.clone());
-        if let Some((name, address)) = at {
-            let opened = port.open(name, address);
+        if let Some((name, addresses)) = at {
+            let address = addresses.preferred;
+            let opened = port.open(name, addresses);
             opened.map_err(|error| ServerError::Listen { address, error })?;
         }
         Ok::<_, ServerError>(port)
@@ -76,8 +78,8 @@ fn browsable_url(url: &str) -> String {
     }
 }
 
-/// A configured address, and the address to bind.
-type Resolved = (ListenAddress, SocketAddr);
+/// A configured address, and the addresses to bind.
+type Resolved = (ListenAddress, PerFamily<SocketAddr>);
 
 /// The addresses without and with TLS. A port that has none is closed until a reconfiguration opens it.
 pub(crate) fn client_addresses(config: &Config) -> Result<[Option<Resolved>; 2], ServerError> {
@@ -86,7 +88,7 @@ pub(crate) fn client_addresses(config: &Config) -> Result<[Option<Resolved>; 2],
         return Err(ServerError::Config(why.to_owned()));
     }
     let resolved = |name: &ListenAddress| {
-        resolve(name)
+        resolve(name, config.preferred_family)
             .map(|address| (name.clone(), address))
             .map_err(ServerError::config)
     };

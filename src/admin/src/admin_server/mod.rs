@@ -88,8 +88,10 @@ impl AdminServer {
             sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),
             restores: Limiter::new(interval),
         };
-        let opened = resolve(asked).map_err(OpenError::from).and_then(|address| {
-            HttpPort::bind(address, transport, idle, Arc::new(server))
+        let resolved = resolve(asked, config.preferred_family);
+        let opened = resolved.map_err(OpenError::from).and_then(|addresses| {
+            let address = addresses.preferred;
+            HttpPort::bind(addresses, transport, idle, Arc::new(server))
                 .map_err(|error| OpenError::Admin { address, error })
         });
         let host = asked.host.as_deref().unwrap_or("0.0.0.0");

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::address_family::PreferredFamily;
 use base::ids::ServerId;
 
 use crate::settings::{COUNT, INT, NATURAL, Reader};
@@ -69,6 +70,16 @@ pub(super) fn ensemble(
         leader_connect_retry: r.duration("leaderConnectDelayDuringRetryMs", 100, NATURAL),
         observer_reconnect_max: r.duration("observer.reconnectDelayMs", 0, NATURAL),
         observer_election_max: r.duration("observer.election.DelayMs", 200, NATURAL),
+    }
+}
+
+pub(super) fn preferred_family(r: &mut Reader<'_>) -> PreferredFamily {
+    let is_ipv4_stack = r.boolean("java.net.preferIPv4Stack", false);
+    let ipv6 = r.nonempty_or("java.net.preferIPv6Addresses", "false");
+    match ipv6.to_ascii_lowercase().as_str() {
+        "true" if !is_ipv4_stack => PreferredFamily::Ipv6,
+        "system" if !is_ipv4_stack => PreferredFamily::System,
+        _ => PreferredFamily::Ipv4,
     }
 }
 

@@ -333,6 +333,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         memory_limit_bytes: limits::memory_limit_bytes(r),
         client_address,
         secure_client_address,
+        preferred_family: cluster::preferred_family(r),
         listen_backlog: r.limit("clientPortListenBacklog"),
         client_tcp_keepalive: r.boolean("clientTcpKeepAlive", false),
         tick,

@@ -137,6 +137,8 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         direct("dynamicConfigFile"),
         direct("standaloneEnabled"),
         direct("quorumListenOnAllIPs"),
+        prop("java.net.preferIPv4Stack").named(&["java.net.preferIPv4Stack"]),
+        prop("java.net.preferIPv6Addresses").named(&["java.net.preferIPv6Addresses"]),
         prop("leaderServes"),
         prop("tcpKeepAlive"),
         prop("multiAddress.enabled"),

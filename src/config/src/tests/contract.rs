@@ -239,6 +239,8 @@ fn contract_covers_the_key_table() {
             "clickhouse.extensions",
             "earlyCommits",
             "dynamicConfigFile",
+            "java.net.preferIPv4Stack",
+            "java.net.preferIPv6Addresses",
             "election.failureTimeoutMs",
             "election.seamless",
             "java.security.auth.login.config",

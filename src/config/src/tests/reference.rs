@@ -45,6 +45,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("initLimit", ""),
     ("syncLimit", ""),
     ("connectToLearnerMasterLimit", "initLimit"),
+    ("java.net.preferIPv6Addresses", "false"),
     ("leaderServes", "yes"),
     ("quorumCnxnTimeoutMs", "syncLimit x tickTime"),
     ("peerType", "participant"),

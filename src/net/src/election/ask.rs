@@ -91,7 +91,7 @@ async fn exchange(
         opening.push(b'\n');
     }
     let check = config.reachability_check;
-    let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
+    let mut tries = Tries::begin(addresses, config.family, check, config.connect_timeout).await;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     while let Some((address, connected)) = tries.next().await {
         let answer = async {

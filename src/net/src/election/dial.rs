@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::address_family::PreferredFamily;
 use base::ids::ServerId;
 use bytes::BytesMut;
 use proto::election::{Greeting, GreetingVersion};
@@ -49,15 +50,16 @@ impl Target {
 }
 
 impl Address for Target {
-    fn connect(&self) -> Connecting<'_> {
+    fn connect(&self, family: PreferredFamily) -> Connecting<'_> {
         let Some((lookups, advertiser)) = &self.advertised else {
-            return self.address.connect();
+            return self.address.connect(family);
         };
         Box::pin(async move {
             let address = self.address.clone();
             let look_up = move || address.to_socket_addrs().map(Vec::from_iter);
             let found = lookups.run(*advertiser, look_up).await??;
-            TcpStream::connect(&found[..]).await
+            let (preferred, other) = family.split(&found);
+            TcpStream::connect(&[preferred, other].concat()[..]).await
         })
     }
 }
@@ -136,7 +138,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
     // There may be many unlisted servers, so each gets only one socket at a time.
     let is_listed = shared.configs.lock().is_listed(peer);
     let check = config.reachability_check.filter(|_| is_listed);
-    let mut tries = Tries::begin(targets, check, config.connect_timeout).await;
+    let mut tries = Tries::begin(targets, config.family, check, config.connect_timeout).await;
     while let Some((Target { address, .. }, connected)) = tries.next().await {
         // The peer has dialled meanwhile, and a greeting would make it close that connection.
         if is_connected() {

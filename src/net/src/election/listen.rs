@@ -10,12 +10,13 @@ use proto::election::{Greeting, QUESTION, RELAY};
 use proto::membership::PeerAddress;
 use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use super::peers::Tie;
 use super::{ElectionNetConfig, ElectionNetError, Shared, ask, dial};
+use crate::listener::{self, Listener};
+use crate::names;
 use crate::peer_stream::is_probe;
-use crate::{listener, names};
 
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 pub(super) async fn bind_all(
     own: &[PeerAddress],
     config: &ElectionNetConfig,
-) -> Result<Vec<TcpListener>, ElectionNetError> {
+) -> Result<Vec<Listener>, ElectionNetError> {
     let mut listeners = Vec::new();
     let mut ports = Vec::new();
     for address in own {
@@ -38,18 +39,19 @@ pub(super) async fn bind_all(
     Ok(listeners)
 }
 
-async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, ElectionNetError> {
+async fn bind(address: &str, config: &ElectionNetConfig) -> Result<Listener, ElectionNetError> {
     let mut attempts = 0;
     let mut trouble = RepeatFilter::default();
     loop {
         let resolved = names::look_up_address(address).await;
-        let error = match resolved.and_then(|resolved| listener::for_members(&resolved)) {
-            Ok(listener) => {
-                tracing::info!("listening for elections on {address}");
-                return Ok(listener);
-            }
-            Err(error) => error,
-        };
+        let error =
+            match resolved.and_then(|resolved| listener::for_members(&resolved, config.family)) {
+                Ok(listener) => {
+                    tracing::info!("listening for elections on {address}");
+                    return Ok(listener);
+                }
+                Err(error) => error,
+            };
         attempts += 1;
         if config.bind_attempts_max > 0 && attempts >= config.bind_attempts_max {
             return Err(ElectionNetError::Bind {
@@ -83,7 +85,7 @@ pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
 }
 
 /// Accepts connections until the task is aborted.
-pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
+pub(super) async fn run(shared: Arc<Shared>, listener: Listener) {
     let mut trouble = RepeatFilter::default();
     loop {
         let (stream, remote) = listener::accept(&listener, "election", &mut trouble).await;

@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use ask::{About, Executor};
+use base::address_family::PreferredFamily;
 use base::ids::ServerId;
 use base::locks::{Mutex, Rank};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -34,6 +35,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::fair_semaphore::FairSemaphore;
+use crate::listener::Listener;
 use crate::peer_auth::PeerAuth;
 use crate::peer_stream::{PeerSecurity, PeerStream};
 use crate::slots::ConnectionSlots;
@@ -48,6 +50,7 @@ pub struct ElectionNetConfig {
     pub unlisted: Option<ServerLine>,
     /// `quorumListenOnAllIPs`
     pub listen_on_all_addresses: bool,
+    pub family: PreferredFamily,
     /// `cnxTimeout`
     pub connect_timeout: Duration,
     /// `quorumCnxnTimeoutMs`: how long the peer may take to send its id.
@@ -220,7 +223,7 @@ impl ElectionNet {
 
 impl Shared {
     /// Replaces the previous listeners.
-    fn accept_on(self: &Arc<Self>, listeners: Vec<tokio::net::TcpListener>) {
+    fn accept_on(self: &Arc<Self>, listeners: Vec<Listener>) {
         let mut listening = self.listening.lock();
         // Dropping the previous set aborts its tasks.
         *listening = JoinSet::new();

@@ -48,6 +48,7 @@ fn config(id: i64, committed: &Membership) -> ElectionNetConfig {
         bind_attempts_max: 1,
         multiple_addresses: false,
         reachability_check: None,
+        family: Default::default(),
         security: Default::default(),
         auth: None,
     }

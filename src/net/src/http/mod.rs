@@ -26,13 +26,13 @@ use security::tls::PeerError;
 use security::tls::context::TlsContext;
 use telemetry::logging::RepeatFilter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::fair_semaphore::{FairSemaphore, Permit};
 use crate::handshakes::check_peer;
 use crate::listener;
-use crate::listener::BACKLOG;
+use crate::listener::{Listener, PerFamily};
 use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
@@ -134,7 +134,7 @@ impl Response {
 
 /// An HTTP listener.
 pub struct HttpPort {
-    listener: TcpListener,
+    listener: Listener,
     transport: Transport,
     users: Option<Arc<TlsContext>>,
     /// Idle timeout of a connection.
@@ -149,13 +149,13 @@ pub struct HttpPort {
 impl HttpPort {
     /// Binds the port. Must be called inside the runtime.
     pub fn bind(
-        address: SocketAddr,
+        addresses: impl Into<PerFamily<SocketAddr>>,
         transport: Transport,
         idle: Duration,
         site: Arc<dyn Site>,
     ) -> io::Result<HttpPort> {
         Ok(HttpPort {
-            listener: TcpListener::from_std(listener::bind(address, BACKLOG, false)?.into())?,
+            listener: Listener::bind(addresses.into())?,
             transport,
             users: None,
             idle,

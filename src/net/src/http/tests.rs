@@ -9,7 +9,7 @@ use super::*;
 
 /// Returns a port that has practically no idle timeout, and its address.
 fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
-    let any = ([127, 0, 0, 1], 0).into();
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let idle = Duration::from_secs(3600);
     let port = HttpPort::bind(any, Transport::Plain, idle, site).unwrap();
     let address = port.local_addr().unwrap();
@@ -292,7 +292,7 @@ async fn large_response_reaches_a_half_closed_client() {
 #[tokio::test]
 async fn unread_response_times_out() {
     let idle = Duration::from_millis(100);
-    let any = ([127, 0, 0, 1], 0).into();
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let port = HttpPort::bind(any, Transport::Plain, idle, Arc::new(Echo)).unwrap();
     let mut client = TcpStream::connect(port.local_addr().unwrap())
         .await

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use base::address_family::PreferredFamily;
 use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::{Mutex, Rank};
 use base::memory::Account;
@@ -25,10 +26,11 @@ pub use send_queue::{Chunks, is_stub};
 use socket2::SockRef;
 use telemetry::logging::RepeatFilter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use crate::fair_semaphore::FairSemaphore;
+use crate::listener::Listener;
 use crate::peer_stream::{PeerSecurity, PeerStream};
 use crate::reach::Tries;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
@@ -583,9 +585,14 @@ fn decode_up_to_snapshot(
 }
 
 /// Listens on `host`, or on all addresses if `on_all` is set.
-pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListener> {
+pub async fn listen(
+    host: &str,
+    port: u16,
+    on_all: bool,
+    family: PreferredFamily,
+) -> io::Result<Listener> {
     let host = if on_all { "0.0.0.0" } else { host };
-    crate::listener::for_members(&crate::names::look_up(host, port).await?)
+    crate::listener::for_members(&crate::names::look_up(host, port).await?, family)
 }
 
 /// Connection limits shared by all quorum listeners.
@@ -613,7 +620,7 @@ impl InboundSlots {
 
 /// Accepts connections forever.
 pub async fn accept(
-    listener: TcpListener,
+    listener: Listener,
     slots: &InboundSlots,
     begin: impl Fn(TcpStream, SocketAddr, ConnectionSlot),
 ) {
@@ -627,7 +634,7 @@ pub async fn accept(
     }
 }
 
-/// Timeouts for dialling a server.
+/// How a server is dialled.
 #[derive(Clone, Copy, Debug)]
 pub struct Dialling {
     /// Timeout for all attempts together.
@@ -636,6 +643,7 @@ pub struct Dialling {
     pub pause: Duration,
     /// How long a server's addresses are tried in parallel. With `None` they are tried sequentially.
     pub check: Option<Duration>,
+    pub family: PreferredFamily,
 }
 
 impl Dialling {
@@ -646,7 +654,7 @@ impl Dialling {
         security: &PeerSecurity,
     ) -> io::Result<(PeerStream, SocketAddr)> {
         let connect_timeout = self.limit / hosts.len().max(1) as u32;
-        let mut tries = Tries::begin(hosts, self.check, connect_timeout).await;
+        let mut tries = Tries::begin(hosts, self.family, self.check, connect_timeout).await;
         let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
         while let Some(((host, _), connected)) = tries.next().await {
             let secured = async {

@@ -78,7 +78,9 @@ async fn pair(heard: Recorder) -> Pair {
 }
 
 async fn pair_in(heard: Recorder, slot: Option<ConnectionSlot>) -> Pair {
-    let listener = listen("127.0.0.1", 0, false).await.unwrap();
+    let listener = listen("127.0.0.1", 0, false, PreferredFamily::Ipv4)
+        .await
+        .unwrap();
     let address = listener.local_addr().unwrap();
     let far = TcpStream::connect(address).await.unwrap();
     let (near, remote) = listener.accept().await.unwrap();
@@ -381,7 +383,9 @@ async fn chunks_for_disconnected_learners_are_bounded() {
 #[test]
 fn silent_connections_are_evicted() {
     test(async {
-        let listener = listen("127.0.0.1", 0, false).await.unwrap();
+        let listener = listen("127.0.0.1", 0, false, PreferredFamily::Ipv4)
+            .await
+            .unwrap();
         let address = listener.local_addr().unwrap();
         let room = InboundSlots {
             silent: ConnectionSlots::new(1),
@@ -624,6 +628,7 @@ fn a_leader_is_dialled_again_after_the_pause() {
         let began = std::time::Instant::now();
         let pause = Duration::from_millis(150);
         let dialling = Dialling {
+            family: PreferredFamily::Ipv4,
             limit: Duration::from_secs(600),
             pause,
             check: None,
@@ -638,11 +643,14 @@ fn a_leader_is_dialled_again_after_the_pause() {
 fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
     test(async {
         let silent = crate::reach::tests::silent().await;
-        let listening = listen("127.0.0.1", 0, false).await.unwrap();
+        let listening = listen("127.0.0.1", 0, false, PreferredFamily::Ipv4)
+            .await
+            .unwrap();
         let good = listening.local_addr().unwrap();
         let hosts = [silent.address, good].map(|at| (at.ip().to_string(), at.port()));
         // The test would hang if the dial waited for the unresponsive address.
         let dialling = Dialling {
+            family: PreferredFamily::Ipv4,
             limit: Duration::from_secs(6000),
             pause: Duration::ZERO,
             check: Some(Duration::from_secs(3000)),
@@ -656,7 +664,9 @@ fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
 fn wildcard_listener_accepts_ipv4_and_ipv6() {
     test(async {
         for (host, on_all) in [("0.0.0.0", false), ("127.0.0.1", true), ("", true)] {
-            let listener = listen(host, 0, on_all).await.unwrap();
+            let listener = listen(host, 0, on_all, PreferredFamily::Ipv4)
+                .await
+                .unwrap();
             let port = listener.local_addr().unwrap().port();
             TcpStream::connect(("127.0.0.1", port)).await.unwrap();
             if crate::listener::has_ipv6() {
@@ -671,7 +681,9 @@ async fn exhausted_account_closes_only_the_largest_learner() {
     let links = Arc::new(links_with(1 << 20));
     let heard = Arc::new(Recorder::default());
     let slots = InboundSlots::default();
-    let listener = listen("127.0.0.1", 0, false).await.unwrap();
+    let listener = listen("127.0.0.1", 0, false, PreferredFamily::Ipv4)
+        .await
+        .unwrap();
     let mut far_ends = Vec::new();
     for is_learner in [true, true, false] {
         let address = listener.local_addr().unwrap();

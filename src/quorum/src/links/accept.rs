@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use net::listener::Listener;
 use net::peer_stream::{PeerStream, is_probe};
 use net::quorum::{self, Events};
 use net::slots::ConnectionSlot;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use zab::{Peer, Status};
 
 use super::{Addresses, Links, addresses};
@@ -71,10 +72,10 @@ impl Links {
     }
 
     /// Binds the port for learners. Retries until successful or aborted, because an unreachable leader is useless.
-    async fn listener(&self, host: &str, port: u16) -> TcpListener {
+    async fn listener(&self, host: &str, port: u16) -> Listener {
         let on_all = self.settings.listen_on_all_addresses;
         for attempt in 1_u64.. {
-            match quorum::listen(host, port, on_all).await {
+            match quorum::listen(host, port, on_all, self.settings.dialling.family).await {
                 Ok(listener) => return listener,
                 // Ignore the first failure: the previous role's listener may still be closing.
                 Err(e) if attempt == 2 => {

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use base::address_family::PreferredFamily;
 use base::locks::Mutex;
 use config::Config;
 use net::FourLetterHandler;
-use net::listener::{self, BACKLOG};
+use net::listener::{self, BACKLOG, PerFamily};
 use pipeline::Pipeline;
 use proto::membership::{ListenAddress, ServerLine};
 use socket2::Socket;
@@ -31,10 +32,14 @@ use crate::client_port::transport::Security;
 /// Retry delay for binding a new address, which another server may still be releasing.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 
+/// A listening socket, and its address.
+type Bound = (Socket, SocketAddr);
+
 pub(crate) struct ClientPort {
     /// Length of the accept queue.
     backlog: u32,
     keepalive: bool,
+    family: PreferredFamily,
     /// `maxClientCnxns` and `maxCnxns`. 0 means no limit.
     per_ip_max: usize,
     total_max: usize,
@@ -121,6 +126,7 @@ impl ClientPort {
         Arc::new(ClientPort {
             backlog: config.listen_backlog.unwrap_or(BACKLOG),
             keepalive: config.client_tcp_keepalive,
+            family: config.preferred_family,
             per_ip_max: config.connections_per_ip_max as usize,
             total_max: config.connections_max as usize,
             security,
@@ -135,9 +141,11 @@ impl ClientPort {
     pub(crate) fn open(
         self: &Arc<Self>,
         address: ListenAddress,
-        resolved: SocketAddr,
+        resolved: PerFamily<SocketAddr>,
     ) -> io::Result<()> {
-        let accept = self.clone().accept(self.bind(resolved)?, resolved);
+        let accept = self
+            .clone()
+            .accept_on_all(resolved.bind(|at| self.bind(at))?);
         let mut state = self.state.lock();
         state.address = Some(address);
         state.accepting = Some(self.loops.spawn(accept));
@@ -177,7 +185,7 @@ impl ClientPort {
         let mut trouble = RepeatFilter::default();
         loop {
             match self.resolve_and_bind(address.clone()).await {
-                Ok((listener, resolved)) => return self.accept(listener, resolved).await,
+                Ok(listeners) => return self.accept_on_all(listeners).await,
                 Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
                     tracing::error!("cannot listen for clients on {address}, retrying: {error}");
                 }
@@ -187,19 +195,30 @@ impl ClientPort {
         }
     }
 
-    async fn resolve_and_bind(&self, address: ListenAddress) -> io::Result<(Socket, SocketAddr)> {
-        let resolve = move || net::resolve::resolve(&address).map_err(io::Error::other);
-        let resolved = tokio::task::spawn_blocking(resolve).await??;
-        Ok((self.bind(resolved)?, resolved))
+    async fn accept_on_all(self: Arc<Self>, listeners: PerFamily<Bound>) {
+        let accept = |(listener, address)| self.clone().accept(listener, address);
+        match listeners.other {
+            Some(other) => {
+                tokio::join!(accept(other), accept(listeners.preferred));
+            }
+            None => accept(listeners.preferred).await,
+        }
     }
 
-    fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
+    async fn resolve_and_bind(&self, address: ListenAddress) -> io::Result<PerFamily<Bound>> {
+        let family = self.family;
+        let resolve = move || net::resolve::resolve(&address, family).map_err(io::Error::other);
+        let resolved = tokio::task::spawn_blocking(resolve).await??;
+        resolved.bind(|at| self.bind(at))
+    }
+
+    fn bind(&self, address: SocketAddr) -> io::Result<Bound> {
         let listener = listener::bind(address, self.backlog, self.keepalive)?;
         let address = listener.local_addr()?.as_socket().unwrap_or(address);
         match self.security {
             Security::Tls(_) => tracing::info!("binding to port {address} (TLS)"),
             _ => tracing::info!("binding to port {address}"),
         }
-        Ok(listener)
+        Ok((listener, address))
     }
 }

@@ -4,7 +4,7 @@
 //! users out, and a request with a browser's `Origin` header is refused.
 
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) fn bind(supervisor: Arc<Supervisor>) -> Result<(HttpPort, String)> {
         secret_path: format!("/{}", random_password()?),
         supervisor,
     });
-    let address = (Ipv4Addr::LOCALHOST, 0).into();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let port = HttpPort::bind(address, Transport::Plain, IDLE_TIMEOUT, site.clone())?;
     let url = format!("http://{}{}", port.local_addr()?, site.secret_path);
     Ok((port, url))

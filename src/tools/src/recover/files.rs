@@ -120,8 +120,8 @@ fn empty(config: &Config, arguments: &FilesArgs) -> Result<()> {
 fn check_ports_are_free(config: &Config) -> Result<()> {
     for listener in config.client_listeners() {
         let port = listener.address.port;
-        if let Ok(address) = resolve(&listener.address)
-            && let Err(e) = TcpListener::bind(address)
+        if let Ok(addresses) = resolve(&listener.address, config.preferred_family)
+            && let Err(e) = TcpListener::bind(addresses.preferred)
             && e.kind() == ErrorKind::AddrInUse
         {
             bail!("port {port} is in use. Stop the server, and try again");

@@ -55,6 +55,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         bind_attempts_max: 3,
         multiple_addresses: false,
         reachability_check: None,
+        family: Default::default(),
         security: Default::default(),
         auth: None,
     };
