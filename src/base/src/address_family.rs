@@ -11,6 +11,8 @@ use std::net::SocketAddr;
 pub enum PreferredFamily {
     #[default]
     Ipv4,
+    /// Like `Ipv4`, but no port is opened on IPv6 as well.
+    Ipv4Only,
     Ipv6,
     /// The family that the system's resolver puts first.
     System,
@@ -21,7 +23,7 @@ impl PreferredFamily {
     /// The first part is empty only if there is no address.
     pub fn split(self, addresses: &[SocketAddr]) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let is_ipv6_first = match self {
-            Self::Ipv4 => addresses.iter().all(SocketAddr::is_ipv6),
+            Self::Ipv4 | Self::Ipv4Only => addresses.iter().all(SocketAddr::is_ipv6),
             Self::Ipv6 => addresses.iter().any(SocketAddr::is_ipv6),
             Self::System => addresses.first().is_some_and(SocketAddr::is_ipv6),
         };

@@ -40,7 +40,10 @@ impl PerFamily<SocketAddr> {
     pub(crate) fn choose(resolved: &[SocketAddr], family: PreferredFamily) -> Option<Self> {
         let (preferred, other) = family.split(resolved);
         Some(PerFamily {
-            other: other.first().copied(),
+            other: other
+                .first()
+                .copied()
+                .filter(|_| family != PreferredFamily::Ipv4Only),
             preferred: *preferred.first()?,
         })
     }
@@ -124,7 +127,10 @@ pub(super) fn for_members(
     family: PreferredFamily,
 ) -> io::Result<Listener> {
     let mut addresses = PerFamily::choose(resolved, family).ok_or(io::ErrorKind::NotFound)?;
-    if addresses.preferred.ip().is_unspecified() && has_ipv6() {
+    if addresses.preferred.ip().is_unspecified()
+        && family != PreferredFamily::Ipv4Only
+        && has_ipv6()
+    {
         addresses.preferred.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
     Listener::bind(addresses)
@@ -157,6 +163,20 @@ mod tests {
     use std::net::{Ipv4Addr, TcpStream};
 
     use super::*;
+
+    #[tokio::test]
+    async fn ipv4_stack_opens_nothing_on_ipv6() -> io::Result<()> {
+        let name = [
+            (Ipv6Addr::LOCALHOST, 0).into(),
+            (Ipv4Addr::LOCALHOST, 0).into(),
+        ];
+        let wildcard = [(Ipv4Addr::UNSPECIFIED, 0).into()];
+        for addresses in [&name[..], &wildcard] {
+            let listener = for_members(addresses, PreferredFamily::Ipv4Only)?;
+            assert!(listener.local_addr()?.is_ipv4() && listener.0.other.is_none());
+        }
+        Ok(())
+    }
 
     #[test]
     fn one_family_is_enough_unless_the_preferred_address_is_taken() {

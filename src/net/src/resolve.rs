@@ -16,7 +16,7 @@ pub struct Unresolved {
     why: String,
 }
 
-/// The socket addresses to bind. A wildcard means dual-stack if the machine has IPv6.
+/// The socket addresses to bind. A wildcard means dual-stack if the kernel has IPv6, and `family` allows it.
 pub fn resolve(
     address: &ListenAddress,
     family: PreferredFamily,
@@ -24,8 +24,9 @@ pub fn resolve(
     let Some(host) = address.host.as_deref().filter(|_| !address.is_wildcard()) else {
         let v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port));
         let v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port));
-        let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
-        return Ok(PerFamily::from(if has_ipv6 { v6 } else { v4 }));
+        let is_dual_stack = family != PreferredFamily::Ipv4Only
+            && Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
+        return Ok(PerFamily::from(if is_dual_stack { v6 } else { v4 }));
     };
     let unresolved = |why: String| Unresolved {
         host: host.to_owned(),

@@ -77,8 +77,9 @@ pub(super) fn preferred_family(r: &mut Reader<'_>) -> PreferredFamily {
     let is_ipv4_stack = r.boolean("java.net.preferIPv4Stack", false);
     let ipv6 = r.nonempty_or("java.net.preferIPv6Addresses", "false");
     match ipv6.to_ascii_lowercase().as_str() {
-        "true" if !is_ipv4_stack => PreferredFamily::Ipv6,
-        "system" if !is_ipv4_stack => PreferredFamily::System,
+        _ if is_ipv4_stack => PreferredFamily::Ipv4Only,
+        "true" => PreferredFamily::Ipv6,
+        "system" => PreferredFamily::System,
         _ => PreferredFamily::Ipv4,
     }
 }

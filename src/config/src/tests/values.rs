@@ -276,14 +276,14 @@ fn unknown_four_letter_command_causes_a_warning() {
 
 #[test]
 fn address_family_is_preferred_as_in_the_jvm() {
-    use base::address_family::PreferredFamily::{Ipv4, Ipv6, System};
+    use base::address_family::PreferredFamily::{Ipv4, Ipv4Only, Ipv6, System};
     for (flags, family) in [
         ("", Ipv4),
         ("-Djava.net.preferIPv6Addresses=TRUE", Ipv6),
         ("-Djava.net.preferIPv6Addresses=system", System),
         (
             "-Djava.net.preferIPv6Addresses=true -Djava.net.preferIPv4Stack=true",
-            Ipv4,
+            Ipv4Only,
         ),
     ] {
         let (config, _) = try_read("dataDir=/d\nclientPort=2181", flags).unwrap();
