@@ -25,6 +25,7 @@ const ONE_HISTORY: &str =
 const ONE_COPY: &str = "an acknowledged write survives while a voter has kept it";
 const AT_MOST_ONCE: &str = "a write takes effect at most once, and not after its session has moved";
 const MAJORITY_WORKS: &str = "an intact majority can elect a leader";
+const COPIES_WORK: &str = "all voters together can elect a leader, whichever of them are copies";
 const FRESH_SYNC: &str = "a sync covers every acknowledged write";
 const NO_RIVAL: &str = "members that hear a successor elect no leader";
 
@@ -36,6 +37,8 @@ enum Wrong {
     StaleMemberVotes,
     UncommittedPositions,
     LostVotersCountInAnyQuorum,
+    CopyNeverLeads,
+    CopyRankedByEpoch,
     NoAlarm,
     ForgottenEpochsReused,
     IdentityIgnored,
@@ -80,6 +83,8 @@ struct Bounds {
     swaps: u8,
     /// A member finds its files damaged, and so knows of its loss.
     damages: u8,
+    /// A member finds that its log was set back.
+    copies: u8,
     early_commits: u8,
     /// A leader's disk stops writing.
     stalls: u8,
@@ -103,6 +108,8 @@ enum Volume {
     /// Empty or stale. The member itself cannot tell.
     Rewound,
     Damaged,
+    /// Set back, and the member knows that it is lost.
+    Copy,
     Foreign,
     RecoveredClone,
     /// Only with [`Wrong::SuccessorStored`].
@@ -178,6 +185,8 @@ enum Action {
     /// The subject is restored from a copy with this many transactions.
     Restore(usize),
     Damage(usize),
+    /// This member's log is set back to this many transactions.
+    SetBack(usize, usize),
     Resend,
 }
 
@@ -316,6 +325,16 @@ impl Ensemble {
         )
     }
 
+    fn rank(&self, member: &Member, at: usize) -> impl Ord + use<> {
+        let is_copy = member.volume == Volume::Copy;
+        let end = if is_copy && !self.is(Wrong::CopyRankedByEpoch) {
+            member.last()
+        } else {
+            member.history()
+        };
+        vote::rank(end, is_copy, ServerId(at as i64))
+    }
+
     fn elect(&self, state: &mut State, leader: usize, group: &[usize]) -> Option<()> {
         let subject = &state.members[state.subject];
         let is_successor =
@@ -334,7 +353,8 @@ impl Ensemble {
             && !self.is(Wrong::StaleMemberVotes);
         let present = ALL.map(|at| group.contains(&at) && !self.stays_out(&state.members[at]));
         let lost = ALL.map(|at| {
-            state.members[at].volume == Volume::Damaged || (at == state.subject && is_stale)
+            matches!(state.members[at].volume, Volume::Damaged | Volume::Copy)
+                || (at == state.subject && is_stale)
         });
         let votes = |at: usize| present[at] && !lost[at];
         let vote = |at: usize| Vote {
@@ -347,7 +367,15 @@ impl Ensemble {
         let is_beaten = ALL
             .iter()
             .any(|at| votes(*at) && vote(*at).is_better_than(&vote(leader)));
-        require(votes(leader) && (!is_beaten || self.is(Wrong::HandOverSkipsDiscovery)))?;
+        let is_copy = |at: usize| present[at] && state.members[at].volume == Volume::Copy;
+        let remaining = ALL.into_iter().filter(|at| votes(*at) || is_copy(*at));
+        let best = remaining.max_by_key(|at| self.rank(&state.members[*at], *at))?;
+        if is_copy(best) && !self.is_quorum(votes) {
+            require(leader == best && !self.is(Wrong::CopyNeverLeads))?;
+            state.members[leader].volume = Volume::Intact;
+        } else {
+            require(votes(leader) && (!is_beaten || self.is(Wrong::HandOverSkipsDiscovery)))?;
+        }
         let promising = ALL.into_iter().filter(|at| present[*at]);
         let mut epoch = promising
             .clone()
@@ -606,6 +634,19 @@ impl Ensemble {
         spend(&mut state.left.swaps)
     }
 
+    /// The worst copy: its promise is as old as its log, and its current epoch is the latest.
+    fn set_back(state: &mut State, at: usize, length: usize) -> Option<()> {
+        let member = &mut state.members[at];
+        *member = Member {
+            accepted: member.zxid_at(length).epoch().0,
+            current: member.current,
+            log: member.log[..length].to_vec(),
+            volume: Volume::Copy,
+            ..Member::default()
+        };
+        spend(&mut state.left.copies)
+    }
+
     fn resend(&self, state: &mut State) -> Option<()> {
         let (Write::Suspended(epoch), member) = (state.write, &state.members[state.subject]) else {
             return None;
@@ -625,7 +666,7 @@ impl Ensemble {
     }
 
     fn has_client(&self) -> bool {
-        self.bounds.swaps == 0
+        self.bounds.swaps == 0 && self.bounds.copies == 0
     }
 }
 
@@ -659,6 +700,10 @@ impl Model for Ensemble {
             served: vec![1],
             ..State::default()
         };
+        if self.bounds.copies > 0 {
+            // Any member may be set back, so the subject makes no difference.
+            return vec![state(0)];
+        }
         vec![state(0), state(1)]
     }
 
@@ -673,6 +718,10 @@ impl Model for Ensemble {
                 .filter(|group| group.contains(&at) && state.left.elections > 0);
             actions.extend(groups.map(|group| Elect(at, group)));
             actions.extend((state.left.damages > 0).then_some(Damage(at)));
+            if state.left.copies > 0 {
+                let lengths = 0..=state.members[at].log.len();
+                actions.extend(lengths.map(|length| SetBack(at, length)));
+            }
             match state.members[at].role {
                 Role::Looking => actions.extend(ALL.map(|leader| Join(at, leader))),
                 Role::Joining => actions.extend([Replicate(at), Leave(at)]),
@@ -738,6 +787,7 @@ impl Model for Ensemble {
                     ..Member::default()
                 };
             }
+            Action::SetBack(at, length) => Self::set_back(&mut state, at, length)?,
             Action::Resend => self.resend(&mut state)?,
         }
         // A member whose leader is gone can do nothing but look for another.
@@ -780,6 +830,10 @@ impl Model for Ensemble {
                         .any(|at| model.elect(&mut state.clone(), *at, pair).is_some())
                 })
             }),
+            Property::<Self>::always(COPIES_WORK, |model, state| {
+                let wins = |at| model.elect(&mut state.clone(), at, &ALL).is_some();
+                model.bounds.copies == 0 || ALL.into_iter().any(wins)
+            }),
             Property::<Self>::sometimes(
                 "a run uses up all bounds, and commits everything",
                 |model, state| {
@@ -796,12 +850,19 @@ const ONE_VOLUME: Bounds = Bounds {
     txns: 2,
     swaps: 1,
     damages: 0,
+    copies: 0,
     early_commits: 0,
     stalls: 0,
 };
 const TWO_VOLUMES: Bounds = Bounds {
     elections: 2,
     damages: 1,
+    ..ONE_VOLUME
+};
+const COPIES: Bounds = Bounds {
+    elections: 2,
+    swaps: 0,
+    copies: 2,
     ..ONE_VOLUME
 };
 const RESENDS: Bounds = Bounds {
@@ -849,6 +910,23 @@ fn promises_hold_when_a_volume_is_lost() {
 #[test]
 fn promises_hold_when_a_second_volume_is_damaged() {
     crate::assert_holds("two volumes", Ensemble::new(TWO_VOLUMES, None));
+}
+
+#[test]
+fn promises_hold_when_volumes_are_copies() {
+    crate::assert_holds("copies", Ensemble::new(COPIES, None));
+}
+
+#[test]
+fn each_wrong_rule_for_copies_breaks_a_promise() {
+    for (wrong, promise) in [
+        (Wrong::CopyNeverLeads, COPIES_WORK),
+        (Wrong::CopyRankedByEpoch, ONE_COPY),
+        (Wrong::LostVotersCountInAnyQuorum, ONE_COPY),
+        (Wrong::NoAlarm, ONE_HISTORY),
+    ] {
+        crate::assert_breaks(wrong, Ensemble::new(COPIES, Some(wrong)), promise);
+    }
 }
 
 #[test]
