@@ -354,7 +354,7 @@ def test_snapshot_that_loses_nothing_leaves_no_copy(start_ensemble):
     assert not any(quarantine(member).exists() for member in ensemble)
 
 
-def test_one_of_two_voters_with_a_torn_log_and_no_mark_needs_only_the_command_of_its_alarm(start_ensemble):
+def test_one_of_two_voters_with_a_torn_log_and_no_mark_gets_the_write_from_the_other(start_ensemble):
     """Zeroed sectors look like a tear. Without the ack mark they may hide an acknowledged write, as they do here."""
     ensemble = start_ensemble(["ferrokeeper"] * 2)
     intact, torn = ensemble
@@ -368,12 +368,7 @@ def test_one_of_two_voters_with_a_torn_log_and_no_mark_needs_only_the_command_of
         opened.seek(file.read_bytes().index(value))
         opened.write(bytes(1024))
 
-    torn.spawn()
-    assert "ferrokeeper ensemble recover" in torn.wait_alarm("lost_data")
-    intact.wait_alarm("no_quorum")
-    intact.stop()
-    ferrokeeper("ensemble", "recover", intact.config, "--yes")
-    intact.spawn()
+    torn.spawn().wait_alarm("files_lost")
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
     assert torn.session().get("/")[0] == value

@@ -1,6 +1,7 @@
 """Members that come back without their data, and a candidate that nobody reaches."""
 
 import re
+import shutil
 import socket
 
 import pytest
@@ -9,6 +10,7 @@ from harness.ports import free_port
 from harness.relay import MemberRelays
 from harness.server import ferrokeeper
 from harness.waiting import eventually
+from operations.java_files.files import put_back
 
 THREE = ["ferrokeeper"] * 3
 
@@ -80,6 +82,37 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     assert ensemble.leader() is survivor
     assert_all_have(ensemble, "/precious")
     assert "best history" in survivor.wait_alarm("data_may_be_lost")
+
+
+@pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["newest is whole", "newest is set back"])
+def test_members_restored_from_hot_copies_go_on_with_the_newest(sandbox, order):
+    """On members 1 and 2 the directory `ferrokeeper` is newer than `version-2`, as if `tar` had read it later."""
+    ensemble = sandbox.ensemble(THREE)
+    wait_until_all_know_each_other(ensemble)
+    session, copies = ensemble.leader().session(), {}
+    for sid in order:
+        member = ensemble[sid]
+        session.create(f"/before-{sid}")
+        ensemble.wait_equal_zxid()
+        directory = member.data if sid == 3 else member.data / "version-2"
+        member.pause()
+        copies[directory] = shutil.copytree(directory, sandbox.path / f"copy{sid}")
+        member.resume()
+    session.create("/after")
+    ensemble.wait_equal_zxid()
+    for member in ensemble:
+        member.stop()
+    for directory, copy in copies.items():
+        put_back(copy, directory)
+
+    ensemble[3].spawn()
+    ensemble[1].spawn().wait_alarm("lost_data")
+    ensemble[2].spawn().wait_alarm("files_lost")
+    ensemble.wait_serving()
+    assert_all_have(ensemble, f"/before-{order[-1]}")
+    for member in ensemble:
+        member.wait_alarm("data_may_be_lost")
+        assert "lost_data" not in member.alarms()
 
 
 def test_observer_that_is_ahead_of_all_voters_keeps_a_copy_and_raises_an_alarm(sandbox):

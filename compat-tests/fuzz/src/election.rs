@@ -21,7 +21,7 @@ pub(crate) fn run(input: &[u8]) {
 pub(crate) fn trailer() -> Trailer {
     let text = "identity=1f\nconfirmed=true\npredecessor=2e\nreached=1:7\nstandalone=4c,5\nhad-data=1,2\n\
                 lost-data=true\nimported=true\nrecovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n\
-                fenced-since=6\nclient=a:2181\nsecure-client=[::1]:2281\n";
+                copy-of=3d\ncopy-end=8\nfenced-since=6\nclient=a:2181\nsecure-client=[::1]:2281\n";
     Trailer::decode(text).expect("a valid trailer")
 }
 

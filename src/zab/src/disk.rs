@@ -134,11 +134,17 @@ impl Disk {
         crate::vote::history(self.current_epoch, self.log.last())
     }
 
+    /// See [`Trailer::copy_end`].
+    pub(super) fn copy_end(&self) -> Option<Zxid> {
+        (self.may_have_lost_data && self.record.copy_of.is_some()).then(|| self.log.last())
+    }
+
     /// What this server tells other Ferrokeeper members about itself.
     pub(super) fn trailer(&self) -> Trailer {
         Trailer {
             record: self.record.clone(),
             history: Some(self.history()),
+            copy_end: self.copy_end(),
             is_empty: self.is_empty,
             ..Trailer::default()
         }
@@ -283,6 +289,13 @@ impl Disk {
         if std::mem::take(&mut self.is_record_provisional) {
             self.write(Write::Record(Box::new(self.record.clone())), out);
         }
+        // A snapshot without the transactions after it must neither win an election nor hold one up.
+        let end_copy = |record: &mut MemberRecord| {
+            if record.copy_of.take().is_some() && record.has_lost_data {
+                record.is_imported = false;
+            }
+        };
+        self.update_record(end_copy, out);
         self.write(Write::Snapshot { link, zxid }, out);
     }
 

@@ -73,6 +73,8 @@ pub struct MemberRecord {
     pub has_lost_data: bool,
     /// The data was imported or restored, and this member has not entered an epoch since.
     pub is_imported: bool,
+    /// The imported data is a **copy**: the files of a member of this ensemble, which were set back or cut.
+    pub copy_of: Option<EnsembleId>,
     /// The ensemble starts from this member's data, after a recovery or a standalone run, and has not served yet.
     pub is_recovering: bool,
 }
@@ -83,6 +85,8 @@ pub struct Trailer {
     pub record: MemberRecord,
     /// How far the sender's history reaches: the end of its log, or the start of its current epoch if that is later.
     pub history: Option<Zxid>,
+    /// The end of the sender's log, if the sender has lost its vote and has a [copy](MemberRecord::copy_of).
+    pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,
     /// The sender lets voters that have lost data take part in this election.
@@ -109,6 +113,18 @@ pub struct ClientAddresses {
 }
 
 impl MemberRecord {
+    /// The ensemble whose zxids the data has, if that is known.
+    pub fn origin(&self) -> Option<EnsembleId> {
+        self.copy_of.or(self.identity.map(|identity| identity.id))
+    }
+
+    /// Notes that the member has the whole history of the epoch that it is about to enter.
+    pub fn mark_intact(&mut self) {
+        self.has_lost_data = false;
+        self.is_imported = false;
+        self.copy_of = None;
+    }
+
     pub fn confirmed_identity(&self) -> Option<EnsembleId> {
         let confirmed = self.identity.filter(|identity| identity.is_confirmed);
         confirmed.map(|identity| identity.id)
@@ -141,6 +157,7 @@ impl MemberRecord {
         );
         lines.flag("lost-data", self.has_lost_data);
         lines.flag("imported", self.is_imported);
+        lines.value("copy-of", self.copy_of);
         lines.flag("recovering", self.is_recovering);
     }
 
@@ -166,6 +183,7 @@ impl MemberRecord {
             "reached" => self.reached = value.split(',').map(position).collect::<Option<_>>()?,
             "lost-data" => self.has_lost_data = value.parse().ok()?,
             "imported" => self.is_imported = value.parse().ok()?,
+            "copy-of" => self.copy_of = Some(value.parse().ok()?),
             "recovering" => self.is_recovering = value.parse().ok()?,
             _ => {}
         }
@@ -181,6 +199,7 @@ impl Trailer {
         let mut lines = Lines::default();
         self.record.write(&mut lines);
         lines.value("history", self.history.map(|zxid| zxid.0));
+        lines.value("copy-end", self.copy_end.map(|zxid| zxid.0));
         lines.flag("empty", self.is_empty);
         lines.flag("counts-lost", self.counts_lost_voters);
         lines.flag("lossless", self.is_lossless);
@@ -205,6 +224,7 @@ impl Trailer {
             "client" => self.clients.plain = address(),
             "secure-client" => self.clients.secure = address(),
             "history" => self.history = Some(Zxid(value.parse().ok()?)),
+            "copy-end" => self.copy_end = Some(Zxid(value.parse().ok()?)),
             "lossless" => self.is_lossless = value.parse().ok()?,
             "empty" => self.is_empty = value.parse().ok()?,
             "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
@@ -288,8 +308,8 @@ mod tests {
 
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
-        standalone=0000000000000002,7\nhad-data=-1,3\nreached=1:8,3:9\nlost-data=true\nrecovering=true\n\
-        history=9\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\nfenced-since=4\n\
+        standalone=0000000000000002,7\nhad-data=-1,3\nreached=1:8,3:9\nlost-data=true\ncopy-of=00000000000000cd\nrecovering=true\n\
+        history=9\ncopy-end=6\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\nfenced-since=4\n\
         early-commits=true\nlessee=5\nclient=0.0.0.0:2181\nsecure-client=zk1:2281\n";
 
     #[test]

@@ -96,7 +96,7 @@ impl World {
     /// Follows the handbook's procedure for a lost quorum, if torn logs have left no majority that votes.
     ///
     /// Without the ack mark a tear may be damage. Such a member records that it has lost data, and its files may still
-    /// be the newest, so the operator has to decide.
+    /// be the newest, so the operator has to decide unless the voters can rank those files as a copy.
     fn recover_from_torn_logs(&mut self) {
         for node in self.nodes.iter_mut().filter(|node| node.serves()) {
             node.has_lost_power = false;

@@ -84,6 +84,7 @@ impl Epochs {
             accepted: epoch(ACCEPTED)?.max(epoch(CURRENT)?),
             record: MemberRecord {
                 has_lost_data: true,
+                copy_of: None,
                 is_recovering: false,
                 standalone: None,
                 ..unless_damaged(files.read(RECORD, identity::decode))?.unwrap_or_default()

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::{atomic_file, hooks};
 use datatree::tree::Tree;
-use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
 use view::View;
 
 use crate::disk::budget::DiskBudget;
@@ -190,6 +190,8 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
     let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
     if may_lack_writes || !view.epochs.has_record() {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
+        let is_imported = has_had_data && view.config.replay == Replay::None;
+        let copy_of = copied_ensemble(view.epochs.record()).filter(|_| is_imported);
         // A cut does not change whose files these are. If all voters drew a new identity, their observers would be foreign.
         let own = view
             .epochs
@@ -201,7 +203,8 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
                 is_confirmed: false,
                 ..own
             }),
-            is_imported: has_had_data && view.config.replay == Replay::None,
+            is_imported,
+            copy_of,
             ..MemberRecord::default()
         })?;
     }
@@ -210,4 +213,11 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         view.epochs.forget_committed()?;
     }
     view.epochs.take_over(last)
+}
+
+/// The ensemble whose history begins with the files that have this record, however much of their end is missing.
+fn copied_ensemble(record: &MemberRecord) -> Option<EnsembleId> {
+    let was_intact = !record.has_lost_data && !record.is_imported;
+    let is_prefix = (was_intact || record.copy_of.is_some()) && record.standalone.is_none();
+    record.origin().filter(|_| is_prefix)
 }

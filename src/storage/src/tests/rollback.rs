@@ -82,6 +82,26 @@ fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() 
 }
 
 #[test]
+fn files_that_were_set_back_are_a_copy_unless_their_member_had_lost_data() {
+    for has_lost_data in [false, true] {
+        let mut server = Server::with_logs(&[&[1, 2, 3]]);
+        server.config.replay = Replay::None;
+        server.open().join_epoch(1);
+        let mut record = server.open().epochs.record().clone();
+        let ensemble = record.identity.unwrap().id;
+        record.has_lost_data = has_lost_data;
+        server.open().epochs.set_record(record).unwrap();
+        for last in [2, 1] {
+            let log = server.file("log.1");
+            shorten(&log, entry(&log, last).end);
+            let record = server.open().epochs.record().clone();
+            assert!(record.is_imported);
+            assert_eq!(record.copy_of, (!has_lost_data).then_some(ensemble));
+        }
+    }
+}
+
+#[test]
 fn log_of_java_continues_the_state_but_a_snapshot_supersedes_the_state() {
     let server = Server::with_logs(&[&[1, 2]]);
     server.open().checkpoint(2);

@@ -6,17 +6,21 @@
 //!
 //! If all voters are present and too few have data, the best history wins, with an alarm if a whole quorum was lost. If
 //! a damaged member had come further than that history, the operator decides.
+//!
+//! The best history may be a **copy**: a lost voter's files of this ensemble, which were set back or cut. Nobody votes for
+//! a lost voter, so that voter compares the histories itself, and invites the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::PeerTime;
+use proto::additions::identity::Trailer;
 use proto::election::{Notification, PeerState};
 
 use super::{Configs, Election, Phase, Round, looking, supporters};
 use crate::Output;
-use crate::vote::Vote;
+use crate::vote::{self, Vote};
 
 /// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +46,11 @@ impl Counting {
 pub(super) struct LostVoters {
     /// The other voters that are LOOKING and have lost data.
     pub(super) present: BTreeSet<ServerId>,
-    /// Those of them whose files may be newer than this server's: imported or restored data, or damaged stores that
-    /// had come further.
+    /// Those of them whose files may be newer than this server's.
     maybe_ahead: BTreeSet<ServerId>,
-    /// If this server has lost data: the round in which each other voter was last told so.
+    /// If this server has a copy: the other voters, lost or not, that are LOOKING and rank below that copy.
+    behind_copy: BTreeSet<ServerId>,
+    /// The round in which each other voter was last told that this server is present.
     told: BTreeMap<ServerId, i64>,
 }
 
@@ -95,17 +100,20 @@ impl Election {
         said.state == PeerState::Looking && (said.zxid == Vote::LOST_DATA || (is_empty && had_data))
     }
 
-    /// A voter that has lost data takes no part in the rounds, but has to be known to be present. Responding once for
-    /// each round cannot start an endless exchange.
-    pub(super) fn must_report_loss(
+    /// A voter that has lost data takes no part in the rounds, but has to be known to be present. One with a copy
+    /// also has to hear from all others. Responding once for each round cannot start an endless exchange.
+    pub(super) fn must_report_presence(
         &self,
         round: &mut Round,
         from: ServerId,
         said: &Notification,
     ) -> bool {
         let their_round = said.election_epoch;
-        round.initial.zxid == Vote::LOST_DATA
-            && said.zxid != Vote::LOST_DATA
+        let has_copy = said
+            .trailer
+            .as_ref()
+            .is_some_and(|theirs| theirs.copy_end.is_some());
+        (has_copy || (round.initial.zxid == Vote::LOST_DATA && said.zxid != Vote::LOST_DATA))
             && round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
 
@@ -119,12 +127,8 @@ impl Election {
         out: &mut Vec<Output>,
     ) {
         let lost = &mut round.lost_voters;
-        let history = self.trailer.as_ref().and_then(|own| own.history);
-        let may_be_ahead = said.trailer.as_ref().is_some_and(|theirs| {
-            // Interim stores are empty. A stale copy is not, and is known to be behind another voter.
-            let reached = theirs.record.reached.get(&from).copied();
-            theirs.record.is_imported || (theirs.is_empty && reached > history)
-        });
+        let theirs = said.trailer.as_ref();
+        let may_be_ahead = theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs));
         let has_changed = if may_be_ahead {
             lost.maybe_ahead.insert(from)
         } else {
@@ -147,6 +151,59 @@ impl Election {
         self.settle_if_enough(now, round);
     }
 
+    /// Whether a voter's files may be newer than this server's, although they give that voter no vote: a better copy,
+    /// other imported data, or damaged stores that had come further.
+    fn may_be_ahead(&self, from: ServerId, theirs: &Trailer) -> bool {
+        let Some(own) = &self.trailer else {
+            return true;
+        };
+        if theirs.copy_end.is_some() && theirs.record.origin() == own.record.origin() {
+            return rank(from, theirs) > rank(self.settings.id, own);
+        }
+        // Interim stores are empty. A stale member is not, and is known to be behind another voter.
+        let reached = theirs.record.reached.get(&from).copied();
+        theirs.record.is_imported || (theirs.is_empty && reached > Some(end(own)))
+    }
+
+    /// Compares the sender's history with this server's copy, if it has one. Returns the winning vote once all other
+    /// voters rank below the copy, unless the intact ones can elect a leader by themselves.
+    pub(super) fn lead_from_copy(
+        &mut self,
+        round: &mut Round,
+        from: ServerId,
+        said: &Notification,
+    ) -> Option<Vote> {
+        let id = self.settings.id;
+        let own = self.trailer.as_ref()?;
+        let copy_end = own.copy_end?;
+        let is_behind = said.trailer.as_ref().is_some_and(|theirs| {
+            let origin = theirs.record.origin();
+            (origin.is_none() || origin == own.record.origin())
+                && rank(from, theirs) < rank(id, own)
+                && !self.may_be_ahead(from, theirs)
+        });
+        let lost = &mut round.lost_voters;
+        if !is_behind || said.state != PeerState::Looking {
+            lost.behind_copy.remove(&from);
+            return None;
+        }
+        lost.behind_copy.insert(from);
+        let can_lead = round.initial.leader == id && self.configs.quorums[0].has_weight(id);
+        let mut voters = self.configs.voters().into_iter();
+        let is_best = voters.all(|voter| voter == id || lost.behind_copy.contains(&voter));
+        let is_intact = |voter| voter != id && !lost.present.contains(&voter);
+        if !can_lead || !is_best || self.configs.enough(is_intact) {
+            return None;
+        }
+        lost.present.insert(id);
+        self.counting = Counting::AllVoters;
+        self.is_lossless = !lost.are_a_quorum(&self.configs);
+        Some(Vote {
+            zxid: copy_end,
+            ..round.proposal
+        })
+    }
+
     /// The rule by which the proposal has enough support, if any.
     pub(super) fn support(&self, round: &Round) -> Option<Counting> {
         let proposal = looking(round.proposal);
@@ -165,7 +222,7 @@ impl Election {
         } else if self.configs.enough(&agrees) {
             Some(Counting::IntactVoters)
         } else {
-            // Only an operator can tell whether imported or damaged data is better.
+            // A better copy leads by itself. Only an operator can tell whether imported or damaged data is better.
             let lost = &round.lost_voters;
             let has_all = can_lead
                 && lost.maybe_ahead.is_disjoint(&lost.present)
@@ -173,6 +230,15 @@ impl Election {
             has_all.then_some(Counting::AllVoters)
         }
     }
+}
+
+/// Where the history ends that a voter brings to an election of all voters.
+fn end(trailer: &Trailer) -> Zxid {
+    trailer.copy_end.or(trailer.history).unwrap_or_default()
+}
+
+fn rank(server: ServerId, trailer: &Trailer) -> impl Ord + use<> {
+    vote::rank(end(trailer), trailer.copy_end.is_some(), server)
 }
 
 /// The rule of a leader that invites servers to follow without a quorum, and whether all committed writes survive.

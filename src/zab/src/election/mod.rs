@@ -432,13 +432,14 @@ impl Election {
                 round.hear(now, from, election.settings.min_notification);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
-                    && (election.must_report_loss(round, from, notification)
+                    && (election.must_report_presence(round, from, notification)
                         || notification.election_epoch < election.clock)
                     && election.configs.is_voter(election.settings.id)
                 {
                     election.tell(from, round.proposal, PeerState::Looking, out);
                 }
-                election.weigh(now, round, from, notification, out)
+                let decided = election.weigh(now, round, from, notification, out);
+                decided.or_else(|| election.lead_from_copy(round, from, notification))
             }),
         }
     }

@@ -118,6 +118,11 @@ impl Leader {
     ) -> Leader {
         let id = ctx.config.id;
         let history = ctx.disk.log().last();
+        // The epoch file of a copy may be newer than its log.
+        let current_epoch = ctx
+            .disk
+            .copy_end()
+            .map_or(ctx.disk.current_epoch(), Zxid::epoch);
         let own = BTreeSet::from([id]);
         let skipped = if counting == Counting::AllVoters {
             FORGOTTEN_EPOCHS_MAX
@@ -129,7 +134,7 @@ impl Leader {
             phase: Phase::CollectingEpochs,
             since: ctx.now,
             epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
-            credentials: (ctx.disk.current_epoch(), history),
+            credentials: (current_epoch, history),
             counting,
             epochs_from: own.clone(),
             promises_from: own,
@@ -338,7 +343,7 @@ impl Leader {
                 self.enter(Phase::EnteringEpoch, ctx);
                 identity::choose(self.identities.values().copied(), ctx);
                 let enter = |record: &mut MemberRecord| {
-                    record.is_imported = false;
+                    record.mark_intact();
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);

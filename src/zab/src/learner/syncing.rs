@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
+use proto::additions::identity::MemberRecord;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -188,10 +189,7 @@ impl Learner {
         identity::learn(trailer.as_ref(), ctx);
         ctx.disk.fenced_since = trailer.and_then(|trailer| trailer.fenced_since);
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a crash.
-        ctx.disk.update_record(
-            |record| (record.has_lost_data, record.is_imported) = (false, false),
-            ctx.out,
-        );
+        ctx.disk.update_record(MemberRecord::mark_intact, ctx.out);
         // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);

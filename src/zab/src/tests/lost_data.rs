@@ -1,6 +1,6 @@
 //! Members that come back without their data.
 
-use proto::additions::identity::Trailer;
+use proto::additions::identity::{MemberRecord, Trailer};
 
 use super::cluster::{Cluster, Store};
 use super::*;
@@ -127,6 +127,118 @@ fn copies_of_different_ages_go_on_with_the_newest() {
     }
     assert_served_at_once(&mut cluster, &[1, 2, 3]);
     assert_eq!(cluster.nodes[&3].store.tree.len(), 6);
+}
+
+/// Changes a stopped server's record as a start does that finds the files set back.
+fn set_back(cluster: &mut Cluster, id: i64) {
+    let record = &mut cluster.nodes.get_mut(&id).unwrap().store.record;
+    *record = MemberRecord {
+        is_imported: true,
+        copy_of: record.origin(),
+        ..MemberRecord::default()
+    };
+}
+
+/// Three stopped voters, restored from copies that were taken in this order, with four to six transactions.
+fn restored(order: [i64; 3], set_back_ids: &[i64]) -> Cluster {
+    let mut cluster = running(3, 0);
+    let copies = order.map(|id| {
+        cluster.commit(1);
+        (id, copy(&mut cluster, id))
+    });
+    for (id, copy) in copies {
+        cluster.crash(id);
+        cluster.nodes.get_mut(&id).unwrap().store = copy;
+    }
+    // The last transaction is no longer on a quorum of disks.
+    cluster.history.truncate(5);
+    for id in set_back_ids {
+        set_back(&mut cluster, *id);
+    }
+    cluster
+}
+
+#[test]
+fn copies_wait_for_all_voters_and_go_on_with_the_newest() {
+    for order in [
+        [1, 2, 3],
+        [1, 3, 2],
+        [2, 1, 3],
+        [2, 3, 1],
+        [3, 1, 2],
+        [3, 2, 1],
+    ] {
+        let mut cluster = restored(order, &[1, 2]);
+        let ensemble = cluster.nodes[&3].store.record.identity;
+        cluster.start(3);
+        cluster.start(1);
+        assert_no_leader(&mut cluster);
+
+        cluster.start(2);
+        assert_served_at_once(&mut cluster, &[1, 2, 3]);
+        assert_eq!(cluster.leader(), Some(order[2]));
+        for (id, node) in &cluster.nodes {
+            assert_eq!(node.store.tree.len(), 6);
+            assert_eq!(node.store.record.identity, ensemble);
+            assert!(!has_lost_data(&cluster, *id) && node.store.record.copy_of.is_none());
+            assert!(cluster.peer(*id).may_have_lost_writes());
+        }
+    }
+}
+
+#[test]
+fn copies_go_on_after_a_crash_at_any_moment() {
+    for events in 0..120 {
+        let mut cluster = restored([3, 2, 1], &[1, 2]);
+        cluster.start(3);
+        cluster.start(1);
+        cluster.run();
+        cluster.start(2);
+        for _ in 0..events {
+            cluster.happen(0);
+        }
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.start_all();
+        cluster.until_served_by(&[1, 2, 3]);
+        cluster.assert_trees_equal(&[1, 2, 3]);
+        assert_eq!(cluster.nodes[&3].store.tree.len(), 6);
+    }
+}
+
+#[test]
+fn copy_with_a_later_epoch_file_does_not_beat_a_longer_log() {
+    let mut cluster = restored([1, 2, 3], &[1, 2]);
+    let store = &mut cluster.nodes.get_mut(&2).unwrap().store;
+    store.accepted = Epoch(9);
+    store.current = Epoch(9);
+    [3, 2, 1].into_iter().for_each(|id| cluster.start(id));
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&2].store.tree.len(), 6);
+}
+
+#[test]
+fn copy_of_another_ensemble_neither_leads_nor_is_overwritten() {
+    for order in [[1, 2, 3], [3, 2, 1], [1, 3, 2]] {
+        let mut cluster = restored(order, &[1, 2]);
+        cluster.nodes.get_mut(&1).unwrap().store.record.copy_of = Some(EnsembleId(0xf));
+        [3, 2, 1].into_iter().for_each(|id| cluster.start(id));
+        assert_no_leader(&mut cluster);
+    }
+}
+
+#[test]
+fn equal_copies_on_all_voters_keep_their_observer() {
+    let mut cluster = running(3, 1);
+    cluster.pass(millis(2000));
+    for id in 1..=3 {
+        cluster.crash(id);
+        set_back(&mut cluster, id);
+    }
+    for id in 1..=3 {
+        assert_no_leader(&mut cluster);
+        cluster.start(id);
+    }
+    cluster.until_served_by(&[1, 2, 3, 4]);
 }
 
 #[test]
@@ -359,7 +471,7 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     cluster.commit(2);
     cluster.crash(2);
     cluster.wipe(3);
-    cluster.nodes.get_mut(&2).unwrap().store.record = proto::additions::identity::MemberRecord {
+    cluster.nodes.get_mut(&2).unwrap().store.record = MemberRecord {
         is_imported: true,
         ..Default::default()
     };
