@@ -23,10 +23,14 @@ impl Leader {
     }
 
     pub(super) fn heartbeat(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        let is_due = self.next_heartbeat.is_some_and(|at| at <= ctx.now);
-        let Some(heartbeat) = ctx.config.heartbeat.filter(|_| is_due) else {
+        let due = self.next_heartbeat.filter(|at| *at <= ctx.now);
+        let Some((heartbeat, due)) = ctx.config.heartbeat.zip(due) else {
             return Ok(());
         };
+        let since_last_ping = (ctx.now - due) + heartbeat.interval;
+        if since_last_ping >= heartbeat.timeout {
+            self.silent_at = Some(ctx.now);
+        }
         self.next_heartbeat = Some(ctx.now + heartbeat.interval);
         ctx.tell_leases(leases::Input::Heartbeat);
         self.ping(LearnerLink::is_live, ctx);
@@ -52,6 +56,9 @@ impl Leader {
 
     /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
     /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
+    ///
+    /// Followers that close their links after a silence are electing another leader. Waiting for them would only keep
+    /// this server's clients without responses, because the lease has run out.
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let is_heard = |learner: &LearnerLink| {
             !learner.is_live()
@@ -69,13 +76,22 @@ impl Leader {
             self.heartbeats_without_quorum = 0;
             return Ok(());
         }
+        let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
+        let is_quorum_connected = ctx.configs.met(is_connected);
+        if is_quorum_connected {
+            self.silent_at = Some(ctx.now);
+        } else if self
+            .silent_at
+            .is_some_and(|at| ctx.now <= at + heartbeat.timeout)
+        {
+            return End::no_contact("too few followers are left");
+        }
         // Heartbeats are counted instead of time, so that a pause of this process counts as one interval.
         self.heartbeats_without_quorum += 1;
         if self.heartbeats_without_quorum * heartbeat.interval <= heartbeat.timeout {
             return Ok(());
         }
-        let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
-        if ctx.configs.met(is_connected) {
+        if is_quorum_connected {
             ctx.detector.role_timed_out = true;
             // The followers may hear this server, and would vote for it again.
             Err(End::StepDown("too few followers respond"))

@@ -89,6 +89,8 @@ pub(super) struct Leader {
     /// `None` until this server serves, and without heartbeats.
     next_heartbeat: Option<PeerTime>,
     heartbeats_without_quorum: u32,
+    /// The last heartbeat that found this server or its quorum silent for the failure timeout.
+    silent_at: Option<PeerTime>,
     anonymous: i64,
 }
 
@@ -158,6 +160,7 @@ impl Leader {
             passes: 0,
             next_heartbeat: None,
             heartbeats_without_quorum: 0,
+            silent_at: None,
             anonymous: 0,
         }
     }

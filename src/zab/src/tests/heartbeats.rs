@@ -139,6 +139,57 @@ fn leader_that_hears_nobody_steps_down_before_sync_limit() {
     assert!(cluster.now - cut_at <= millis(1200));
 }
 
+/// Closes the links of leader 3, and returns how long that server takes to follow the next leader.
+fn time_to_rejoin(cluster: &mut Cluster) -> Duration {
+    assert_eq!(cluster.leader(), Some(3));
+    let began = cluster.now;
+    cluster.cut_off(3);
+    cluster.reconnect(3);
+    cluster.until("the former leader to follow", |cluster| {
+        cluster.leader() == Some(2) && cluster.serves(&[3])
+    });
+    cluster.now - began
+}
+
+/// One cluster for each heartbeat of a tick, because the leader also counts its followers once a tick.
+fn clusters_in_every_phase() -> impl Iterator<Item = Cluster> {
+    (0..10).map(|heartbeats| {
+        let mut cluster = cluster(3);
+        cluster.pass(heartbeats * HEARTBEAT.interval);
+        cluster
+    })
+}
+
+#[test]
+fn leader_that_was_replaced_during_its_pause_rejoins_within_a_heartbeat() {
+    for mut cluster in clusters_in_every_phase() {
+        cluster.now += millis(650);
+        // The timer runs, and responses are read, before the links are found closed.
+        cluster.input(3, Input::Tick);
+        assert!(time_to_rejoin(&mut cluster) <= HEARTBEAT.interval);
+    }
+}
+
+#[test]
+fn leader_that_heard_nobody_rejoins_within_a_heartbeat_once_its_links_close() {
+    for mut cluster in clusters_in_every_phase() {
+        cluster.muted.extend([(1, 3), (2, 3)]);
+        cluster.pass(millis(650));
+        cluster.muted.clear();
+        assert!(time_to_rejoin(&mut cluster) <= HEARTBEAT.interval);
+    }
+}
+
+#[test]
+fn leader_waits_for_links_that_close_long_after_a_pause() {
+    let times = clusters_in_every_phase().map(|mut cluster| {
+        cluster.now += millis(650);
+        cluster.pass(millis(1000));
+        time_to_rejoin(&mut cluster)
+    });
+    assert!(times.max() >= Some(HEARTBEAT.timeout));
+}
+
 #[test]
 fn follower_that_suspects_alone_deposes_nobody() {
     let mut cluster = cluster(3);
