@@ -74,7 +74,7 @@ OPERATE = {
     "users": view("sessions", lambda shown: "users" in shown["sessions"][0]),
 }
 READ_TREE = {"snapshot": command("snapshot")}
-READ_HISTORY = {"backup": admin_request(4, struct.pack(">iqq", 1, 0, 0))}
+READ_LOG = {"backup": admin_request(4, struct.pack(">iqq", 1, 0, 0))}
 # A member authorizes a restore before saying that only a standalone server restores.
 REPLACE_TREE = {
     "restore": command("restore", b"x", allowed_status=503),
@@ -89,8 +89,9 @@ MANAGE_MEMBERS = {
     "hand-over": request(HAND_OVER, struct.pack(">?q", False, -1)),
     "reconfig": reconfig,
 }
-BY_DEFAULT = OPERATE | READ_TREE | READ_HISTORY | REPLACE_TREE
-ACTIONS = BY_DEFAULT | MANAGE_MEMBERS
+BY_DEFAULT = OPERATE | READ_TREE | REPLACE_TREE
+BY_ACL = BY_DEFAULT | MANAGE_MEMBERS
+ACTIONS = BY_ACL | READ_LOG
 
 PROTECT = ("create", calls.create("/a", OF_ALICE))
 # The super user's requests, what a stranger may do afterwards, and what Alice may do beyond that.
@@ -98,9 +99,9 @@ TREES = {
     "default": ([], BY_DEFAULT, {}),
     "protected znode": ([PROTECT], OPERATE, BY_DEFAULT),
     "deleted protected znode": ([PROTECT, ("delete", calls.versioned("/a"))], OPERATE | READ_TREE | REPLACE_TREE, {}),
-    "read-only znode": ([("create", calls.create("/a", READ_ONLY))], OPERATE | READ_TREE | READ_HISTORY, {}),
+    "read-only znode": ([("create", calls.create("/a", READ_ONLY))], OPERATE | READ_TREE, {}),
     "protected root": ([("setACL", calls.set_acl("/", OF_ALICE))], {}, BY_DEFAULT),
-    "delegated config": ([("setACL", calls.set_acl("/zookeeper/config", OF_ALICE))], OPERATE | REPLACE_TREE, ACTIONS),
+    "delegated config": ([("setACL", calls.set_acl("/zookeeper/config", OF_ALICE))], OPERATE | REPLACE_TREE, BY_ACL),
 }
 
 

@@ -26,22 +26,23 @@ from operations.backup.test_backup import (
 from security import calls
 
 AS_SUPER_USER = ("--auth", f"digest:{SUPER_PASSWORD}")
+WITH_SUPER_USER = SETTINGS | {"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}
 KEEPS_LOG = {"autopurge.purgeInterval": 0}
 ADMIN, BACKUP, LOG, SNAPSHOT = 9003, 4, 2, 3
 
 
 @pytest.fixture
 def server(start_server):
-    settings = SETTINGS | KEEPS_LOG | {"DigestAuthenticationProvider.superDigest": SUPER_DIGEST}
-    return start_server(settings, "ferrokeeper")
+    return start_server(WITH_SUPER_USER | KEEPS_LOG, "ferrokeeper")
 
 
 def back_up(source, directory, *options):
-    return json.loads(ferrokeeper("backup", "--server", source.connect_string, directory, "--output", "json", *options))
+    options = (*AS_SUPER_USER, "--output", "json", *options)
+    return json.loads(ferrokeeper("backup", "--server", source.connect_string, directory, *options))
 
 
-def refusal(sandbox, server, *options):
-    return fails(sandbox, "backup", "--server", server.connect_string, "backup", *options)
+def refusal(sandbox, server):
+    return fails(sandbox, "backup", "--server", server.connect_string, "backup", *AS_SUPER_USER)
 
 
 def request(connection, part, start, end=0):
@@ -88,7 +89,7 @@ def test_snapshot_and_log_of_several_chunks(sandbox, server):
             path = f"/{run}-{number}"
             tree[path] = os.urandom(700_000)
             connection.create(path, tree[path])
-        ferrokeeper("backup", directory, env=os.environ | {"FERROKEEPER_SERVER": server.connect_string})
+        ferrokeeper("backup", directory, *AS_SUPER_USER, env=os.environ | {"FERROKEEPER_SERVER": server.connect_string})
     assert len(list(directory.glob("version-2/snapshot.*"))) == 1
     assert restored_tree(sandbox, directory) == tree
 
@@ -96,7 +97,7 @@ def test_snapshot_and_log_of_several_chunks(sandbox, server):
 def test_uncommitted_transactions_are_not_sent(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=ENSEMBLE_SETTINGS | {"syncLimit": 300})
     leader = ensemble.leader()
-    reader, writer = leader.connect(SESSION_MS), leader.connect(SESSION_MS)
+    reader, writer = calls.superuser(leader.port), leader.connect(SESSION_MS)
     writer.create("/a", b"committed")
     leader.wait_logged()
     for follower in ensemble.followers():
@@ -109,7 +110,7 @@ def test_uncommitted_transactions_are_not_sent(start_ensemble):
 
 def test_another_servers_backup_is_refused(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
-    other = start_server(SETTINGS, "ferrokeeper")
+    other = start_server(WITH_SUPER_USER, "ferrokeeper")
     connection = other.connect(SESSION_MS)
     for number in range(10):
         connection.create(f"/{number}")
@@ -119,7 +120,7 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
 def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
     # A server that starts on an export has no log before the snapshot.
-    busy, other = start_server(SETTINGS, "ferrokeeper"), start_server(SETTINGS, "ferrokeeper", start=False)
+    busy, other = start_server(SETTINGS, "ferrokeeper"), start_server(WITH_SUPER_USER, "ferrokeeper", start=False)
     connection = busy.connect(SESSION_MS)
     for number in range(30):
         connection.create(f"/{number}")
@@ -129,30 +130,30 @@ def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start
     assert "the backup is of ensemble" in refusal(sandbox, other.start())
 
 
-def test_protected_znodes_need_the_super_user(sandbox, server):
-    """The root is open, so every client has all permissions on the root."""
-    directory, connection = sandbox.path / "backup", server.connect(SESSION_MS)
-    back_up(server, directory)
-    assert connection.call(calls.OP["multi"], calls.multi(("create", calls.create("/secret", calls.NOBODY))))[0] == 0
-    assert "ACLs protect znodes here" in refusal(sandbox, server)
-    wrong = refusal(sandbox, server, "--auth", "digest:super:wrong")
+def test_backup_needs_the_super_user(sandbox, server):
+    """The root is open, and no znode is protected."""
+    command = ("backup", "--server", server.connect_string, "backup")
+    assert "--auth digest:super:PASSWORD" in fails(sandbox, *command)
+    wrong = fails(sandbox, *command, "--auth", "digest:super:wrong")
     assert "the given credentials are not the super user's" in wrong and "--auth" not in wrong
-    assert connection.call(DELETE, calls.versioned("/secret"))[0] == 0
-    # Also for a part of the log that does not show the ACL.
-    zxid = connection.last_zxid
-    _, reply = connection.call(ADMIN, struct.pack(">iiqq", BACKUP, LOG, zxid - 1, zxid))
-    assert b"ACLs protect znodes here" in reply.data
+
+
+def test_stranger_cannot_read_a_deleted_secret_from_the_log(server):
+    """Neither the tree after a restart nor the requested part of the log shows that there was an ACL."""
+    owner = calls.superuser(server.port)
+    owner.do("create", calls.create("/secret", calls.NOBODY))
+    assert owner.call(SET, set_body("/secret", b"hush", -1))[0] == 0
+    zxid = owner.last_zxid
+    assert owner.call(DELETE, calls.versioned("/secret"))[0] == 0
     server.stop()
-    connection = server.start().connect(SESSION_MS)
-    assert "ACLs protect znodes here" in refusal(sandbox, server)
-    assert connection.call(calls.OP["setACL"], calls.set_acl("/", calls.NOBODY))[0] == 0
-    assert "all permissions on the root" in refusal(sandbox, server)
-    back_up(server, directory, *AS_SUPER_USER)
-    assert "create /secret" in succeeds(sandbox, "history", directory)
+    stranger = server.start().connect(SESSION_MS)
+    _, reply = stranger.call(ADMIN, struct.pack(">iiqq", BACKUP, LOG, zxid - 1, zxid))
+    assert b"hush" not in reply.data
+    assert b"hush" in request(calls.superuser(server.port), LOG, zxid - 1, zxid).blob()
 
 
 def test_snapshot_ends_with_its_connection(sandbox, server):
-    first, second = server.connect(SESSION_MS), server.connect(SESSION_MS)
+    first, second = calls.superuser(server.port), calls.superuser(server.port)
     is_pending = lambda connection: request(connection, SNAPSHOT, 0).take("?")
     eventually("the first snapshot", lambda: not is_pending(first))
     assert is_pending(second)
@@ -164,7 +165,7 @@ def test_snapshot_ends_with_its_connection(sandbox, server):
 
 
 def test_disabled_snapshots_disable_remote_backups(sandbox, start_server):
-    server = start_server({"admin.snapshot.enabled": "false"}, "ferrokeeper")
+    server = start_server(WITH_SUPER_USER | {"admin.snapshot.enabled": "false"}, "ferrokeeper")
     assert "admin.snapshot.enabled is false" in refusal(sandbox, server)
 
 
@@ -173,7 +174,7 @@ def test_java_server_is_explained_and_passed_over(sandbox, server, start_server)
     java = start_server(SETTINGS, "java")
     assert "ferrokeeper tree dump" in refusal(sandbox, java)
     both = f"{java.connect_string},{server.connect_string}"
-    assert "nodes at zxid" in ferrokeeper("backup", "--server", both, sandbox.path / "backup")
+    assert "nodes at zxid" in ferrokeeper("backup", "--server", both, sandbox.path / "backup", *AS_SUPER_USER)
 
 
 def test_keep_deletes_only_what_is_older_than_the_period(sandbox, server):

@@ -22,6 +22,8 @@ pub enum Right {
     ReadTree,
     /// `ReadTree`, also for deleted znodes. A delete needs no permission on the znode, and must not publish its past.
     ReadHistory,
+    /// Only for the super user, because a transaction does not say which ACL protected its value.
+    ReadLog,
     /// All permissions on every znode, except for the configuration, which is read-only by default.
     ReplaceTree,
     /// The permission to write the configuration. A reconfig itself is a write of that znode, which prep checks.
@@ -33,12 +35,18 @@ pub enum Forbidden {
     /// The ACL of the root, or of the configuration, does not grant the right.
     NoAdministrator,
     ProtectedZnodes,
+    ProtectedLog,
 }
 
 /// Explains [`Forbidden::ProtectedZnodes`].
 pub const NEEDS_SUPER_USER: &str = "this command covers all data, and ACLs protect znodes here, or did so recently. \
     Use the super user (--auth digest:super:PASSWORD, or the header Authorization: digest super:PASSWORD), and see \
     `ferrokeeper help security administrator-access`";
+
+/// Explains [`Forbidden::ProtectedLog`].
+pub const LOG_NEEDS_SUPER_USER: &str = "only the super user may read the log, which has all earlier values of all \
+    znodes. Pass --auth digest:super:PASSWORD (see `ferrokeeper help security administrator-access`), or back up on the \
+    server's machine, with `ferrokeeper backup zoo.cfg DIR`";
 
 #[derive(Clone, Copy)]
 pub struct User<'a> {
@@ -54,6 +62,7 @@ impl User<'_> {
             return Ok(());
         }
         let (path, perms) = match right {
+            Right::ReadLog => return Err(Forbidden::ProtectedLog),
             Right::ManageMembers => (path::CONFIG, perm::WRITE),
             _ => ("/", perm::ALL),
         };
@@ -68,7 +77,7 @@ impl User<'_> {
             Right::ReadHistory if tree.released_protected_acls() > 0 => {
                 return Err(Forbidden::ProtectedZnodes);
             }
-            Right::ReadTree | Right::ReadHistory => None,
+            Right::ReadTree | Right::ReadHistory | Right::ReadLog => None,
             Right::ReplaceTree => tree.unshared_acl_id(path::CONFIG),
         };
         let lists = tree.acl_lists().filter(|(id, _)| Some(*id) != exempt);
@@ -89,12 +98,12 @@ impl User<'_> {
     }
 
     /// True of a super user, and of every user under `skipACL`.
-    pub fn passes_every_acl(self) -> bool {
+    fn passes_every_acl(self) -> bool {
         self.has(perm::READ, &[AclEntry::world(0)])
     }
 
     /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
-    pub fn sees(self, list: &Acl) -> bool {
+    fn sees(self, list: &Acl) -> bool {
         let visible = self.providers.visible_acl(list, self.ids);
         self.has(perm::READ, list) && visible.as_deref() == Some(list)
     }

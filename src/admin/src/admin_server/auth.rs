@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use config::ClientAuth;
-use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
+use datatree::access::{Forbidden, LOG_NEEDS_SUPER_USER, NEEDS_SUPER_USER, Right};
 use datatree::auth::{AuthOutcome, Id, Providers, is_super, scheme};
 use net::http::{HttpRequest, StatusCode};
 use security::tls::names;
@@ -33,6 +33,7 @@ impl Denied {
             Denied::NotAuthenticated => "Not authenticated",
             Denied::Forbidden(Forbidden::NoAdministrator) => "Not authorized",
             Denied::Forbidden(Forbidden::ProtectedZnodes) => NEEDS_SUPER_USER,
+            Denied::Forbidden(Forbidden::ProtectedLog) => LOG_NEEDS_SUPER_USER,
         }
     }
 }

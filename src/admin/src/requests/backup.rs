@@ -9,17 +9,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use base::ids::{SessionId, Zxid};
+use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
 use connection::client::Client;
-use datatree::access::{NEEDS_SUPER_USER, User};
-use datatree::ops::create;
-use datatree::tree::acl;
 use jute::Buffer;
 use pipeline::AdminRequest;
+use proto::ErrorCode;
 use proto::additions::admin::AdminError;
-use proto::txn::{MultiTxn, SetAclTxn, TxnHeader};
-use proto::{ErrorCode, OpCode};
 use serde::{Deserialize, Serialize};
 use storage::view::data_identity;
 use storage::{LogHandle, group};
@@ -107,7 +103,7 @@ struct Download {
 }
 
 impl RemoteBackups {
-    /// The request is authorized up to the zxid `applied`. Whatever the log truncates or appends later lies beyond.
+    /// Sends nothing after `applied`, which is committed. Whatever the log truncates or appends later lies beyond.
     pub(crate) fn execute(
         &self,
         status: &Status,
@@ -120,11 +116,10 @@ impl RemoteBackups {
                  with `ferrokeeper backup zoo.cfg DIR`",
             ));
         }
-        let reader = status.context.user(&request.ids);
         let BackupRequest { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&position(status)?)?),
-            Part::LOG => log_chunk(&status.log, reader, Zxid(from), Zxid(to).min(applied)),
+            Part::LOG => log_chunk(&status.log, Zxid(from), Zxid(to).min(applied)),
             Part::SNAPSHOT => snapshot_chunk(self.download_of(status, request, from)?, from),
             _ => Err(AdminError::Code(ErrorCode::UNIMPLEMENTED)),
         }
@@ -183,24 +178,15 @@ fn position(status: &Status) -> Result<Position, AdminError> {
     })
 }
 
-fn log_chunk(
-    log: &LogHandle,
-    reader: User<'_>,
-    after: Zxid,
-    up_to: Zxid,
-) -> Result<Vec<u8>, AdminError> {
+fn log_chunk(log: &LogHandle, after: Zxid, up_to: Zxid) -> Result<Vec<u8>, AdminError> {
     let Some(mut log) = log.read_after(after.min(up_to)) else {
         return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
     };
     let mut txns = Vec::new();
-    let sees_all = reader.passes_every_acl();
     while txns.len() < CHUNK_BYTES
         && let Some((zxid, txn)) = log.next().map_err(refused)?
         && zxid <= up_to
     {
-        if !sees_all && !sees_txn(reader, txn)? {
-            return Err(refused(NEEDS_SUPER_USER));
-        }
         group::push(&mut txns, txn);
     }
     let txns = Buffer::from(&txns[..]);
@@ -251,30 +237,6 @@ impl Download {
     }
 }
 
-/// The log also has znodes that were gone before this process loaded the tree.
-fn sees_txn(reader: User<'_>, mut txn: &[u8]) -> Result<bool, jute::Error> {
-    let header: TxnHeader = jute::read(&mut txn)?;
-    if header.op != OpCode::MULTI {
-        return sees_record(reader, header.op, txn);
-    }
-    for part in jute::read::<MultiTxn<'_>>(&mut txn)?.txns {
-        if !sees_record(reader, part.op, part.data.or_empty())? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-fn sees_record(reader: User<'_>, op: OpCode, mut record: &[u8]) -> Result<bool, jute::Error> {
-    let list = match op {
-        _ if op.is_create() => create::read(op, SessionId::NONE, &mut record)?.acl,
-        OpCode::SET_ACL => jute::read::<SetAclTxn<'_>>(&mut record)?.acl,
-        _ => return Ok(true),
-    };
-    let list: Vec<_> = list.iter().flatten().map(acl::from_wire).collect();
-    Ok(reader.sees(&list))
-}
-
 fn cannot_take(error: &io::Error) -> AdminError {
     if error.kind() == io::ErrorKind::StorageFull {
         refused("the server's disk has no space for a temporary snapshot: back up another member")
@@ -285,22 +247,4 @@ fn cannot_take(error: &io::Error) -> AdminError {
 
 fn refused(why: impl ToString) -> AdminError {
     AdminError::Refused(why.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use datatree::auth::{AuthSettings, Id, Providers};
-    use storage::testing::golden_txns;
-
-    use super::*;
-
-    #[test]
-    fn every_kind_of_transaction_can_be_checked() {
-        let providers = &Providers::new(AuthSettings::default()).unwrap();
-        let ids = &[Id::new("super", "")];
-        for (zxid, txn) in golden_txns() {
-            assert!(sees_txn(User { providers, ids }, &txn).unwrap(), "{zxid:x}");
-        }
-    }
 }

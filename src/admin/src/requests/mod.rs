@@ -11,7 +11,7 @@ mod log_level;
 use std::sync::{Arc, Weak};
 
 use connection::job::{self, Job};
-use datatree::access::{Forbidden, NEEDS_SUPER_USER, Right};
+use datatree::access::{Forbidden, LOG_NEEDS_SUPER_USER, NEEDS_SUPER_USER, Right};
 use datatree::auth::Id;
 use net::fair_semaphore::FairSemaphore;
 use pipeline::{AdminRequest, Administration};
@@ -90,7 +90,7 @@ fn execute(
     query: Option<Query>,
 ) -> Result<Vec<u8>, AdminError> {
     let right = match request.command {
-        AdminCommand::BACKUP => Right::ReadHistory,
+        AdminCommand::BACKUP => Right::ReadLog,
         AdminCommand::DRAIN | AdminCommand::REBALANCE | AdminCommand::SETTINGS => {
             Right::ManageMembers
         }
@@ -104,6 +104,7 @@ fn execute(
     user.authorize(right, tree).map_err(|why| match why {
         Forbidden::NoAdministrator => AdminError::Code(ErrorCode::NO_AUTH),
         Forbidden::ProtectedZnodes => AdminError::Refused(NEEDS_SUPER_USER.to_owned()),
+        Forbidden::ProtectedLog => AdminError::Refused(LOG_NEEDS_SUPER_USER.to_owned()),
     })?;
     match request.command {
         AdminCommand::BACKUP => backups.execute(status, request, applied),

@@ -19,7 +19,7 @@ use crate::{text, time};
 
 const EXAMPLES: &str = "\
 Examples:
-  ferrokeeper backup --server zk1:2181 /backups/zk --keep 7d   from any machine; where ACLs are in use, as super user
+  ferrokeeper backup --server zk1:2181 /backups/zk --keep 7d   from any machine, as the super user
   ferrokeeper backup zoo.cfg /backups/zk                       on the server's machine, whether the server runs or not
 
 Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";

@@ -9,7 +9,7 @@ use admin::requests::backup::{BackupRequest, LogChunk, Part, Position, SnapshotC
 use base::ids::Zxid;
 use base::time::WallTime;
 use client::{AdminError, Client};
-use datatree::access::NEEDS_SUPER_USER;
+use datatree::access::LOG_NEEDS_SUPER_USER;
 use proto::ErrorCode;
 use proto::additions::admin::AdminCommand;
 use proto::additions::identity::EnsembleId;
@@ -26,7 +26,7 @@ use crate::remote::{Address, Remote};
 /// For a checkpoint and a snapshot of a large tree, after another backup's download.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const NOT_SUPER_USER: &str = "ACLs protect znodes here, and the given credentials are not the super user's. Check the \
+const NOT_SUPER_USER: &str = "a backup reads the log, and the given credentials are not the super user's. Check the \
     password, and that this member has the superDigest: see `ferrokeeper help security administrator-access`";
 
 pub(super) struct RemoteServer {
@@ -72,7 +72,7 @@ impl RemoteServer {
                  ensemble, or save the znodes with `ferrokeeper tree dump /`, or copy the server's version-2 \
                  directories",
             ),
-            AdminError::Refused(why) if why == NEEDS_SUPER_USER && self.has_password() => self.failed(NOT_SUPER_USER),
+            AdminError::Refused(why) if why == LOG_NEEDS_SUPER_USER && self.has_password() => self.failed(NOT_SUPER_USER),
             AdminError::Code(ErrorCode::CONNECTION_LOSS) => {
                 self.failed(format!("{error}: back up again"))
             }
