@@ -18,6 +18,7 @@ from security.servers import SETTINGS
 
 VIEWS = ["sessions", "session?who=holder", "slow", "lock?path=/lock"]
 REFUSAL = "all permissions on the root"
+OPTIONAL_SASL = {"quorum.auth.enableSasl": "true", "quorum.auth.learnerRequireSasl": "true"}
 
 
 def view(server, query, authorization=None, tls=None):
@@ -47,6 +48,14 @@ def reveals(shown, holder):
     return any(word in json.dumps(shown) for word in (hex(holder.session.id), f'"{address}"', "secret"))
 
 
+def members_login(sandbox):
+    return jaas.flag(
+        sandbox.path,
+        QuorumServer=jaas.digest(user_member="pw"),
+        QuorumLearner=jaas.digest(username="member", password="pw"),
+    )
+
+
 def relay_as_superuser(connection, query):
     viewer = {"remote": "127.0.0.1", "has_certificate": True, "ids": [{"scheme": "super", "id": ""}]}
     try:
@@ -71,12 +80,7 @@ def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
     for prefix in ("ssl", "ssl.quorum"):
         settings |= {f"{prefix}.keyStore.location": store, f"{prefix}.trustStore.location": authority.certificate}
     settings |= {f"quorum.auth.{key}": "true" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl")}
-    login = jaas.flag(
-        sandbox.path,
-        QuorumServer=jaas.digest(user_member="pw"),
-        QuorumLearner=jaas.digest(username="member", password="pw"),
-    )
-    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, flags=[login])
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, flags=[members_login(sandbox)])
     viewed = ensemble[1]
     tls = authority.client_context(authority.issue("carol", "DNS:carol"))
     wait_for_command(viewed, "/commands/ruok", tls)
@@ -108,6 +112,45 @@ def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
 
 
 @pytest.mark.extended
+@pytest.mark.openssl
+@pytest.mark.parametrize(
+    "settings, is_believed",
+    [
+        ({}, False),
+        ({"sslQuorum": "true"}, True),
+        ({"sslQuorum": "true", "portUnification": "true"}, False),
+        ({"sslQuorum": "true", "ssl.quorum.clientAuth": "want"}, False),
+        (OPTIONAL_SASL, False),
+        (OPTIONAL_SASL | {"quorum.auth.serverRequireSasl": "true"}, True),
+    ],
+    ids=["open", "TLS", "optional TLS", "optional certificate", "optional SASL", "SASL"],
+)
+def test_relayed_identity_counts_only_where_members_must_authenticate(sandbox, start_ensemble, settings, is_believed):
+    authority = Authority(sandbox)
+    stores = {
+        "ssl.quorum.keyStore.location": authority.issue("member", "IP:127.0.0.1"),
+        "ssl.quorum.trustStore.location": authority.certificate,
+    }
+    settings = SETTINGS | stores | settings
+    ensemble = start_ensemble(["ferrokeeper"] * 2, settings=settings, admin=True, flags=[members_login(sandbox)])
+    holder = hold_lock(ensemble[2], acl((ALL, "digest", digest_of(ALICE))))
+    ensemble.wait_equal_zxid()
+    # While the root is open, the viewer's own member supplies what needs an identity.
+    [first] = complete(ensemble[1], "lock?path=/lock", f"digest {ALICE}")["participants"]
+    assert (first["data"], first["client"]["server"]) == ("secret", 2)
+
+    holder.do("setACL", calls.set_acl("/", acl((ALL, "digest", digest_of(ALICE)))))
+    ensemble.wait_equal_zxid()
+
+    question = ("sessions", f"digest {ALICE}")
+    if not is_believed:
+        warnings = lambda: "".join(view(ensemble[1], *question).get("warnings", []))
+        eventually("the reason", lambda: "Members do not authenticate" in warnings())
+    shown = complete(ensemble[1], *question, warnings=[] if is_believed else ["server 2"])
+    assert reveals(shown, holder) == is_believed
+
+
+@pytest.mark.extended
 def test_each_member_applies_its_own_rules(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True, start=False)
     strict = ensemble[3]
@@ -118,14 +161,18 @@ def test_each_member_applies_its_own_rules(start_ensemble):
     ensemble.wait_equal_zxid()
 
     # The root is open, so a stranger operates the first two members. The third accepts only users.
-    assert reveals(complete(ensemble[1], "sessions", f"digest {ALICE}"), holder)
     for query in ("sessions", "session?who=holder", "slow"):
         eventually("the refusal", lambda: REFUSAL in "".join(view(ensemble[1], query).get("warnings", [])))
         assert not reveals(complete(ensemble[1], query, warnings=["server 3"]), holder)
 
-    # Members do not authenticate here, so the port believes any peer. But it only answers queries.
-    for query, outcome in (("events", "Ok"), ({"close_session": holder.session.id}, "Err")):
-        with socket.create_connection(("127.0.0.1", strict.election_port), PATIENCE) as peer:
+    # Members do not authenticate here, so any peer may ask. But it counts as anonymous, and can change nothing.
+    kill = {"close_session": holder.session.id}
+    for member, query, outcome in (
+        (ensemble[1], "events", "Ok"),
+        (ensemble[1], kill, "Err"),
+        (strict, "events", "Err"),
+    ):
+        with socket.create_connection(("127.0.0.1", member.election_port), PATIENCE) as peer:
             assert [*json.loads(relay_as_superuser(peer, query))] == [outcome]
 
     # More viewers than threads: neither a frozen member nor members that ask each other may use up the threads.

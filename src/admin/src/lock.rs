@@ -127,7 +127,10 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
         })
     };
     let queues = ask(Vec::new())?.into_iter().map(|queue| queue.record);
-    let newest = queues.max_by_key(|queue| queue.zxid).unwrap_or_default();
+    // A member that does not believe a relayed identity hides contenders that the user may read.
+    let newest = queues
+        .max_by_key(|queue| (queue.shows_all_contenders(), queue.zxid))
+        .unwrap_or_default();
     let mut lock = newest.lock;
     let mut clients = BTreeMap::new();
     let mut watcher_count = 0;
@@ -228,6 +231,13 @@ pub(crate) fn report(
 }
 
 impl LockReport {
+    /// Whether the user could read every listed contender. Only those have an age.
+    fn shows_all_contenders(&self) -> bool {
+        let holders_below = self.lock.locks_below.iter().map(|lock| &lock.holder);
+        let mut contenders = self.lock.participants.iter().chain(holders_below);
+        contenders.all(|contender| contender.age.is_some())
+    }
+
     /// Describes a contender, and notes its owner.
     fn describe(
         &mut self,

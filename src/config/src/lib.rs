@@ -446,6 +446,15 @@ impl Config {
         self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
     }
 
+    /// Whether the quorum and election ports refuse a peer that has neither a SASL login nor a certificate.
+    pub fn authenticates_members(&self) -> bool {
+        let needs_login = |sasl: &QuorumSasl| sasl.server_requires;
+        let needs_certificate =
+            |port: &QuorumTls| !port.unified && port.tls.client_auth == ClientAuth::Need;
+        self.sasl.members.as_ref().is_some_and(needs_login)
+            || self.quorum_tls.as_ref().is_some_and(needs_certificate)
+    }
+
     /// This server's line, from the current membership or saved from an earlier one.
     pub fn own_line(&self) -> Option<&ServerLine> {
         let id = self.server_id?;

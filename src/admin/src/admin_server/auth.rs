@@ -61,6 +61,15 @@ impl Viewer {
         })
     }
 
+    /// A user who has proved nothing.
+    pub(super) fn anonymous(remote: IpAddr) -> Viewer {
+        Viewer {
+            remote,
+            has_certificate: false,
+            ids: Vec::new(),
+        }
+    }
+
     /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
     pub(super) fn could_use_client_port(&self, status: &Status) -> bool {
         let [plain_port, _] = status.client_ports();

@@ -8,9 +8,8 @@
 //! Instead, this member authenticates the viewer and relays the identities, as a follower forwards a client's identities
 //! with a write. Each member applies its own rules to those identities alone, and a [`Query`] changes no data.
 //!
-//! **Whom the relay trusts.** A member believes the identities of any peer that its election port admits. If the port
-//! requires a certificate or SASL, those are the members. Otherwise it is anybody who reaches the members' ports. Such
-//! a peer could as well join as an observer and receive the whole tree.
+//! **Whom the relay trusts.** A member believes relayed identities only if its election port requires a certificate or
+//! SASL. Otherwise anybody could claim them, so the member answers as it would answer an anonymous viewer.
 //!
 //! A relayed query is never relayed again, and does not run in the pool that waits for other members. So members that
 //! ask each other cannot deadlock, and a frozen member occupies no thread that monitoring needs.
@@ -33,6 +32,8 @@ use crate::requests;
 use crate::status::Status;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const NOT_BELIEVED: &str = "Members do not authenticate each other, so your credentials do not count at this member: \
+    use its own dashboard, or the command line";
 
 /// Asks all members for one viewer. Blocks, so use it only in the pool for the ensemble. `members` are from the latest
 /// poll, so that nobody waits for a member that is known to be down.
@@ -93,12 +94,25 @@ pub(crate) fn serve(status: &Arc<Status>) {
         let understood = status.upgrade().zip(serde_json::from_str(&request).ok());
         Box::pin(async move {
             let response = match understood {
-                Some((status, (viewer, query))) => execute(status, viewer, query).await,
+                Some((status, (viewer, query))) => execute_relayed(status, viewer, query).await,
                 None => Err("the query is not understood".to_owned()),
             };
             json!(response).to_string()
         })
     }));
+}
+
+/// Answers a query that has arrived on the election port.
+async fn execute_relayed(
+    status: Arc<Status>,
+    claimed: Viewer,
+    query: Query,
+) -> Result<Value, String> {
+    if status.config.authenticates_members() {
+        return execute(status, claimed, query).await;
+    }
+    let response = execute(status, Viewer::anonymous(claimed.remote), query).await;
+    response.map_err(|why| format!("{why}. {NOT_BELIEVED}"))
 }
 
 /// Answers a query from this member's dashboard or from another's, with the viewer's identities.
