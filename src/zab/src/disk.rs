@@ -136,7 +136,8 @@ impl Disk {
 
     /// See [`Trailer::copy_end`].
     pub(super) fn copy_end(&self) -> Option<Zxid> {
-        (self.may_have_lost_data && self.record.copy_of.is_some()).then(|| self.log.last())
+        let is_prefix = self.record.copy_of.is_some() || self.is_record_provisional;
+        (self.may_have_lost_data && is_prefix).then(|| self.log.last())
     }
 
     /// What this server tells other Ferrokeeper members about itself.

@@ -71,7 +71,7 @@ pub(super) fn choose(brought: impl Iterator<Item = Identity>, ctx: &mut Ctx<'_>)
     let best = brought
         .chain(own)
         .max_by_key(|identity| (identity.is_confirmed, is_own(identity)));
-    // A lost copy leads in an epoch that was never used, and so continues its ensemble, with the observers.
+    // A leader from a copy keeps its ensemble's identity, so that observers can rejoin. That is safe in an unused epoch.
     let continued = ctx.disk.copy_end().and(ctx.disk.record().copy_of);
     let chosen = best.unwrap_or(Identity {
         id: continued.unwrap_or(ctx.config.fresh_identity),

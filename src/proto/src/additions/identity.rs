@@ -85,7 +85,7 @@ pub struct Trailer {
     pub record: MemberRecord,
     /// How far the sender's history reaches: the end of its log, or the start of its current epoch if that is later.
     pub history: Option<Zxid>,
-    /// The end of the sender's log, if the sender has lost its vote and has a [copy](MemberRecord::copy_of).
+    /// The end of the sender's log, if the sender has lost its vote, and is stale or has a [copy](MemberRecord::copy_of).
     pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,

@@ -215,7 +215,7 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
     view.epochs.take_over(last)
 }
 
-/// The ensemble whose history begins with the files that have this record, however much of their end is missing.
+/// Returns the ensemble that these files were copied from, if their record shows that they hold a prefix of its history.
 fn copied_ensemble(record: &MemberRecord) -> Option<EnsembleId> {
     let was_intact = !record.has_lost_data && !record.is_imported;
     let is_prefix = (was_intact || record.copy_of.is_some()) && record.standalone.is_none();

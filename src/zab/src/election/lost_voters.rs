@@ -109,10 +109,7 @@ impl Election {
         said: &Notification,
     ) -> bool {
         let their_round = said.election_epoch;
-        let has_copy = said
-            .trailer
-            .as_ref()
-            .is_some_and(|theirs| theirs.copy_end.is_some());
+        let has_copy = said.trailer.as_deref().is_some_and(has_copy);
         (has_copy || (round.initial.zxid == Vote::LOST_DATA && said.zxid != Vote::LOST_DATA))
             && round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
@@ -157,7 +154,7 @@ impl Election {
         let Some(own) = &self.trailer else {
             return true;
         };
-        if theirs.copy_end.is_some() && theirs.record.origin() == own.record.origin() {
+        if has_copy(theirs) && theirs.record.origin() == own.record.origin() {
             return rank(from, theirs) > rank(self.settings.id, own);
         }
         // Interim stores are empty. A stale member is not, and is known to be behind another voter.
@@ -174,7 +171,7 @@ impl Election {
         said: &Notification,
     ) -> Option<Vote> {
         let id = self.settings.id;
-        let own = self.trailer.as_ref()?;
+        let own = self.trailer.as_ref().filter(|own| has_copy(own))?;
         let copy_end = own.copy_end?;
         let is_behind = said.trailer.as_ref().is_some_and(|theirs| {
             let origin = theirs.record.origin();
@@ -230,6 +227,11 @@ impl Election {
             has_all.then_some(Counting::AllVoters)
         }
     }
+}
+
+/// Whether a lost voter may lead from its files. A stale member reports their end only so that no shorter copy leads.
+fn has_copy(trailer: &Trailer) -> bool {
+    trailer.copy_end.is_some() && trailer.record.copy_of.is_some()
 }
 
 /// Where the history ends that a voter brings to an election of all voters.

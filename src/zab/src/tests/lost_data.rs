@@ -186,6 +186,35 @@ fn copies_wait_for_all_voters_and_go_on_with_the_newest() {
     }
 }
 
+/// The members are restored one at a time, so the voter that has shown member 3 to be stale is then set back itself.
+#[test]
+fn copy_does_not_overwrite_a_stale_member_that_has_more() {
+    let mut cluster = running(3, 0);
+    let [first, second, newest] = [1, 2, 3].map(|id| {
+        cluster.commit(1);
+        copy(&mut cluster, id)
+    });
+    cluster.commit(1);
+    let witness = copy(&mut cluster, 2);
+    (1..=3).for_each(|id| cluster.crash(id));
+    start_from(&mut cluster, 2, witness);
+    start_from(&mut cluster, 3, newest);
+    assert_no_leader(&mut cluster);
+
+    cluster.crash(2);
+    cluster.history.truncate(5);
+    for (id, store) in [(1, first), (2, second)] {
+        cluster.nodes.get_mut(&id).unwrap().store = store;
+        set_back(&mut cluster, id);
+        cluster.start(id);
+        assert_no_leader(&mut cluster);
+    }
+    cluster.crash(3);
+    cluster.start(3);
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&1].store.tree.len(), 6);
+}
+
 #[test]
 fn copies_go_on_after_a_crash_at_any_moment() {
     for events in 0..120 {
