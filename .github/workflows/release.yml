@@ -10,7 +10,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
       - uses: actions/checkout@v4
@@ -40,7 +40,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
       - uses: actions/checkout@v4

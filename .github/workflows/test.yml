@@ -16,7 +16,7 @@ jobs:
     # The tests install Debian 12's packages, create namespaces and start a Docker engine.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
       - uses: actions/checkout@v4
@@ -34,7 +34,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
       - uses: actions/checkout@v4
