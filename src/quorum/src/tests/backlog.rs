@@ -37,12 +37,7 @@ impl Learner {
     ) -> Learner {
         let members = member.core.lock().peer.committed_config().clone();
         let host = &members.servers[&ServerId(1)].addresses[0].host;
-        let stream = loop {
-            match TcpStream::connect((host.as_str(), port)).await {
-                Ok(stream) => break stream,
-                Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            }
-        };
+        let stream = connect(host, port).await;
         let received = BytesMut::new();
         let mut learner = Learner { stream, received };
         let info = LearnerInfo {

@@ -90,7 +90,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
             let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, Zxid::ZERO, data);
             let mut bytes = BytesMut::new();
             greeting.encode(&mut bytes);
-            let mut observer = TcpStream::connect((host.as_str(), 9888)).await.unwrap();
+            let mut observer = connect(&host, 9888).await;
             observer.write_all(&bytes).await.unwrap();
             observer
         };

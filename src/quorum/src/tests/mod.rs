@@ -290,6 +290,16 @@ impl Follower {
     }
 }
 
+/// Connects to a quorum port. A sole voter leads before that port is open.
+async fn connect(host: &str, port: u16) -> TcpStream {
+    loop {
+        match TcpStream::connect((host, port)).await {
+            Ok(stream) => return stream,
+            Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+        }
+    }
+}
+
 async fn until(done: impl Fn() -> bool) {
     while !done() {
         tokio::time::sleep(Duration::from_millis(1)).await;
