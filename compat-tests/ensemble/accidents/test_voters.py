@@ -115,6 +115,37 @@ def test_members_restored_from_hot_copies_go_on_with_the_newest(sandbox, order):
         assert "lost_data" not in member.alarms()
 
 
+@pytest.mark.extended
+def test_older_copy_does_not_replace_a_stale_member(sandbox):
+    """The members are restored one by one, so the witness that makes the newest copy stale is then set back itself."""
+    ensemble = sandbox.ensemble(THREE)
+    wait_until_all_know_each_other(ensemble)
+    oldest, witness, newest = ensemble
+    session, copies = ensemble.leader().session(), {}
+    for member in ensemble:
+        session.create(f"/before-{member.sid}")
+        ensemble.wait_equal_zxid()
+        directory = member.data if member is newest else member.data / "version-2"
+        member.pause()
+        copies[member] = (shutil.copytree(directory, sandbox.path / f"copy{member.sid}"), directory)
+        member.resume()
+    session.create("/after")
+    witness.wait_position(newest, ensemble.wait_equal_zxid())
+    oldest.stop()
+    for member in (newest, witness):
+        member.stop()
+        put_back(*copies[member])
+        member.spawn().wait_alarm("lost_data")
+    put_back(*copies[oldest])
+    oldest.spawn()
+    eventually("an election or an alarm", lambda: oldest.mode() or "no_quorum" in oldest.alarms())
+
+    newest.stop()
+    newest.spawn()
+    ensemble.wait_serving()
+    assert_all_have(ensemble, f"/before-{newest.sid}")
+
+
 def test_observer_that_is_ahead_of_all_voters_keeps_a_copy_and_raises_an_alarm(sandbox):
     ensemble = sandbox.ensemble(THREE, ["ferrokeeper"])
     lagging, *wiped, observer = ensemble
