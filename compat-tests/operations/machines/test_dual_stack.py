@@ -66,6 +66,7 @@ def test_every_port_listens_on_both_addresses(start_server):
     }
     server = start_server(settings, "ferrokeeper", cls=NamedServer, admin=True, start=False)
     server.spawn().wait_log("serving as a standalone server")
+    assert "-Djava.net.preferIPv4Stack=true" in server.log()
     for address in (IPV4, IPV6):
         assert four_letter((address, server.port), "ruok", PATIENCE) == "imok"
         for port, path in ((server.admin_port, "/live"), (metrics_port, "/metrics")):

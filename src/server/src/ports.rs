@@ -88,9 +88,15 @@ pub(crate) fn client_addresses(config: &Config) -> Result<[Option<Resolved>; 2],
         return Err(ServerError::Config(why.to_owned()));
     }
     let resolved = |name: &ListenAddress| {
-        resolve(name, config.preferred_family)
-            .map(|address| (name.clone(), address))
-            .map_err(ServerError::config)
+        let addresses = resolve(name, config.preferred_family).map_err(ServerError::config)?;
+        if let Some(other) = addresses.other {
+            tracing::warn!(
+                "clients can also connect at {other}, where Java listens only on {}. If ip ACLs or the firewall cover \
+                 only one family, configure one address instead of the name, or set -Djava.net.preferIPv4Stack=true",
+                addresses.preferred
+            );
+        }
+        Ok::<_, ServerError>((name.clone(), addresses))
     };
     let plain = config.client_address.as_ref().map(resolved);
     let secure = config.secure_client_address.as_ref().map(resolved);
