@@ -157,7 +157,9 @@ def test_start_on_a_linked_backup_changes_nothing_in_production(start_server):
     with open(production.data / "version-2/log.1", "r+b") as log:
         log.seek(len(log.read().rstrip(b"\0")))
         log.write(bytes([0, 0, 0, 0, 1, 2, 3, 4, 0, 0, 0, 50, 1]))
-    contents = lambda: {path: hash(path.read_bytes()) for path in production.data.rglob("*") if path.is_file()}
+    # The client log and the events, directly in `ferrokeeper`, stay shared.
+    is_data = lambda path: path.is_file() and path.parent.name != "ferrokeeper"
+    contents = lambda: {path: hash(path.read_bytes()) for path in production.data.rglob("*") if is_data(path)}
     before = contents()
 
     check = start_server(kind="ferrokeeper", start=False)
@@ -170,6 +172,19 @@ def test_start_on_a_linked_backup_changes_nothing_in_production(start_server):
     connection.create("/before/after")
     production.kill()
     assert production.start().session().children("/before") == ["after"]
+
+
+def test_linked_backups_erase_no_client(sandbox, start_server):
+    server = start_server(kind="ferrokeeper")
+
+    def is_attributed(path):
+        return "127.0.0.1" in sandbox.run([FERROKEEPER, "history", server.config, "--path", path]).stdout
+
+    for number in range(3):
+        server.connect().create(f"/{number}")
+        eventually("the client log", lambda: is_attributed(f"/{number}"))
+        os.link(server.data / "ferrokeeper/clients", server.directory / f"backup{number}")
+    assert is_attributed("/0")
 
 
 def test_wrong_clock_of_the_leader_causes_no_snapshot(sandbox, start_ensemble):

@@ -6,7 +6,6 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use base::atomic_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,9 +27,8 @@ impl LineFile {
             lines.push(b'\n');
             serde_json::to_writer(&mut lines, record)?;
         }
-        let is_full = fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max);
-        // A copy of a linked file could take the space that the transaction log needs.
-        if is_full || atomic_file::is_linked(&self.path) {
+        // A file with another hard link stays shared: a copy needs space, and a rotation drops the older lines.
+        if fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max) {
             fs::rename(&self.path, self.older())?;
         }
         let mut options = OpenOptions::new();
