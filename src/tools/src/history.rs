@@ -233,34 +233,41 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     let mut found = None;
     let mut previous = None;
     let mut is_before_log = true;
+    let mut is_after_gap = false;
+    // The zxids after which the log begins or resumes with only later transactions.
+    let mut bases = Vec::new();
     let snapshots = java::snapshots(&config.data_dir)?;
     let base = read_logs(&config.data_log_dir, |entry| {
         match entry {
             Logged::Txn(txn) => {
                 let header: TxnHeader = from_slice(txn)?;
                 previous = Some(header.zxid);
+                if std::mem::take(&mut is_after_gap) {
+                    bases.push(header.zxid.previous());
+                }
                 if header.time() <= time {
                     found = previous;
                     is_before_log = false;
+                    bases.clear();
                 }
             }
-            // The wanted transaction may be among the missing ones.
-            Logged::Gap if found == previous => found = None,
-            Logged::Gap => {}
+            Logged::Gap => {
+                is_after_gap = true;
+                // The wanted transaction may be among the missing ones.
+                if found == previous {
+                    found = None;
+                }
+            }
         }
         Ok(())
     })?;
     let is_earlier = |file: Metadata| file.mtime() <= time.as_secs();
-    // A snapshot from the leader may have left a gap after the last transaction.
-    if found == previous && snapshots.last().map(|(zxid, _)| *zxid) > previous {
-        found = None;
-    }
-    if is_before_log
-        && snapshots
-            .iter()
-            .any(|(zxid, path)| *zxid == base && path.metadata().is_ok_and(is_earlier))
+    bases.extend(is_before_log.then_some(base));
+    if let Some((zxid, _)) = snapshots
+        .iter()
+        .rfind(|(zxid, path)| bases.contains(zxid) && path.metadata().is_ok_and(is_earlier))
     {
-        return Ok(base);
+        return Ok(*zxid);
     }
     let Some(zxid) = found else {
         bail!(
@@ -470,6 +477,16 @@ mod tests {
         assert_eq!([19, 39, 50].map(at), [Some(0), None, Some(4)]);
         std::fs::remove_file(middle).unwrap();
         assert_eq!([19, 39, 50].map(at), [Some(0), None, Some(4)]);
+
+        // A snapshot that ends the gap has the tree from its own time until the next write.
+        let snapshot = dir
+            .path()
+            .join(format!("version-2/snapshot.{:x}", txns[3].0));
+        std::fs::copy(dir.path().join("version-2/snapshot.0"), &snapshot).unwrap();
+        assert_eq!(at(49), None);
+        let file = std::fs::File::open(snapshot).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert_eq!([49, 50].map(at), [Some(3), Some(4)]);
     }
 
     #[test]
