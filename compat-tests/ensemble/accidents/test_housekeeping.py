@@ -229,6 +229,34 @@ def test_rolling_restart_after_a_replaced_disk_keeps_the_history(sandbox, start_
         sandbox.run([FERROKEEPER, "tree", "dump", "/precious", "--time", when, "--from", member.config])
 
 
+@pytest.mark.java
+def test_java_finds_no_gap_in_the_log_before_a_snapshot(start_ensemble):
+    """Java 3.8 sends a log that is small beside the tree to a learner, without looking for gaps."""
+    ensemble = start_ensemble(THREE, ["ferrokeeper"])
+    other, lagging, leader, observer = ensemble
+    session = leader.session(60_000)
+    for member in (observer, lagging):
+        session.create(f"/before-{member.sid}")
+        ensemble.wait_equal_zxid()
+        member.stop()
+    for number in range(3):
+        session.create(f"/missed-{number}", bytes(1_000_000))
+    for _ in range(68):
+        session.set("/missed-0", bytes(1_000_000))
+    lagging.start().wait_log("the leader sends SNAP")
+    session.close()
+    ensemble.wait_equal_zxid()
+
+    for member in (other, lagging, leader):
+        member.stop()
+    lagging.kind = observer.kind = "java-3.8"
+    for member in (lagging, other, observer):
+        member.spawn()
+    ensemble.wait_serving()
+    assert ensemble.leader() is lagging
+    assert observer.session().exists("/missed-1")
+
+
 @pytest.mark.root
 @pytest.mark.mounts
 def test_full_follower_keeps_its_reserve_through_failed_starts(sandbox, start_ensemble):

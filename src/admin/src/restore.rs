@@ -60,16 +60,13 @@ pub fn restore(
         if seen > new.applied_zxid() {
             begin_epoch(&mut new, &context.rules, seen.epoch().next());
         }
-        let mut install = match state.files().stage(&new) {
+        let install = match state.files().stage(&new) {
             Ok(install) => install,
             Err(e) => {
                 let _ = done.send(Err(RestoreError::BeforeSwitch(e)));
                 return Ok(());
             }
         };
-        if new.applied_zxid().epoch() > seen.epoch() {
-            install.keep_history();
-        }
         let result = checkpoint::replace::install(&context, &state, new, install, log);
         let failure = |e: &StorageError| RestoreError::InSwitch(e.to_string());
         let _ = done.send(result.as_ref().copied().map_err(failure));

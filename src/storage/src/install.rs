@@ -51,8 +51,8 @@ impl Files {
 }
 
 impl Install {
-    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the disks have spare space. A
-    /// later start must see the gap, so the snapshot must be marked as fuzzy, or be of a later epoch than the log.
+    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the disks have spare space.
+    /// Call only for a leader's snapshot, and if the log lacks no transaction before that snapshot.
     pub fn keep_history(&mut self) {
         let files = &self.files;
         self.keeps_history = files.damage().is_none()

@@ -1,6 +1,6 @@
 //! The records that travel in Java's own packets, in bytes that Java does not read.
 
-use base::ids::{ServerId, SessionId, Zxid};
+use base::ids::{Epoch, ServerId, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
 use crate::quorum::{LearnerInfo, PacketError, PacketKind, QuorumPacket, Touch};
@@ -155,6 +155,18 @@ impl EpochEnds {
         };
         let ends = data.as_chunks().0.iter().copied().take(Self::COUNT_MAX);
         EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
+    }
+
+    /// Whether a learner's log, which ends at `last`, is known to have exactly the transactions up to `snapshot`. `epoch`
+    /// is the learner's current epoch.
+    pub fn is_level_with(&self, snapshot: Zxid, last: Zxid, epoch: Epoch) -> bool {
+        if snapshot.counter() != 0 {
+            return snapshot == last;
+        }
+        // A member that has entered an epoch has all that was committed before that epoch.
+        let is_reached = |end: &Zxid| *end <= last || (end.counter() == 0 && end.epoch() <= epoch);
+        let end = self.0.iter().find(|end| **end <= snapshot);
+        end.is_some_and(is_reached) && last <= snapshot && self.has(last) != Some(false)
     }
 
     /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.

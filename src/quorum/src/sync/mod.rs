@@ -157,7 +157,10 @@ impl Synchroniser {
             .stage(&snapshot.tree)
             .inspect_err(|_| files.fall_back_to_log())?;
         let diverged = self.record_divergence(verdict())?;
-        self.keep_replaced_data(&mut install, diverged)?;
+        if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
+            install.keep_history();
+        }
+        self.keep_replaced_data(&install, diverged)?;
         let damage = files.damage();
         let is_newer = zxid > log.last_zxid();
         replace::install(

@@ -1,12 +1,13 @@
 //! Counts a member's self-repairs, raises their alarm, and decides whether the data that a snapshot replaces goes into
 //! the quarantine.
 //!
-//! A snapshot usually replaces a prefix of the leader's history, which stays until a purge. To recognise the exceptions, a
+//! A snapshot usually replaces a prefix of the leader's history, which needs no quarantine. To recognise the exceptions, a
 //! Ferrokeeper leader puts the last zxid of each epoch in its log into the SNAP packet, whose data Java ignores.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::ids::Zxid;
 use storage::quarantine::Reason;
 use storage::{Install, LastRepair, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
@@ -62,10 +63,25 @@ impl Synchroniser {
         }
     }
 
-    /// Decides whether the files that the leader's snapshot replaces stay as history, or go into the quarantine.
+    /// Whether the log, which ends at `last`, may stay beside the leader's snapshot. A log that lacks transactions may not,
+    /// because after a return to Java, Java would send a DIFF across the gap (ZOOKEEPER-2846).
+    pub(super) fn leads_up_to(&self, snapshot: Zxid, last: Zxid) -> bool {
+        let epoch = self.records.epochs.read(|epochs| {
+            // Restored files may have other transactions under the same zxids.
+            let is_restored = epochs.is_restored() || epochs.record().has_lost_data;
+            epochs.current().filter(|_| !is_restored)
+        });
+        epoch.is_some_and(|epoch| {
+            self.leader_history
+                .lock()
+                .is_level_with(snapshot, last, epoch)
+        })
+    }
+
+    /// Decides whether the files that the leader's snapshot replaces go into the quarantine.
     pub(super) fn keep_replaced_data(
         &self,
-        install: &mut Install,
+        install: &Install,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
@@ -76,12 +92,6 @@ impl Synchroniser {
         let has = self.leader_history.lock().has(committed);
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
-        }
-        // Restored files may have other transactions under the same zxids.
-        let is_restored =
-            epochs.read(|epochs| epochs.is_restored() || epochs.record().has_lost_data);
-        if has != Some(false) && !is_restored {
-            install.keep_history();
         }
         let lacks = match has {
             Some(true) => return Ok(()),

@@ -348,6 +348,26 @@ mod tests {
     }
 
     #[test]
+    fn only_a_log_without_a_gap_or_a_surplus_is_level() {
+        for (ends, snapshot, last, epoch, is_level) in [
+            (vec![z(2, 0)], z(3, 0), z(1, 7), 2, true),
+            (vec![z(3, 1), z(2, 0)], z(3, 0), z(1, 7), 2, true),
+            (vec![z(1, 7)], z(3, 0), z(2, 0), 2, true),
+            (vec![z(1, 7)], z(1, 7), z(1, 7), 1, true),
+            (vec![z(2, 0)], z(3, 0), z(1, 7), 1, false),
+            (vec![z(1, 9)], z(3, 0), z(1, 7), 2, false),
+            (vec![z(1, 7)], z(3, 0), z(1, 9), 2, false),
+            (vec![z(2, 0)], z(3, 0), z(2, 1), 2, false),
+            (vec![z(3, 1)], z(3, 0), z(1, 7), 2, false),
+            (vec![z(3, 1), z(2, 0)], z(3, 1), z(1, 7), 2, false),
+        ] {
+            let ends = EpochEnds(ends);
+            let found = ends.is_level_with(snapshot, last, Epoch(epoch));
+            assert_eq!(found, is_level, "{ends:?} {snapshot} {last} {epoch}");
+        }
+    }
+
+    #[test]
     fn java_leader_is_judged_by_the_snapshot() {
         let ends = EpochEnds::decode(&[], z(4, 2));
         let answers = [z(3, 1), z(4, 2), z(4, 3)].map(|zxid| ends.has(zxid));

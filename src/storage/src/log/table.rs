@@ -120,7 +120,7 @@ impl SegmentTable {
 
     /// Adds the files before those that were scanned, as far as their links reach. Only their first entries are read.
     /// Java's files are left out, because a snapshot from a leader leaves a gap in them (ZOOKEEPER-2846).
-    /// Our own files can have such a gap too, so the search stops at a zxid that `may_be_installed` from a leader.
+    /// Our log starts anew at such a snapshot, so the search stops at a zxid that `may_be_installed`.
     pub(crate) fn add_earlier_files(
         &mut self,
         config: &StorageConfig,
