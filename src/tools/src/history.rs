@@ -263,6 +263,9 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     })?;
     let is_earlier = |file: Metadata| file.mtime() <= time.as_secs();
     bases.extend(is_before_log.then_some(base));
+    // A leader's snapshot may be newer than the whole log.
+    let begun = snapshots.iter().map(|(zxid, _)| *zxid);
+    bases.extend(begun.filter(|zxid| Some(*zxid) > previous));
     if let Some((zxid, _)) = snapshots
         .iter()
         .rfind(|(zxid, path)| bases.contains(zxid) && path.metadata().is_ok_and(is_earlier))

@@ -69,7 +69,9 @@ impl Synchroniser {
         let epoch = self.records.epochs.read(|epochs| {
             // Restored files may have other transactions under the same zxids.
             let is_restored = epochs.is_restored() || epochs.record().has_lost_data;
-            epochs.current().filter(|_| !is_restored)
+            // Java may store an epoch before the history that belongs to it (ZOOKEEPER-4643).
+            let is_ours = epochs.record().confirmed_identity().is_some();
+            epochs.current().filter(|_| is_ours && !is_restored)
         });
         epoch.is_some_and(|epoch| {
             self.leader_history
