@@ -23,3 +23,10 @@ def flag(directory, **sections):
     path = directory / "jaas.conf"
     path.write_text("// A comment.\n" + "".join(f"{name} {{ {logins} }};\n" for name, logins in sections.items()))
     return f"-Djava.security.auth.login.config={path}"
+
+
+def members_flag(directory):
+    """A `flag` for members that log in to each other with one password."""
+    return flag(
+        directory, QuorumServer=digest(user_member="pw"), QuorumLearner=digest(username="member", password="pw")
+    )

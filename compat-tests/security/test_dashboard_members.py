@@ -48,14 +48,6 @@ def reveals(shown, holder):
     return any(word in json.dumps(shown) for word in (hex(holder.session.id), f'"{address}"', "secret"))
 
 
-def members_login(sandbox):
-    return jaas.flag(
-        sandbox.path,
-        QuorumServer=jaas.digest(user_member="pw"),
-        QuorumLearner=jaas.digest(username="member", password="pw"),
-    )
-
-
 def relay_as_superuser(connection, query):
     viewer = {"remote": "127.0.0.1", "has_certificate": True, "ids": [{"scheme": "super", "id": ""}]}
     try:
@@ -80,7 +72,9 @@ def test_viewer_gets_no_identity_of_a_member(sandbox, start_ensemble):
     for prefix in ("ssl", "ssl.quorum"):
         settings |= {f"{prefix}.keyStore.location": store, f"{prefix}.trustStore.location": authority.certificate}
     settings |= {f"quorum.auth.{key}": "true" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl")}
-    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, flags=[members_login(sandbox)])
+    ensemble = start_ensemble(
+        ["ferrokeeper"] * 3, settings=settings, admin=True, flags=[jaas.members_flag(sandbox.path)]
+    )
     viewed = ensemble[1]
     tls = authority.client_context(authority.issue("carol", "DNS:carol"))
     wait_for_command(viewed, "/commands/ruok", tls)
@@ -132,7 +126,9 @@ def test_relayed_identity_counts_only_where_members_must_authenticate(sandbox, s
         "ssl.quorum.trustStore.location": authority.certificate,
     }
     settings = SETTINGS | stores | settings
-    ensemble = start_ensemble(["ferrokeeper"] * 2, settings=settings, admin=True, flags=[members_login(sandbox)])
+    ensemble = start_ensemble(
+        ["ferrokeeper"] * 2, settings=settings, admin=True, flags=[jaas.members_flag(sandbox.path)]
+    )
     holder = hold_lock(ensemble[2], acl((ALL, "digest", digest_of(ALICE))))
     ensemble.wait_equal_zxid()
     # While the root is open, the viewer's own member supplies what needs an identity.

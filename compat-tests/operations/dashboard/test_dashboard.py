@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import cases
+from harness import cases, jaas
 from harness.ensemble import Ensemble, Member
 from harness.node import node_modules
 from harness.session import EPHEMERAL, SEQUENTIAL, multi_body
@@ -124,9 +124,12 @@ def test_ensemble(start_ensemble, browse):
     browse("leaderless", survivor)
 
 
-def test_any_member_answers_for_all(start_ensemble, browse):
+def test_any_member_answers_for_all(sandbox, start_ensemble, browse):
     settings = {"syncLimit": 1000, "election.failureTimeoutMs": HOUR_MS, "maxSessionTimeout": HOUR_MS}
-    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, start=False)
+    # The root is protected, and the viewer's identity counts at other members only if members authenticate.
+    settings |= {f"quorum.auth.{key}": "true" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl")}
+    flags = [jaas.members_flag(sandbox.path)]
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, flags=flags, admin=True, start=False)
     for member in ensemble:
         member.set_disk_faults()
     ensemble.start()
