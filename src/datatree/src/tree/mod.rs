@@ -72,9 +72,9 @@ struct SessionEphemerals {
     path_bytes: usize,
 }
 
-/// The znodes, with their ACLs and sessions. Aligned to a cache line, so that no field shares one with the word of the
+/// The znodes, with their ACLs and sessions. Aligned to a pair of cache lines, so that no field is fetched with the word of the
 /// lock around the tree, which every batch of reads writes.
-#[repr(align(64))]
+#[repr(align(128))]
 pub struct Tree {
     slab: Slab,
     index: PathIndex,

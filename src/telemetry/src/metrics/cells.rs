@@ -12,8 +12,9 @@ use super::{Sink, Value};
 /// owner wrote back.
 pub(super) const RESET_PASSES: usize = 2;
 
+/// One thread's part of a counter. Cells take two cache lines, because processors fetch adjacent lines together.
 #[derive(Default)]
-#[repr(align(64))]
+#[repr(align(128))]
 struct CounterCell(AtomicU64);
 
 #[derive(Default)]
@@ -44,7 +45,7 @@ impl Counter {
     }
 }
 
-#[repr(align(64))]
+#[repr(align(128))]
 struct SummaryCell {
     count: AtomicU64,
     // A signed number in two's complement.
