@@ -1,7 +1,5 @@
 //! Tests with learners that overload a member, or fall behind it.
 
-use std::time::Duration;
-
 use base::ids::LinkId;
 use base::time::{SessionTime, millis};
 use datatree::auth::perm;
