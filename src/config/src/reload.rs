@@ -76,9 +76,10 @@ impl Config {
         let warnings = std::mem::take(&mut found.notices);
         let changes = self.source.changes_to(&source);
         for Setting { key, origin, .. } in changes.iter().filter_map(|change| change.new) {
-            if unfinished_line.is_some() && origin.line() == unfinished_line {
-                let why =
-                    "the file may be incomplete, because this line does not end with a line break";
+            // The first letters of a user or a password would admit somebody else.
+            let may_be_truncated = unfinished_line.is_some() && origin.line() == unfinished_line;
+            if may_be_truncated && redact::is_private(key.name) {
+                let why = "the value may be truncated: end the line with a line break";
                 found.error(origin, key.name, why);
             } else if warnings.iter().any(|one| one.line == origin.line()) {
                 found.error(origin, key.name, "the value is invalid");

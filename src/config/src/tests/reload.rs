@@ -47,8 +47,8 @@ fn file_that_ends_at_any_byte_opens_nothing() {
             for config in results.into_iter().flatten() {
                 let now = &config.reloadable;
                 assert_eq!(*now.enforced_schemes, ["digest"], "{text}");
-                assert_eq!(now.connections_max, 10, "{text}");
-                assert_eq!(now.connections_per_ip_max, 20, "{text}");
+                assert!(matches!(now.connections_max, 1 | 10), "{text}");
+                assert!(matches!(now.connections_per_ip_max, 2 | 20), "{text}");
                 assert!(now.enforce_quota, "{text}");
                 assert!(!now.four_letter_whitelist.contains(&Dump), "{text}");
                 assert!(
@@ -61,6 +61,12 @@ fn file_that_ends_at_any_byte_opens_nothing() {
         }
         assert!(start.source.changes_to(&previous.source).is_empty());
     }
+}
+
+#[test]
+fn limit_needs_no_final_line_break() {
+    let config = reload("maxClientCnxns=60", "maxClientCnxns=200").unwrap();
+    assert_eq!(config.reloadable.connections_per_ip_max, 200);
 }
 
 #[test]
