@@ -28,7 +28,8 @@ const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
 quorum. MEMORY is the share of the limit for znodes, and DISK the free space. LAG counts transactions behind the leader.
 WRITE and FSYNC are the mean latencies of the last second that had any.
-MAY STOP lists the members whose restart would work: the others would form a quorum, and the member would come back.
+MAY STOP lists the members for which the self-checks found nothing that would make a restart fail.
+`ferrokeeper help monitoring` says what those checks cannot see.
 
 Exit codes:
   0  healthy: every member serves, keeps up with the leader, and has no stalled disk or critical alarm;
