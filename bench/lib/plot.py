@@ -1,12 +1,48 @@
-"""The plot of latency against offered load, as SVG."""
+"""Draws the README's bar chart and the plot of latency against offered load, as SVG."""
 
 from math import ceil, floor, log10
+from typing import NamedTuple
 
 from rows import FERRO, JAVA
 
 COLOURS = {JAVA: "#c9704c", FERRO: "#2f6f9f"}
 PANELS = {"p50_us": "Median latency", "p99_us": "99th percentile"}
 WIDTH, HEIGHT, MARGIN, TOP = 330, 230, 60, 70
+COLUMN_WIDTH, LONGEST_BAR, BAR_HEIGHT, WORKLOAD_HEIGHT, PADDING = 390, 260, 16, 64, 22
+
+
+class Bar(NamedTuple):
+    kind: str
+    value: float
+    label: str
+
+
+def bar_chart(columns, names):
+    """`columns` has the bars by heading and by workload. Each workload has a linear scale of its own, from zero."""
+    width = PADDING + len(columns) * COLUMN_WIDTH
+    height = TOP + max(map(len, columns.values())) * WORKLOAD_HEIGHT + PADDING
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" '
+        'font-family="sans-serif">',
+        # For pages with a dark theme.
+        f'<rect width="{width}" height="{height}" rx="8" fill="#f6f8fa"/>',
+        text(width - PADDING, 30, "Medians. Each pair has its own scale, from zero.", "end", 12, "#59636e"),
+    ]
+    for index, kind in enumerate((FERRO, JAVA)):
+        left = PADDING + 130 * index
+        parts += [box(left, 18, BAR_HEIGHT, COLOURS[kind]), text(left + BAR_HEIGHT + 6, 30, names[kind], size=14)]
+    for column, (heading, workloads) in enumerate(columns.items()):
+        left = PADDING + column * COLUMN_WIDTH
+        parts.append(text(left, TOP - 4, f'<tspan font-weight="bold">{heading}</tspan>', size=14))
+        for row, (title, bars) in enumerate(workloads.items()):
+            top = TOP + row * WORKLOAD_HEIGHT + 30
+            scale = LONGEST_BAR / max(bar.value for bar in bars)
+            parts.append(text(left, top - 7, title, size=14))
+            for index, bar in enumerate(bars):
+                y = top + index * (BAR_HEIGHT + 2)
+                parts.append(box(left, y, scale * bar.value, COLOURS[bar.kind]))
+                parts.append(text(left + scale * bar.value + 6, y + 13, bar.label.replace(" us", " &#181;s"), size=13))
+    return "\n".join([*parts, "</svg>\n"])
 
 
 def latency_plot(curves, names):
@@ -53,6 +89,10 @@ def position(value, ticks):
 
 def text(x, y, words, anchor="start", size=11, colour="#222222"):
     return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" font-size="{size}" fill="{colour}">{words}</text>'
+
+
+def box(x, y, width, colour):
+    return f'<rect x="{x}" y="{y}" width="{width:.1f}" height="{BAR_HEIGHT}" fill="{colour}"/>'
 
 
 def line(path, colour="#dddddd", width=1):

@@ -1,11 +1,11 @@
-"""Turns saved results into tables, the plot, and the generated blocks of README and handbook. Measures nothing."""
+"""Turns saved results into tables, pictures, and the generated blocks of README and handbook. Measures nothing."""
 
 import json
 import re
 import textwrap
 from operator import itemgetter
 
-from plot import latency_plot
+from plot import Bar, bar_chart, latency_plot
 from rows import (
     CPU,
     EARLY,
@@ -21,6 +21,7 @@ from rows import (
     P50,
     P99,
     ROWS,
+    SERVES,
     SUSTAINED_SHARE,
     SYNC_AT_LEADER,
     THROUGHPUT,
@@ -38,15 +39,21 @@ JIT = Metric("JIT", " %", itemgetter("jit_percent"))
 PROBED = Metric("measured delay", " ms", itemgetter("probed_ms"))
 DELAYER_CORES = Metric("cost of delaying", " cores", itemgetter("delayer_cores"))
 
-README_LINES = [
-    ("ensemble/get", THROUGHPUT, "pipelined reads"),
-    ("ensemble/set", THROUGHPUT, "pipelined writes"),
-    ("ensemble/set-synchronous", THROUGHPUT, "writes, 50 synchronous clients"),
-    ("ensemble/set-900kB", THROUGHPUT, "writes of 900 kB"),
-    ("ensemble/one-write", P50, "one write at a time"),
-    ("ensemble/zones-write-follower", P50_MS, "a follower's write, zones 25 ms apart"),
-    ("standalone/start", MEMORY_PER_ZNODE, "memory per znode, standalone"),
-]
+# The chart's columns. They include the workloads that gain little.
+CHART = {
+    "Throughput: longer is better": [
+        ("ensemble/get", THROUGHPUT, "Pipelined reads"),
+        ("ensemble/set", THROUGHPUT, "Pipelined writes"),
+        ("ensemble/set-synchronous", THROUGHPUT, "Writes from 50 synchronous clients"),
+        ("ensemble/set-900kB", THROUGHPUT, "Writes of 900 kB"),
+    ],
+    "Time and memory: shorter is better": [
+        ("ensemble/one-write", P50_MS, "Median latency of a single write"),
+        ("ensemble/steady", CPU, "CPU time per request, at the same load"),
+        ("standalone/start", SERVES, "Start with {znodes} znodes, standalone"),
+        ("standalone/start", MEMORY_PER_ZNODE, "Memory per znode, standalone"),
+    ],
+}
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
 
@@ -66,10 +73,13 @@ def files(directory, root=None):
         elections = json.loads((directory / "elections.json").read_text())
         zones = load(directory / "zones/results.json")
         is_newer = zones and zones["date"] > results.date
-        latest = Results(saved | {"rows": saved["rows"] | zones["rows"]}) if is_newer else results
         stalls, freshness = load(directory / "stalls.json"), load(directory / "freshness.json")
         pages = {
-            root / "README.md": {"summary": latest.summary(elections, fleets)},
+            root / "README.md": {
+                "chart": results.chart_block("src/handbook/"),
+                "failover": paragraphs(failover_block(elections), fleets and fleets.summary()),
+            },
+            root / "src/handbook/quick-start.md": {"chart": results.chart_block("")},
             root / "src/handbook/performance.md": {
                 "results": results.handbook(),
                 "elections": paragraphs(elections_block(elections), stalls and stalls_block(stalls)),
@@ -77,6 +87,7 @@ def files(directory, root=None):
             },
         }
         wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
+        wanted[root / "src/handbook/pictures/comparison.svg"] = bar_chart(results.chart(), results.names)
     return wanted
 
 
@@ -173,31 +184,47 @@ class Results:
             )
         return " ".join(sentences)
 
-    def summary(self, elections, fleets):
-        lines = [line for line in README_LINES if self.rounds(line[0], FERRO)]
-        names = [name for name, _, _ in lines]
-        kinds = [kind for kind in self.kinds(names) if kind not in (EARLY, FLOOR)]
-        body = [[label, *self.cells(name, metric, kinds)] for name, metric, label in lines]
-        for cells, (name, metric, _) in zip(body, lines):
-            if early := self.cell(metric, self.rounds(name, EARLY)):
-                cells[-1] += f", {self.names[EARLY]} {early}"
-        killed = elections["faults"]["killed"]
-        pauses = [f"{number(killed[kind]['longest_pause_ms'])} ms" if kind in killed else "" for kind in kinds]
-        body.append(["leader killed: worst pause at the survivors", *pauses])
-        if fleets and (line := fleets.summary(kinds)):
-            body.append(line)
-        count = self.setup["rounds"]
-        rounds = f"Medians of {count} rounds, with ranges" if count > 1 else "One round"
-        method = (
-            f"{rounds}. Servers and clients share one machine ({self.setup['cpu']}), with fsync on. Values have 100 "
-            "bytes unless stated."
+    def chart(self):
+        """For each column of the chart, the bars of each workload that both servers completed."""
+        return {
+            heading: {
+                self.title(name, title): [self.bar(name, metric, kind) for kind in (FERRO, JAVA)]
+                for name, metric, title in workloads
+                if self.rounds(name, FERRO) and self.rounds(name, JAVA)
+            }
+            for heading, workloads in CHART.items()
+        }
+
+    def bar(self, name, metric, kind):
+        note = ""
+        # The resident memory of a JVM depends on the heap that it is given, so only what Java uses counts against it.
+        if metric == MEMORY_PER_ZNODE:
+            metric, note = (LIVE_HEAP, " live heap") if kind == JAVA else (metric, " resident")
+        value = metric.of(self.rounds(name, kind))
+        return Bar(kind, value, quantity(metric, value) + note)
+
+    def chart_block(self, handbook):
+        """The chart with its caption. `handbook` is the path from the page to the handbook's directory."""
+        figures = " ".join(
+            f"{title}: {own.label} against {java.label}."
+            for column in self.chart().values()
+            for title, (own, java) in column.items()
         )
-        if ETCD in kinds:
-            method += " etcd's heavier client lowers its throughput."
-        return paragraphs(
-            table(["three members", *map(self.names.get, kinds)], body),
-            f"{wrap(method)}\nSee [all results](bench/results/README.md).",
+        cores = self.setup["cpu"].partition(" x ")[0]
+        if "program" in self.setup:
+            build = (
+                "This is the fully optimised build of the release packages. The `cargo run` below saves compile time,\n"
+                f"and makes a server that is [somewhat slower]({handbook}performance.md#the-quick-build)."
+            )
+        else:
+            build = "This is the build that `cargo run` makes below."
+        # Not wrapped, because `ferrokeeper help` needs each link on one line.
+        caption = (
+            f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n{build}\n"
+            f"See the [conditions, ranges and all other results]({handbook}performance.md)."
         )
+        picture = f"![Ferrokeeper against {self.names[JAVA]}. {figures}]({handbook}pictures/comparison.svg)"
+        return paragraphs(picture, caption)
 
     def handbook(self):
         sections = [wrap(self.method(self.measured))]
@@ -353,11 +380,17 @@ class Fleets:
     def event(self, row, kind, event):
         return next((result for result in self.results(row, kind) if result["event"] == event), None)
 
-    def summary(self, kinds):
-        """The README's line."""
-        results = [self.event(FLEET, kind, "all_restart") for kind in kinds]
-        cells = [f"{back(result)}, {result['expired']:,} expired" if result else "" for result in results]
-        return any(cells) and [f"five members restart: {FLEET.sessions:,} clients back (one run)", *cells]
+    def summary(self):
+        """The README's paragraph."""
+        outcomes = [
+            f"{self.names[kind]}: {back(result)}, {result['expired']:,} sessions expired."
+            for kind in (JAVA, FERRO)
+            if (result := self.event(FLEET, kind, "all_restart"))
+        ]
+        return outcomes and wrap(
+            f"[One larger run](bench/results/fleet/README.md) killed and restarted all {FLEET.members} members under "
+            f"{FLEET.sessions:,} clients, and measured the time until all clients were back. {' '.join(outcomes)}"
+        )
 
     def page(self):
         setup = self.setup
@@ -445,6 +478,24 @@ def back(result):
     if result["away"]:
         return f"{result['away']:,} not back after {number(result['seconds'])} s"
     return f"{number(result['back_s'])} s" if result["back_s"] else ""
+
+
+def failover_block(saved):
+    """The README's excerpt of `elections_block`."""
+    kinds = (JAVA, FERRO)
+    killed, frozen = ([saved["faults"][fault][kind] for kind in kinds] for fault in ("killed", "frozen"))
+
+    def pause(result):
+        return f"{number(result['longest_pause_ms'])} ms"
+
+    body = [
+        ["clients disconnected", *(f"{result['disconnected']} of {result['clients']}" for result in killed)],
+        ["failed writes", *(f"{result['failed']:,}" for result in killed)],
+        ["longest pause", *map(pause, killed)],
+        ["longest pause if the leader freezes instead", *map(pause, frozen)],
+    ]
+    heading = f"[{saved['rounds']} kills of the leader](src/handbook/performance.md#when-the-leader-or-a-disk-fails)"
+    return table([heading, *map(server_names(saved).get, kinds)], body)
 
 
 def elections_block(saved):

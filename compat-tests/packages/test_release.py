@@ -124,6 +124,13 @@ class TestRelease:
         assert_has_notices(root)
         assert_serves(sandbox, root, "/bin/ferrokeeper", "conf/zoo_sample.cfg")
 
+    def test_archive_has_the_pictures_of_its_readme(self, sandbox, release):
+        home = sandbox.directory("home")
+        unpack_archive(sandbox, release, home)
+        pictures = re.findall(r"[\w/-]+\.(?:svg|png)", (home / "README.md").read_text())
+        assert pictures
+        assert [picture for picture in pictures if not (home / picture).is_file()] == []
+
     def test_scripts_of_the_archive_need_no_variables(self, sandbox, release):
         home, port = sandbox.directory("any where"), free_port()
         unpack_archive(sandbox, release, home)

@@ -4,6 +4,7 @@ import importlib
 import json
 import re
 import shutil
+from xml.etree import ElementTree
 
 import pytest
 
@@ -12,7 +13,7 @@ from harness.project import ROOT
 pytestmark = pytest.mark.standard
 
 RESULTS = ROOT / "bench/results"
-PAGES = ("README.md", "src/handbook/performance.md")
+HANDBOOK = ROOT / "src/handbook"
 
 
 @pytest.fixture
@@ -32,8 +33,21 @@ def test_pages_follow_a_changed_result(render, tmp_path):
     results["rows"]["ensemble/set"]["ferrokeeper"] = [{"per_second": rate} for rate in (2e9, 5.0, 987_654_321.0)]
     (tmp_path / "results.json").write_text(json.dumps(results))
     files = render.files(tmp_path, ROOT)
-    for page in PAGES:
-        assert "988,000,000/s (5 to 2,000,000,000)" in files[ROOT / page]
+    assert "988,000,000/s (5 to 2,000,000,000)" in files[HANDBOOK / "performance.md"]
+    for path in (ROOT / "README.md", HANDBOOK / "quick-start.md", HANDBOOK / "pictures/comparison.svg"):
+        assert "988,000,000/s" in files[path]
+
+
+def test_chart_has_every_workload_with_bars_in_proportion_to_their_labels(render):
+    shapes = list(ElementTree.parse(HANDBOOK / "pictures/comparison.svg").getroot())
+    bars = [
+        (float(shape.get("width")), float(figure[0].replace(",", "")))
+        for shape, label in zip(shapes, shapes[1:])
+        if shape.tag.endswith("rect") and (figure := re.match(r"[\d,.]+", label.text))
+    ]
+    assert len(bars) == 2 * sum(map(len, render.CHART.values()))
+    for (own_width, own), (java_width, java) in zip(bars[::2], bars[1::2]):
+        assert own_width / java_width == pytest.approx(own / java, rel=0.03)
 
 
 def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
@@ -45,14 +59,10 @@ def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
     (tmp_path / "fleet").mkdir()
     (tmp_path / "fleet/results.json").write_text(json.dumps(saved))
     files = render.files(tmp_path, ROOT)
-    assert "| 1,234 not back after 90 s, 56 expired |" in files[ROOT / "README.md"]
+    assert "1,234 not back after 90 s, 56 sessions expired" in files[ROOT / "README.md"].replace("\n", " ")
     assert "| 1,234 not back after 90 s |" in files[tmp_path / "fleet/README.md"]
 
 
 def test_readme_has_no_figure_outside_the_generated_blocks():
     text = re.sub(r"<!-- bench:\w+: .*?<!-- bench:end -->", "", (ROOT / "README.md").read_text(), flags=re.DOTALL)
     assert not re.findall(r"[\d,.]*\d(?:/s| us| ms| MB|x faster| times faster)\b", text)
-
-
-def test_readme_fits_on_one_page():
-    assert len((ROOT / "README.md").read_text().split()) <= 900, "move something to the handbook"

@@ -1,6 +1,6 @@
 """`ferrokeeper trial` finds no difference in the traffic of Kafka, Solr, HBase, ClickHouse, Curator and Kazoo.
 
-With `-rP` the test shows the report that the README quotes.
+With `-rP` the test shows the report.
 """
 
 from concurrent.futures import ThreadPoolExecutor

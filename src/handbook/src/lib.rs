@@ -15,7 +15,7 @@ macro_rules! pages {
 pub const PAGES: &[Page] = pages!(
     "troubleshooting" "alarms" "operations" "recovery" "backups" "sizing" "failover" "monitoring" "tools" "security"
     "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog" "concepts"
-    "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing"
+    "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
 );
 
 /// The indentation of a wrapped line whose last column is too narrow.
