@@ -13,6 +13,7 @@ pytest.register_assert_rewrite("clients", "ensemble", "operations", "packages", 
 from harness import needs  # noqa: E402
 from harness.costs import Costs, cpu_seconds  # noqa: E402
 from harness.project import IS_JAVA, SEED  # noqa: E402
+from harness.rows import ROWS  # noqa: E402
 from harness.sandbox import Sandbox  # noqa: E402
 
 # Every test is in exactly one tier: see `tier_of`.
@@ -26,6 +27,7 @@ TIERS = {
 COSTLY = {"slow", "java", "root", "docker", "tcpdump", "tracepoints", "micromamba"}
 MARKERS = {
     **TIERS,
+    "row(name)": "counts in this row of the README's table of clients",
     "seeded": "draws its inputs from SEED, which `explore` varies",
     "slow": "takes a minute or more, and so starts first",
     **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
@@ -34,12 +36,15 @@ MARKERS = {
 
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=TIERS, action="append", help="default: all but release")
+    parser.addoption("--row", choices=ROWS, help="one row of the README's table of clients, from any tier")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
     parser.addoption("--totals", metavar="FILE", help="writes the number of cases, and what the tests have recorded")
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
 
 
 def pytest_configure(config):
+    if IS_JAVA and (row := config.getoption("row")) and not ROWS[row].runs_against_java:
+        raise pytest.UsageError(f"the row {row} chooses its own servers: unset SERVER")
     for name, description in MARKERS.items():
         config.addinivalue_line("markers", f"{name}: {description}")
     if not hasattr(config, "workerinput"):
@@ -65,6 +70,11 @@ def tier_of(item):
     return "extended" if any(marker.name in COSTLY for marker in item.iter_markers()) else "quick"
 
 
+def row_of(item):
+    marker = item.get_closest_marker("row")
+    return marker.args[0] if marker else None
+
+
 def unmet_needs(item):
     wanted = {marker.name for marker in item.iter_markers()} | ({"java"} if IS_JAVA else set())
     return [requirement for need in sorted(wanted & needs.NEEDS.keys()) for requirement in needs.unmet(need)]
@@ -73,9 +83,11 @@ def unmet_needs(item):
 @pytest.hookimpl(trylast=True)  # after -k and -m
 def pytest_collection_modifyitems(config, items):
     tiers = config.getoption("tier") or TIERS.keys() - {"release"}
-    others = [item for item in items if tier_of(item) not in tiers]
-    items[:] = [item for item in items if tier_of(item) in tiers]
-    if others and not items:
+    row = config.getoption("row")
+    is_selected = lambda item: row_of(item) == row if row else tier_of(item) in tiers
+    others = [item for item in items if not is_selected(item)]
+    items[:] = filter(is_selected, items)
+    if others and not items and not row:
         raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
     config.hook.pytest_deselected(items=others)
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
@@ -132,6 +144,12 @@ def start_ensemble(sandbox):
     return sandbox.ensemble
 
 
+@pytest.fixture
+def describe_row(record_property):
+    """describe_row(version, left_out) records what the test's row runs, and how many of upstream's cases it omits."""
+    return lambda version, left_out=0: record_property("row", {"version": version, "left_out": left_out})
+
+
 # -- report --
 
 CPU_AT_START = pytest.StashKey[float]()
@@ -145,6 +163,7 @@ def pytest_runtest_protocol(item):
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item):
     report = yield
+    report.row = row_of(item)
     if report.when == "teardown":
         report.user_properties.append(("cpu_seconds", round(cpu_seconds() - item.stash[CPU_AT_START], 2)))
     if report.skipped and item.config.getoption("no_skips"):
@@ -167,23 +186,31 @@ class Tally:
         self.skips = []
         # From `record_property`: the sum of each count, and the last of each text.
         self.recorded = {}
+        self.rows = collections.defaultdict(lambda: {"passed": 0})
+
+    def count(self, report):
+        self.counts[report.outcome] += 1
+        if report.passed and report.row:
+            self.rows[report.row]["passed"] += 1
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_logreport(self, report):
         nodeid = report.nodeid
         if isinstance(report, pytest.SubtestReport):
             self.parents.add(nodeid)
-            self.counts[report.outcome] += 1
+            self.count(report)
             # JUnit XML has one element for each node id.
             report.nodeid = f"{nodeid}[{report.context.msg}]"
         elif not report.passed or (report.when == "call" and nodeid not in self.parents):
-            self.counts[report.outcome] += 1
+            self.count(report)
         if report.when == "teardown":
             for name, value in report.user_properties:
                 if isinstance(value, int):
                     self.recorded[name] = self.recorded.get(name, 0) + value
                 elif isinstance(value, str):
                     self.recorded[name] = value
+                elif name == "row" and report.row:
+                    self.rows[report.row] |= value
         if report.skipped:
             self.skips.append(f"SKIPPED {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}")
         try:
@@ -196,8 +223,9 @@ class Tally:
 
     def pytest_sessionfinish(self, session):
         if file := self.config.getoption("totals"):
+            rows = {"rows": dict(sorted(self.rows.items()))} if self.rows else {}
             with open(file, "w") as output:
-                json.dump({"cases": self.counts["passed"], **self.recorded}, output)
+                json.dump({"cases": self.counts["passed"], **self.recorded, **rows}, output)
         if session.exitstatus == pytest.ExitCode.OK and not self.config.option.collectonly:
             if self.counts["failed"] or not self.counts["passed"]:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED

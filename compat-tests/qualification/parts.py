@@ -4,7 +4,7 @@
   SUITE         runs the tests of one area, from all tiers, on the candidate: {suites}
   reproduce     compiles a clone in another directory, and compares the bytes
   soak [HOURS]  runs the soak, by default for two hours
-  page          writes the results into the handbook
+  page          writes the results into the handbook and the README
   publish       makes target/qualified, if every part has passed on the candidate
 
 Each part replaces its own result in compat-tests/qualification/results.
@@ -31,6 +31,8 @@ from qualification.result import PARTS, RESULTS, SUITES, Result, missing_parts, 
 
 # The code that the part `workspace` compiles and tests, without the simulators, which are tests themselves.
 SOURCES = ("Cargo.*", ".cargo", "jute", "bench/src", "src", ":!src/sim", ":!src/handbook/pictures", ":!*.md")
+# What the step `page` writes. Parts may run before these files are committed.
+GENERATED = ("README.md", "src/handbook/testing.md", "src/handbook/pictures")
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
@@ -99,11 +101,11 @@ class Qualification:
     def run_part(self, part, hours):
         if overrides := [name for name in os.environ if OVERRIDES.fullmatch(name)]:
             raise Refusal(f"unset {', '.join(overrides)}")
-        require_committed(f":!{RESULTS.relative_to(ROOT)}", ":!src/handbook/testing.md", ":!src/handbook/pictures")
+        require_committed(*(f":!{path}" for path in (RESULTS.relative_to(ROOT), *GENERATED)))
         program = Program(self.candidate, self.directory / part)
         result = self.new_result(part, program)
         # Written first as failed, so that an interrupted part has not passed.
-        result.write(self.results, part)
+        self.save(part, result)
         if part == "reproduce":
             self.reproduce(program)
         elif part == "soak":
@@ -111,7 +113,13 @@ class Qualification:
         else:
             result.details = self.suite(program, SUITES[part])
         result.passed = True
+        self.save(part, result)
+
+    def save(self, part, result):
         result.write(self.results, part)
+        # The part `workspace` checks that the README agrees with this result, and may run before the step `page`.
+        if part == "clients":
+            evidence.README.write_text(evidence.readme({part: result}))
 
     def new_result(self, part, program):
         tests_other_sources = part == "workspace" and output(
@@ -157,7 +165,9 @@ class Qualification:
 
     def page(self):
         chart = f"pictures/{self.chart.name}"
-        evidence.PAGE.write_text(evidence.page(read_results(self.results), chart))
+        results = read_results(self.results)
+        evidence.PAGE.write_text(evidence.page(results, chart))
+        evidence.README.write_text(evidence.readme(results))
         if self.chart.exists():
             shutil.copy(self.chart, evidence.PAGE.parent / chart)
 

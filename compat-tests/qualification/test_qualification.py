@@ -13,7 +13,7 @@ from harness.plugin import TIERS
 from harness.project import ROOT, TESTS
 from qualification import evidence, parts
 from qualification.parts import Qualification, Refusal
-from qualification.result import PARTS, SUITES, read_results
+from qualification.result import PARTS, RESULTS, SUITES, read_results
 
 DRIFT = {"unit": "MiB", "members": {"1": {"early": 30, "late": 31, "allowed": 34}}}
 SOAK = {"hours": 2.0, "operations_checked": 5, "faults": {"kill": 3}, "measures": {"memory": DRIFT}}
@@ -44,7 +44,7 @@ class Project(Qualification):
     def suite(self, *_):
         if self.error:
             raise self.error
-        return {"cases": 7, "faults": 1234}
+        return {"cases": 7, "faults": 1234, "rows": {"kazoo": {"passed": 5, "version": "2.0", "left_out": 1}}}
 
     reproduce = suite
 
@@ -76,6 +76,8 @@ def project(tmp_path, monkeypatch):
         monkeypatch.delenv(name)
     monkeypatch.setattr(parts, "ROOT", tmp_path)
     monkeypatch.setattr(parts, "RESULTS", tmp_path / "results")
+    monkeypatch.setattr(evidence, "README", tmp_path / "README.md")
+    evidence.README.write_text(evidence.START + evidence.END)
     parts.RESULTS.mkdir()
     parts.run("git", "init", "--quiet")
     project = Project(tmp_path / "target", parts.RESULTS)
@@ -136,6 +138,21 @@ def test_changed_file_of_the_candidate_is_not_published(project):
     assert not project.qualified.exists()
 
 
+def test_readme_shows_only_cases_that_have_passed(project):
+    readme = evidence.README.read_text()
+    assert "| Kazoo | 2.0 | upstream's | 5 (1 more left out) |" in readme
+    assert "| Curator |  | ours | **not run** |" in readme
+    project.error = Refusal
+    with pytest.raises(Refusal):
+        project.run_parts("clients")
+    readme = evidence.README.read_text()
+    assert "failed or were interrupted" in readme and "| Kazoo |" not in readme
+
+
+def test_readme_agrees_with_the_results():
+    assert evidence.README.read_text() == evidence.readme(read_results(RESULTS)), "run `compat-tests/qualify page`"
+
+
 def matrix(workflow, key):
     text = (ROOT / ".github/workflows" / workflow).read_text()
     return re.search(rf"^ +{key}: \[(.*)\]$", text, re.M)[1].split(", ")
@@ -175,8 +192,33 @@ def test_counts(subtests, record_property, faults):
 
 
 def test_totals_add_up_cases_and_recorded_numbers(sandbox):
-    (sandbox.path / "test_a.py").write_text(SUITE)
-    options = ["-p", "harness.plugin", "--numprocesses=1", "--totals=totals.json"]
-    sandbox.run([sys.executable, "-m", "pytest", *options], env={"PYTHONPATH": TESTS})
-    totals = json.loads((sandbox.path / "totals.json").read_text())
+    totals = run_for_totals(sandbox, SUITE)
     assert (totals["cases"], totals["faults"], totals["previous_version"]) == (4, 7, "0.1")
+
+
+SUITE_WITH_ROW = """
+import pytest
+
+@pytest.mark.release
+@pytest.mark.parametrize("shard", [1, 2])
+@pytest.mark.parametrize("tls", [pytest.param(False, marks=pytest.mark.row("kazoo")), True])
+def test_suite(subtests, describe_row, shard, tls):
+    describe_row("2.0", left_out=1)
+    for case in "abc":
+        with subtests.test(case):
+            if case == "c":
+                pytest.skip()
+"""
+
+
+@pytest.mark.parametrize(("selection", "cases"), [("--tier=release", 8), ("--row=kazoo", 4)])
+def test_row_counts_neither_repeated_nor_skipped_cases(sandbox, selection, cases):
+    totals = run_for_totals(sandbox, SUITE_WITH_ROW, selection)
+    assert totals == {"cases": cases, "rows": {"kazoo": {"passed": 4, "version": "2.0", "left_out": 1}}}
+
+
+def run_for_totals(sandbox, suite, *arguments):
+    (sandbox.path / "test_a.py").write_text(suite)
+    options = ["-p", "harness.plugin", "--numprocesses=1", "--totals=totals.json", *arguments]
+    sandbox.run([sys.executable, "-m", "pytest", *options], env={"PYTHONPATH": TESTS})
+    return json.loads((sandbox.path / "totals.json").read_text())

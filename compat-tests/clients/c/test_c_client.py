@@ -14,7 +14,10 @@ CFLAGS = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-DTHREADED"
 
 @pytest.mark.c_client
 @pytest.mark.extended
-def test_suite(sandbox, subtests):
+@pytest.mark.row("c")
+def test_suite(sandbox, subtests, describe_row):
+    macros = sandbox.run(["cc", "-E", "-dM", "-"], input="#include <zookeeper/zookeeper_version.h>").stdout
+    describe_row(re.search(r'ZOO_VERSION "(.+)"', macros)[1])
     run_suite(sandbox, subtests, ["-lzookeeper_mt"], sandbox.launcher_environment())
 
 

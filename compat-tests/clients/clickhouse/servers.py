@@ -124,6 +124,11 @@ class ClickHouseServer:
         eventually(lambda: f"{sql[:200]} at {self.name}, which gives {str(outcome)[:2000]}", succeeds, interval=0.1)
         return outcome
 
+    def release(self):
+        """The year and the month of the running server's version, as in "25.8"."""
+        [[version]] = self.query("select version()")
+        return ".".join(version.split(".")[:2])
+
     def session(self):
         """The id of the server's ZooKeeper session, and the client port of the member that serves it."""
         return self.retry("select client_id, port from system.zookeeper_connection where not is_expired", bool)[0]

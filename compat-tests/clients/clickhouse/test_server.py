@@ -43,7 +43,7 @@ def start_plain(sandbox, settings):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("start", [start_plain, start_with_tls])
+@pytest.mark.parametrize("start", [pytest.param(start_plain, marks=pytest.mark.row("clickhouse")), start_with_tls])
 def test_replicas_work_through_leader_kills(sandbox, start):
     """Each time one replica loses its own member. The other replica keeps its session."""
     ensemble, replicas = start(sandbox, handbook_settings() | SHORT_SESSIONS)
@@ -65,6 +65,7 @@ def test_replicas_work_through_leader_kills(sandbox, start):
 
 @pytest.mark.java
 @pytest.mark.slow
+@pytest.mark.row("clickhouse")
 def test_replicas_work_through_a_switch_from_java_and_back(sandbox, start_ensemble):
     ensemble = start_ensemble(["java"] * 3)
     replicas = start_replicas(sandbox, ensemble.connect_string, **SHORT_SESSIONS)
@@ -94,10 +95,12 @@ def test_replicas_work_through_a_switch_from_java_and_back(sandbox, start_ensemb
     workload.stop_and_check()
 
 
-def test_successor_of_a_large_queue_loads_all_files(sandbox, start_server):
+@pytest.mark.row("clickhouse")
+def test_successor_of_a_large_queue_loads_all_files(sandbox, start_server, describe_row):
     """The dropped queue has more znodes than one recursive removal may delete."""
     server = start_server()
     clickhouse = ClickHouseServer(sandbox, server.connect_string).start()
+    describe_row(clickhouse.release())
     bucket = Bucket(sandbox, count=3)
 
     def load_all():
@@ -118,6 +121,7 @@ def test_successor_of_a_large_queue_loads_all_files(sandbox, start_server):
     load_all()
 
 
+@pytest.mark.row("clickhouse")
 def test_replicas_restore_their_znodes_in_another_ensemble(sandbox, start_ensemble):
     """The handbook's way in from Keeper. The old ensemble stands in for Keeper."""
     old, new = start_ensemble(THREE), start_ensemble(THREE)
@@ -162,6 +166,7 @@ def test_replicas_restore_their_znodes_in_another_ensemble(sandbox, start_ensemb
     add_column("later")
 
 
+@pytest.mark.row("clickhouse")
 def test_password_protects_nothing_and_identity_does(sandbox, start_server):
     server = start_server(kind="ferrokeeper")
     owner = ClickHouseServer(sandbox, server.connect_string, **handbook_settings()).start()

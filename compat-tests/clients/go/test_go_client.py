@@ -41,10 +41,14 @@ def test_suite_over_tls(sandbox, subtests, tls_environment):
 
 
 @pytest.mark.release
-def test_upstream_suite(sandbox, subtests):
+@pytest.mark.row("go")
+def test_upstream_suite(sandbox, subtests, describe_row):
     """Most of these tests start an ensemble of three, through zkServer.sh."""
     download = sandbox.run(["go", "mod", "download", "-json", "github.com/go-zookeeper/zk"], cwd=HERE)
-    module = shutil.copytree(json.loads(download.stdout)["Dir"], sandbox.path / "zk")
+    published = json.loads(download.stdout)
+    disabled = sum(old.startswith("func Test") for _, old, _ in PATCHES)
+    describe_row(published["Version"].removeprefix("v"), left_out=disabled)
+    module = shutil.copytree(published["Dir"], sandbox.path / "zk")
     sandbox.run(["chmod", "-R", "u+w", module])
     for name, old, new in PATCHES:
         source = (module / name).read_text()
@@ -66,5 +70,6 @@ def parse_events(stdout):
     for event in (json.loads(line) for line in stdout.splitlines() if line.startswith("{")):
         if test := event.get("Test"):
             output[test] += event.get("Output", "")
-            if event["Action"] in OUTCOMES:
+            # A subtest that passes is counted with its parent.
+            if event["Action"] in OUTCOMES and not (event["Action"] == "pass" and "/" in test):
                 yield cases.Case(test, OUTCOMES[event["Action"]], output[test])

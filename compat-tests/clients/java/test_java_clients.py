@@ -4,6 +4,7 @@ SUITE_ARGS go to JUnit's console launcher, as in "--include-classname .*WatchTes
 """
 
 import hashlib
+import re
 from pathlib import Path
 
 import pytest
@@ -15,8 +16,8 @@ pytestmark = pytest.mark.java
 
 HERE = Path(__file__).parent
 MODULES = [
-    pytest.param("client-current", marks=pytest.mark.standard),
-    pytest.param("curator", marks=pytest.mark.standard),
+    pytest.param("client-current", marks=[pytest.mark.standard, pytest.mark.row("java")]),
+    pytest.param("curator", marks=[pytest.mark.standard, pytest.mark.row("curator")]),
     "client-3.8",
     "client-3.6",
     "client-3.4",
@@ -38,7 +39,9 @@ def build(sandbox):
 
 
 @pytest.mark.parametrize("module", MODULES)
-def test_junit_suite(sandbox, subtests, build, module):
+def test_junit_suite(sandbox, subtests, build, module, describe_row):
+    library = "curator-recipes" if module == "curator" else "zookeeper"
+    describe_row(re.search(rf"/{library}-([\d.]+)\.jar", (build / module / "classpath").read_text())[1])
     run_suite(sandbox, subtests, build, module, sandbox.launcher_environment())
 
 

@@ -8,7 +8,7 @@ import os
 import sys
 from pathlib import Path
 
-import kazoo
+import kazoo.version
 import pytest
 
 from harness import cases, java, python
@@ -50,8 +50,10 @@ def test_standalone_over_tls(sandbox, subtests, shard):
 
 @pytest.mark.slow
 @pytest.mark.release
+@pytest.mark.row("kazoo")
 @sharded
-def test_ensemble(sandbox, subtests, shard):
+def test_ensemble(sandbox, subtests, shard, describe_row):
+    describe_row(kazoo.version.__version__, left_out=len(list(left_out(["always", KIND]))))
     run_suite(sandbox, subtests, servers=3, tests=["kazoo/tests"], without=[], shard=shard)
 
 

@@ -9,7 +9,17 @@ import pytest
 
 from clients.clickhouse.engines import Engine
 from clients.clickhouse.request_log import RecordingRelay
-from clients.programs.products import JOB_PATIENCE, ClickHouse, HBase, Kafka, KeeperMap, Solr
+from clients.programs.products import (
+    HBASE_VERSION,
+    JOB_PATIENCE,
+    KAFKA_VERSION,
+    SOLR_VERSION,
+    ClickHouse,
+    HBase,
+    Kafka,
+    KeeperMap,
+    Solr,
+)
 from harness import jaas
 from harness.java import TEST_JVM
 from harness.server import SUPER_PASSWORD
@@ -184,9 +194,10 @@ def acl(session, path):
 
 @pytest.mark.java
 @pytest.mark.release
+@pytest.mark.row("products")
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # The first run downloads the products.
-def test_migration_under_load(sandbox, subtests):
+def test_migration_under_load(sandbox, subtests, describe_row):
     migration = Migration(sandbox)
     for step in (
         migration.java_leads,
@@ -202,3 +213,5 @@ def test_migration_under_load(sandbox, subtests):
             step()
             continue
         break  # The later steps build on the one that failed.
+    clickhouse = migration.products[ClickHouse].server.release()
+    describe_row(", ".join([KAFKA_VERSION, SOLR_VERSION, HBASE_VERSION.partition("-")[0], clickhouse]))

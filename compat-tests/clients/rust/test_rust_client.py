@@ -1,5 +1,7 @@
 """The Rust client, zookeeper-client. SUITE_ARGS go to the test program, as in "sessions::"."""
 
+import tomllib
+
 import pytest
 
 from harness import cases
@@ -9,7 +11,11 @@ from harness.project import ROOT, TARGET
 pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.xdist_group("cargo"), pytest.mark.timeout(1800)]
 
 
-def test_suite(sandbox, subtests):
+@pytest.mark.row("rust")
+def test_suite(sandbox, subtests, describe_row):
+    crates = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
+    [version] = (crate["version"] for crate in crates if crate["name"] == "zookeeper-client")
+    describe_row(version)
     run_suite(sandbox, subtests, "suite", sandbox.launcher_environment())
 
 
