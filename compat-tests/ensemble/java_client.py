@@ -27,12 +27,12 @@ def curator_classpath():
 class JavaClient:
     """Runs a source file below this directory. The program also prints "state ..." when its connection state changes."""
 
-    def __init__(self, sandbox, source, classpath, ensemble):
+    def __init__(self, sandbox, source, classpath, ensemble, flags=()):
         logging = java.logging_flag(sandbox.path, "WARN", "System.err")
         program = Path(__file__).parent / source
         self.log_path = sandbox.path / f"{program.stem}.log"
         self.process = sandbox.spawn(
-            ["java", *java.TEST_JVM, logging, "-cp", classpath, program, ensemble.connect_string],
+            ["java", *java.TEST_JVM, logging, *flags, "-cp", classpath, program, ensemble.connect_string],
             log=program.stem,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

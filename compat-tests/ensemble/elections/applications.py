@@ -13,8 +13,9 @@ def connect_string(members):
 
 
 class JavaApplications(JavaClient):
-    def __init__(self, sandbox, ensemble):
-        super().__init__(sandbox, "elections/Applications.java", curator_classpath(), ensemble)
+    def __init__(self, sandbox, ensemble, flags=(), libraries=()):
+        classpath = ":".join([curator_classpath(), *libraries])
+        super().__init__(sandbox, "elections/Applications.java", classpath, ensemble, flags)
 
     def command(self, *words):
         response = self.call(" ".join(map(str, words)))

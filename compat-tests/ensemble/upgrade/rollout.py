@@ -45,33 +45,48 @@ class Rollout:
     Those two use early commits. `middle` sends snapshots whenever it leads. All links of `first` pass through relays.
     """
 
+    OBSERVERS = ()
+
     def __init__(self, sandbox, binary, change=None):
-        self.sandbox, self.counts = sandbox, Counter()
-        self.ensemble = ensemble = sandbox.ensemble(["ferrokeeper"] * 3, settings=SETTINGS, admin=True, start=False)
-        self.last, self.middle, self.first = ensemble
-        for member in ensemble:
-            member.binary = binary
+        self.sandbox, self.change, self.counts = sandbox, change, Counter()
+        self.ensemble = ensemble = sandbox.ensemble(
+            ["ferrokeeper"] * 3, observers=self.OBSERVERS, settings=SETTINGS, admin=True, start=False
+        )
+        self.last, self.middle, self.first = ensemble.participants()
+        for member in ensemble.participants():
             member.settings["forceSnapshotSync" if member is self.middle else "earlyCommits"] = "true"
         self.relays = MemberRelays(sandbox, ensemble, self.first)
-        self.taps = {
-            (leader, follower): QuorumTap(relay, leader, follower, change)
-            for (follower, port), relay in self.relays.routes.items()
-            for leader in ensemble
-            if port == leader.quorum_port
-        }
+        self.prepare_links()
         for member in ensemble:
+            member.binary = binary
             member.spawn()
         ensemble.wait_serving()
-        self.curator = JavaApplications(sandbox, ensemble)
+        self.curator, servers = self.start_curator()
         for name in CONTENDERS:
-            self.curator.add_mutex(name, MUTEX, ensemble, SESSION_MS)
+            self.curator.add_mutex(name, MUTEX, servers, SESSION_MS)
         self.scenario = Scenario(sandbox, ensemble, PROFILE)
 
+    def prepare_links(self):
+        self.taps = {
+            (leader, follower): QuorumTap(relay, leader, follower, self.change)
+            for (follower, port), relay in self.relays.routes.items()
+            for leader in self.ensemble
+            if port == leader.quorum_port
+        }
+
+    def start_curator(self):
+        """Returns the program, and the servers to which its clients should connect."""
+        return JavaApplications(self.sandbox, self.ensemble), self.ensemble
+
     def roll(self, binary):
-        """Switches a follower after a stop, a follower after a crash, and then the leader."""
+        """Switches a follower and the observers after a stop, a follower after a crash, and then the leader."""
         self.switch(self.first, binary, signal.SIGTERM, leader=self.last)
         self.exercise_mixed()
         self.sync(self.middle, self.first, Kind.SNAP)
+        for observer in self.ensemble.observers():
+            self.sync(self.first, observer, Kind.DIFF)
+            self.switch(observer, binary, signal.SIGTERM, leader=self.first)
+            self.sync(self.middle, observer, Kind.SNAP)
         self.switch(self.middle, binary, signal.SIGKILL, leader=self.first)
         self.exercise_mixed()
         self.switch(self.last, binary, signal.SIGTERM, leader=self.last)
@@ -146,6 +161,9 @@ class Rollout:
         """Starts a member after it has missed some writes, and returns the packets that this leader has sent it."""
         self.lead(leader)
         self.progress()
+        return self.restart_and_count(leader, member)
+
+    def restart_and_count(self, leader, member):
         tap = self.taps[leader, member]
         tap.reset()
         self.scenario.restart(member)

@@ -11,6 +11,7 @@ import pytest
 from ensemble.upgrade.packets import DATA_OFFSET, Kind, kind_of
 from ensemble.upgrade.previous import previous_release
 from ensemble.upgrade.rollout import Fallback, Rollout
+from ensemble.upgrade.tls_rollout import TlsRollout
 from harness.project import FERROKEEPER
 
 # The timeout includes the build of the previous release, beside other tests.
@@ -30,8 +31,12 @@ def previous():
     return release
 
 
-def test_upgrade_and_rollback(sandbox, previous, record_property):
-    rollout = Rollout(sandbox, previous.binary)
+@pytest.mark.parametrize(
+    "start_rollout",
+    [pytest.param(Rollout, id="plain"), pytest.param(TlsRollout, id="tls-and-observer", marks=pytest.mark.openssl)],
+)
+def test_upgrade_and_rollback(sandbox, previous, record_property, start_rollout):
+    rollout = start_rollout(sandbox, previous.binary)
     rollout.roll(FERROKEEPER)
     rollout.roll(previous.binary)
     for name, count in rollout.finish().items():
