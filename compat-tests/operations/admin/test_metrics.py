@@ -94,9 +94,12 @@ def test_every_query_of_the_grafana_board_has_a_series(server):
     titles = {panel["title"] for panel in panels}
     assert {"Sessions", "Connections", "Elections", "Znodes", "Memory for znodes", "Free disk space"} <= titles
     samples = scrape(server).samples
+    series = [*samples, "up"]  # Prometheus adds that one.
     for query in (target["expr"] for panel in panels for target in panel["targets"]):
-        [(name, label)] = re.findall(r"(\w+)\{(.*?)instance=~", query.replace("!=", "="))
-        assert any(key.partition("{")[0] == name and label in key for key in samples), query
+        selectors = re.findall(r"(\w+)\{(.*?)instance=~", query.replace("!=", "="))
+        assert selectors, query
+        for name, label in selectors:
+            assert any(key.partition("{")[0] == name and label in key for key in series), query
     assert 0 < samples["ferrokeeper_disk_free_bytes"] < samples["ferrokeeper_disk_total_bytes"]
 
 
