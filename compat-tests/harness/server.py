@@ -353,6 +353,17 @@ class Server:
                     states.add(fields.split()[0])
         return states
 
+    def client_threads(self):
+        """Counts the threads of Ferrokeeper that serve clients."""
+        # A thread names itself when it first runs, and connections go to the threads in turn.
+        for _ in range(64):
+            assert self.four_letter("ruok") == "imok"
+        names = []
+        for task in Path(f"/proc/{self.process.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just exited.
+                names.append((task / "comm").read_text())
+        return len({name for name in names if name.startswith("net-")})
+
     def memory_kib(self, peak=False):
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition("VmHWM:" if peak else "VmRSS:")[2].split()[0])

@@ -1,8 +1,6 @@
 """A server with little memory on a host with many cores, as in a container without a CPU limit."""
 
-import contextlib
 import random
-from pathlib import Path
 
 import pytest
 
@@ -12,17 +10,6 @@ from harness.session import set_body
 from operations.test_memory import MIB, heap_bytes
 
 CLIENTS, WRITES = 128, 4000
-
-
-def client_threads(server):
-    # A thread names itself when it first runs, and connections go to the threads in turn.
-    for _ in range(64):
-        assert server.four_letter("ruok") == "imok"
-    names = []
-    for task in Path(f"/proc/{server.process.pid}/task").iterdir():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just exited.
-            names.append((task / "comm").read_text())
-    return len({name for name in names if name.startswith("net-")})
 
 
 @pytest.mark.slow
@@ -58,7 +45,7 @@ def test_members_stay_within_their_memory(start_ensemble, cores, limit_mib):
 )
 def test_settings_override_the_number_of_threads(start_server, settings, threads, warns):
     server = start_server({"memory.limit": "1g"} | settings, "ferrokeeper", cores=256)
-    assert client_threads(server) == threads
+    assert server.client_threads() == threads
     assert ("beyond its memory" in server.log()) == warns
 
 

@@ -94,6 +94,8 @@ def conditions(result):
 def soak(result, chart):
     faults = ", ".join(f"{name.replace('_', ' ')} {count}" for name, count in result["faults"].items())
     text = f"The soak ran for {result['hours']:.1f} hours, and checked {result['operations_checked']:,} operations."
+    if "cores" in result:
+        text += f" Its members had {result['cores']} apparent cores and {result['client_threads']} client threads each."
     rows = [
         [f"{name} ({measure['unit']})", sid, *(f"{drift[key]:g}" for key in ("early", "late", "allowed"))]
         for name, measure in result["measures"].items()

@@ -3,7 +3,7 @@
   build         makes the candidate in target/qualification/candidate, with docker/release
   SUITE         runs the tests of one area, from all tiers, on the candidate: {suites}
   reproduce     compiles a clone in another directory, and compares the bytes
-  soak [HOURS]  runs the soak, by default for two hours
+  soak [HOURS]  runs the soak with 32 apparent cores, by default for two hours
   page          writes the results into the handbook and the README
   publish       makes target/qualified, if every part has passed on the candidate
 
@@ -158,10 +158,11 @@ class Qualification:
 
     def soak(self, program, hours):
         directory = program.path.parent
-        run(TESTS / "soak", str(hours), directory, FERROKEEPER=program.path)
+        run(TESTS / "soak", str(hours), directory, FERROKEEPER=program.path, CORES="32")
         shutil.copy(directory / self.chart.name, self.chart)
         report = json.loads((directory / "soak.json").read_text())
-        return {key: report[key] for key in ("hours", "operations_checked", "faults", "measures")}
+        keys = ("hours", "cores", "client_threads", "operations_checked", "faults", "measures")
+        return {key: report[key] for key in keys}
 
     def page(self):
         chart = f"pictures/{self.chart.name}"

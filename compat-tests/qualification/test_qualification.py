@@ -16,7 +16,14 @@ from qualification.parts import Qualification, Refusal
 from qualification.result import PARTS, RESULTS, SUITES, read_results
 
 DRIFT = {"unit": "MiB", "members": {"1": {"early": 30, "late": 31, "allowed": 34}}}
-SOAK = {"hours": 2.0, "operations_checked": 5, "faults": {"kill": 3}, "measures": {"memory": DRIFT}}
+SOAK = {
+    "hours": 2.0,
+    "cores": 32,
+    "client_threads": 16,
+    "operations_checked": 5,
+    "faults": {"kill": 3},
+    "measures": {"memory": DRIFT},
+}
 
 
 class Project(Qualification):
@@ -114,6 +121,7 @@ def test_corrected_page_keeps_all_results(project):
     assert f"| clients | passed | {built} |" in page
     assert "| 7 cases, 1,234 faults |" in page
     assert "| memory (MiB) | 1 | 30 | 31 | 34 |" in page
+    assert "32 apparent cores and 16 client threads" in " ".join(page.split())
 
 
 def test_results_do_not_count_for_another_program(project):

@@ -20,6 +20,7 @@ PROBES = 200
 def resources(member):
     process = Path(f"/proc/{member.process.pid}")
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
+    assert status["THP_enabled"].strip() == "0", f"{member} may use huge pages"
     # Without the pages of files, which the kernel evicts as it likes.
     memory_kib = sum(int(status[key].split()[0]) for key in ("RssAnon", "RssShmem", "VmSwap"))
     return {

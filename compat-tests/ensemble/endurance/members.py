@@ -23,8 +23,7 @@ SNAPSHOT_TXNS = 500
 CLOCK_OFFSET_MAX_S = 25 * 3600
 SETTINGS = {
     "election.failureTimeoutMs": None,  # the server's default
-    # Up to this limit a server uses no huge pages, with which its memory varies by 20 MiB from round to round.
-    "memory.limit": "512m",
+    "memory.limit": "6g",  # enough for the largest default number of threads
     "snapCount": SNAPSHOT_TXNS,
     "testingonly.initialZxid": 0xFFFF_FFFF - EPOCH_TXNS,
     "sslQuorum": "true",
@@ -75,7 +74,8 @@ class SoakMember(Member):
         }
         self.secure_port = self.settings["secureClientPort"]
         self.clock = Clock(self.directory)
-        self.env = self.clock.env
+        # With huge pages, the memory varies by 20 MiB from round to round, which would hide a leak.
+        self.env = self.clock.env | {"MIMALLOC_ALLOW_THP": "0"}
         self.set_disk_faults()
 
     def renew_certificate(self):

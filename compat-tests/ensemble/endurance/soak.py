@@ -6,6 +6,7 @@ the files and lets the members rest, so that every sample is taken in the same s
 
 import contextlib
 import json
+import math
 import random
 import re
 import shutil
@@ -42,6 +43,8 @@ FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stall
 PROFILE = NEMESIS._replace(pace_s=0.1, session_ms=40_000, expiry_s=PATIENCE)
 # After 10 s without work, a server is at rest, and ends its spare threads.
 REST_S = 15
+# A server runs one client thread for two cores, up to this number.
+CLIENT_THREADS_MAX = 16
 
 
 class Soak:
@@ -50,6 +53,7 @@ class Soak:
         self.steps = schedule(self.random)
         self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, faults.purge)}
         self.operations = 0
+        self.client_threads = None
         self.minutes = []  # at the end of each round
         self.samples = defaultdict(lambda: defaultdict(list))  # by measure and server id
         self.begun = time.monotonic()
@@ -60,6 +64,10 @@ class Soak:
     def start(self, sandbox):
         self.authority = members.BackdatingAuthority(sandbox)
         self.ensemble = members.start(sandbox, self.authority)
+        self.client_threads = min(member.client_threads() for member in self.ensemble)
+        if members.CORES:
+            expected = min(math.ceil(members.CORES / 2), CLIENT_THREADS_MAX)
+            assert self.client_threads == expected, f"{self.client_threads} client threads instead of {expected}"
 
     def run(self, sandbox, hours):
         self.start(sandbox)
@@ -173,6 +181,7 @@ class Soak:
             "hours": round(self.hours(), 3),
             "seed": SEED,
             "cores": members.CORES,
+            "client_threads": self.client_threads,
             "rounds": len(self.minutes),
             "faults": self.fault_counts,
             "operations_checked": self.operations,
