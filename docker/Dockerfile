@@ -1,8 +1,30 @@
 # Takes the place of the official zookeeper image, of Bitnami's and of Confluent's: their variables, volumes, ports, users,
-# entry points and commands. `docker/build` makes the context.
+# entry points and commands.
+#
+#   docker build --file docker/Dockerfile --tag ferrokeeper .
+
+ARG BUILDER=rust:1.95.0-slim-bookworm
+FROM $BUILDER AS builder
+RUN apt-get update && \
+    apt-get install --yes --no-install-recommends busybox-static clang curl g++ libclang-dev libgssapi-krb5-2 python3 rsync
+
+# Two compilers at a time fit into 4 GiB. Cargo's default, one for each core, may not.
+ARG JOBS=2
+WORKDIR /build
+# The caches keep the crates and all that was compiled. Cargo detects changes by modification time, which means nothing if
+# two clones share the cache, so rsync rewrites exactly the files whose content has changed.
+RUN --mount=type=bind,target=/context \
+    --mount=type=cache,id=ferrokeeper-crates,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=ferrokeeper-build,target=/build,sharing=locked \
+    rsync --recursive --checksum --delete --exclude=/target /context/ . && \
+    export CARGO_TARGET_DIR="target/$(uname -m)" && \
+    cargo build --release --locked --package ferrokeeper --jobs "$JOBS" && \
+    bash docker/assemble "$CARGO_TARGET_DIR/release/ferrokeeper" /image
+
+# `docker/build` starts here, with a program that is already compiled.
 FROM scratch AS plain
-COPY root /
-COPY --chown=1000:0 volumes /
+COPY --from=builder /image/root /
+COPY --from=builder --chown=1000:0 /image/volumes /
 
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     ZOO_CONF_DIR=/conf \

@@ -25,6 +25,23 @@ jobs:
         with:
           cache-key: ${{ strategy.job-index }}
       - run: compat-tests/run release ${{ matrix.directories }}
+  # The release tier builds the Dockerfile on a stand-in. This job builds it on the official Rust image.
+  compose:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: docker compose -f docker/compose.yaml up --wait
+      - run: docker compose -f docker/compose.yaml exec -T zoo1 ferrokeeper ensemble --wait 5m
+      - run: docker compose -f docker/compose.yaml exec -T zoo1 zkCli.sh create /hello world
+      - run: curl --fail --location --output /dev/null http://127.0.0.1:8080/
+      - if: failure()
+        run: docker compose -f docker/compose.yaml logs
   explore:
     runs-on: ubuntu-24.04
     container:

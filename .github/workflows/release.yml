@@ -128,3 +128,31 @@ jobs:
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
+  # Pushes the images from the release's files, so that the registry has the programs that were tested.
+  image:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions:
+      packages: write
+    env:
+      REGISTRY: ${{ vars.REGISTRY }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-*
+          merge-multiple: true
+      - run: docker login "${REGISTRY:?see src/handbook/releasing.md}" --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - name: Push both architectures under one tag
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          image=$REGISTRY/${GITHUB_REPOSITORY,,}
+          for tag in "$version" "$version-plain"; do
+            for machine in x86_64 aarch64; do
+              docker load --input "ferrokeeper-$version-image-$machine.tar.gz"
+              docker tag "ferrokeeper:$tag" "$image:$tag-$machine"
+              docker push "$image:$tag-$machine"
+            done
+            docker buildx imagetools create --tag "$image:$tag" "$image:$tag"-{x86_64,aarch64}
+          done

@@ -102,6 +102,7 @@ NEEDS = {
         succeeds("MIT's GSSAPI library", "/sbin/ldconfig -p | grep -q libgssapi_krb5.so.2", "libgssapi-krb5-2"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
     ],
+    "debootstrap": [ROOT, program("debootstrap", "debootstrap")],
     "dist": [
         program("clang++", "clang", "libclang-dev"),
         program("micromamba"),

@@ -32,13 +32,18 @@ def running_engine():
 
 def start_engine(sandbox):
     """Starts an engine that ends with the sandbox, and returns its address for DOCKER_HOST."""
-    host = f"unix://{sandbox.path}/docker.sock"
     forward_policy = sandbox.run(["iptables", "--list-rules", "FORWARD"]).stdout.splitlines()[0].split()
     sandbox.on_close(remove_bridges_and_rules, sandbox, forward_policy)
+    host, _ = spawn_engine(sandbox)
+    return host
+
+
+def spawn_engine(sandbox, wrapper=()):
+    """Starts dockerd through the command `wrapper`, and returns its address and its process."""
+    host = f"unix://{sandbox.path}/docker.sock"
     files = {"data-root": "engine", "exec-root": "exec", "pidfile": "docker.pid"}
-    daemon = sandbox.spawn(
-        ["dockerd", f"--host={host}", *(f"--{key}={sandbox.path / name}" for key, name in files.items())]
-    )
+    options = [f"--{key}={sandbox.path / name}" for key, name in files.items()]
+    daemon = sandbox.spawn([*wrapper, "dockerd", f"--host={host}", *options], log="dockerd")
 
     def docker(*arguments):
         return sandbox.run(["docker", f"--host={host}", *arguments], check=False)
@@ -55,7 +60,7 @@ def start_engine(sandbox):
 
     sandbox.on_close(stop)
     eventually("the Docker engine to respond", responds, interval=POLL_INTERVAL)
-    return host
+    return host, daemon
 
 
 def remove_bridges_and_rules(sandbox, forward_policy):

@@ -41,3 +41,4 @@ def test_workflows_pin_one_toolchain_and_check_the_oldest():
     assert f"{oldest}.0" in versions
     [pinned] = versions - {f"{oldest}.0"}
     assert re.fullmatch(r"1\.\d+\.\d+", pinned)
+    assert f"BUILDER=rust:{pinned}-" in (ROOT / "docker/Dockerfile").read_text()

@@ -478,7 +478,7 @@ def test_compose_switches_from_java_and_back_by_the_name_of_the_image(sandbox, d
 
 
 def test_compose_file(docker, image):
-    variables = {"IMAGE": image, "ZOO1_PORT": 0, "ZOO2_PORT": 0, "ZOO3_PORT": 0}
+    variables = {"IMAGE": image} | {f"{host.upper()}_{port}": 0 for host in HOSTS for port in ("PORT", "ADMIN_PORT")}
     compose = Compose(docker, ROOT / "docker/compose.yaml", variables)
 
     def up():
