@@ -12,7 +12,8 @@ stop() { echo "$*" >&2; exit 2; }
 # Fails only if the command is the server. A shell still starts, so that the operator can inspect the volumes.
 stop_server() { [ "$program" != zkServer.sh ] || stop "$@"; }
 
-# As in Bitnami's image, NAME_FILE names a file with the value of NAME. The paths of key stores and of the log only look alike.
+# As in Bitnami's image, NAME_FILE names a file with the value of NAME.
+# Skip *STORE_FILE and ZOO_LOG_FILE, whose values are ordinary paths.
 for name in $(compgen -e | grep -E '^(ZOO_.*|JVMFLAGS)_FILE$' | grep -vE 'STORE_FILE$|^ZOO_LOG_FILE$'); do
   value=$(cat "${!name}") || stop "$name names a file that cannot be read"
   export "${name%_FILE}=$value"
@@ -28,7 +29,7 @@ if [[ "${ZOOKEEPER_CLIENT_PORT:-}${ZOOKEEPER_SECURE_CLIENT_PORT:-}" =~ ^[0-9]+$ 
 elif [ -n "${ALLOW_ANONYMOUS_LOGIN:-}${ZOO_ENABLE_AUTH:-}" ] || grep -q ' /bitnami' /proc/self/mounts; then
   IMAGE=bitnami default=/bitnami/zookeeper/data
 else
-  # Only a volume for wurstmeister/zookeeper makes that directory exist.
+  # /opt/zookeeper-3*/data exists only if a volume of wurstmeister/zookeeper is mounted.
   IMAGE=official default=$(compgen -G '/opt/zookeeper-3*/data' || echo /data)
 fi
 
@@ -40,7 +41,7 @@ if [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; then
     for file in "$ZOO_CONF_DIR"/*; do [ ! -f "$file" ] || cp "$file" "$ZOOCFGDIR"; done
     ZOO_CONF_DIR=$ZOOCFGDIR
   fi
-  # Files that are mounted for wurstmeister/zookeeper.
+  # Link the configuration files that are mounted for wurstmeister/zookeeper.
   for file in /opt/zookeeper-3*/conf/*; do [ ! -f "$file" ] || ln -sf "$file" "$ZOO_CONF_DIR"; done
 fi
 
@@ -71,7 +72,7 @@ if [ -f "$ZOO_CONF_DIR/zoo.cfg" ] && [ -n "$(setting dataDir)" ]; then
     stop_server "the server would start empty: correct dataDir in $ZOO_CONF_DIR/zoo.cfg, or unmount that data"
   : "${ZOO_DATA_LOG_DIR:=$ZOO_DATA_DIR}"
 else
-  # The image itself sets the variable to /data.
+  # Treat /data as unset, because that is the image's default for ZOO_DATA_DIR.
   if [ "$ZOO_DATA_DIR" = /data ]; then
     ZOO_DATA_DIR=$(locate has_data "$default" "${data_dirs[@]}")
   elif ! has_data "$ZOO_DATA_DIR"; then
@@ -103,7 +104,7 @@ if [ "$program" = zkServer.sh ] && [ "$(id -u)" = 0 ]; then
       echo "cannot change the owner of everything in $ZOO_DATA_DIR, $ZOO_DATA_LOG_DIR, $ZOO_LOG_DIR, $ZOO_CONF_DIR" >&2
     exec "${as_owner[@]}" "$0" "$@"
   fi
-  # Without capabilities, root is a user like any other.
+  # The container may not change its user. Without capabilities, root cannot write another user's files, so check the owner.
   for dir in "$ZOO_DATA_DIR"/{ferrokeeper,version-2}; do
     [[ ! -d $dir || -O $dir ]] || stop "$dir belongs to $owner, and this container may not change its user: set its user to $owner"
   done

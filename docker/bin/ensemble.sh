@@ -17,14 +17,14 @@
 #   ENSEMBLE_SETTINGS  a file with more lines for zoo.cfg, if any
 set -euo pipefail
 port=$ZOO_PORT_NUMBER
-# The seed is a credential for Kubernetes, and so is not sent anywhere.
+# The password is a hash of the seed, because the seed is a Kubernetes credential and must not leave the pod.
 [ -z "${ENSEMBLE_SEED:-}" ] || ENSEMBLE_PASSWORD=$(sha256sum <<< "$ENSEMBLE_SEED" | cut -c 1-32)
 # This file requests a recovery at the next start. It is not on the volume, so that the request does not outlive the pod.
 confirmed=/tmp/recover
 
 address() { echo "$ENSEMBLE_NAME-$1.$ENSEMBLE_DOMAIN"; }
 ask() { echo "$2" | timeout 5 nc -w 2 "$1" "$port" 2> /dev/null || true; }
-# Puts the SASL account into JVMFLAGS. In a job, the entry point has yet to write the account's file.
+# Puts the SASL account into JVMFLAGS. A Kubernetes Job must first run the entry point, which writes java.env.
 login() {
   [ -n "${POD_NAME:-}" ] || /docker-entrypoint.sh true
   # shellcheck source=/dev/null
@@ -51,7 +51,7 @@ find_members() {
   # Stand in for the AdminServer while waiting: the liveness probe passes, and the readiness probe fails.
   mkdir -p /tmp/new && echo new > /tmp/new/live
   busybox httpd -f -p "$ZOO_ADMIN_SERVER_PORT_NUMBER" -h /tmp/new > /dev/null &
-  # shellcheck disable=SC2064 # $! is meant as it is now.
+  # shellcheck disable=SC2064 # Expand $! now, not at the exit.
   trap "kill $!" EXIT
   while :; do
     size=$(cat "$ENSEMBLE_SIZE") new=1
@@ -66,7 +66,7 @@ find_members() {
       answer=$(timeout 2 wget -q -O - "http://$(address $other):$ZOO_ADMIN_SERVER_PORT_NUMBER/live" 2> /dev/null || true)
       [ "$answer" != new ] || new=$((new + 1))
     done
-    # Found an ensemble only if all pods are new, because the first pod may merely have lost its volume.
+    # Start a new ensemble only if all pods are new, because the first pod may merely have lost its volume.
     if [ "$pod" = 0 ] && [ $new = "$size" ]; then
       mkdir -p "$log_dir" && touch "$log_dir/initialize"
       line 0
@@ -78,6 +78,7 @@ find_members() {
   done
 }
 
+# Waits until this server follows, and adds it to the ensemble as a voter.
 join() {
   until ask localhost conf | grep -q "^server\.$id=.*:participant"; do
     [[ $(ask localhost srvr) != *Mode:* ]] || reconfig localhost "-add $(line "$pod")" > /dev/null
@@ -163,7 +164,8 @@ run_recover() {
   ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" --voters $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
 }
 
-# The server must be stopped for a recovery, and the container ends with the server. So the next start recovers.
+# Requests a recovery at the next start, and restarts the container. A recovery needs a stopped server, and the container
+# ends with the server.
 recover() {
   local answer=yes
   run_recover --dry-run
@@ -191,7 +193,7 @@ shrink() {
       sleep 1
       continue 2
     done
-    # Nobody serves. Wait for a quorum only if pods are to go: this upgrade may be the one that repairs the ensemble.
+    # No member serves. Wait for a quorum only if this Helm upgrade removes pods, so that a repair is not blocked.
     if [ -z "$answered" ] || [ "$size" -le "$1" ]; then
       echo "there is no ensemble that anybody could leave"
       return

@@ -53,7 +53,7 @@ start() {
     echo "already running as process $pid."
     exit 1
   fi
-  # The PID file needs its directory before the server creates that.
+  # Create the PID file's directory, because the server would create dataDir too late.
   [ -n "${ZOO_DATADIR_AUTOCREATE_DISABLE:-}" ] || mkdir -p "$(dirname "$(pid_file)")"
   mkdir -p "${ZOO_LOG_DIR:-.}"
   out=${ZOO_LOG_DIR:-.}/zookeeper-${USER:-$(id -un)}-server-$(uname -n).out
@@ -86,7 +86,7 @@ stop() {
 }
 
 [ "$verb" = version ] || echo "Using config: $file" >&2
-# Only the image has this script.
+# check-volumes.sh exists only in the image.
 if [ "${verb%-foreground}" = start ] && [ -x "$bin/check-volumes.sh" ]; then
   "$bin/check-volumes.sh" "$(value dataDir)" "$(value dataLogDir)" || exit
 fi

@@ -114,7 +114,7 @@ if [[ $IMAGE == official && $ZOO_SERVERS != *';'* && -z ${config[clientPort]:-}$
   config[clientPort]=$port
   is_3_4=yes
 fi
-# That release has no AdminServer for other hosts to reach, and answers these commands by default.
+# Keep the defaults of 3.4: no AdminServer that other hosts can reach, and these four-letter commands.
 if [[ $is_3_4 || $ZOO_DATA_DIR == /opt/zookeeper-3.4* ]]; then
   : "${config[admin.serverAddress]:=127.0.0.1}"
   [[ ${JVMFLAGS:-}${SERVER_JVMFLAGS:-} == *4lw.commands* ]] ||
