@@ -164,6 +164,7 @@ class Rollout:
         return self.restart_and_count(leader, member)
 
     def restart_and_count(self, leader, member):
+        """Restarts the member, and counts the packets of its synchronisation by kind."""
         tap = self.taps[leader, member]
         tap.reset()
         self.scenario.restart(member)

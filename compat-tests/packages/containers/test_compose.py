@@ -1,4 +1,4 @@
-"""docker/compose.yaml and docker/Dockerfile, by the commands of the README and the handbook, with a current Compose."""
+"""Runs the README's and the handbook's commands for docker/compose.yaml and the Dockerfile, with a current Compose."""
 
 import contextlib
 import re
