@@ -403,7 +403,7 @@ impl Remote {
         })?;
         receiver.recv_timeout(limit).unwrap_or_else(|_| {
             let total = waited + limit;
-            let text = format!("no response within {total:?}: frozen, overloaded or cut off");
+            let text = format!("no response within {total:?}: down, frozen, overloaded or cut off");
             Err(io::Error::new(io::ErrorKind::TimedOut, text))
         })
     }
