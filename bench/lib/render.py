@@ -212,12 +212,13 @@ class Results:
         )
         cores = self.setup["cpu"].partition(" x ")[0]
         if "program" in self.setup:
+            version = self.setup["program"].split()[1]
             build = (
-                "This is the fully optimised build of the release packages. The `cargo run` below saves compile time,\n"
+                f"These figures are from the fully optimised build of {version}. The quick start saves compile time,\n"
                 f"and makes a server that is [somewhat slower]({handbook}performance.md#the-quick-build)."
             )
         else:
-            build = "This is the build that `cargo run` makes below."
+            build = "These figures are from the build that the quick start makes."
         # Not wrapped, because `ferrokeeper help` needs each link on one line.
         caption = (
             f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n{build}\n"
