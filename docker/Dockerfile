@@ -43,5 +43,5 @@ CMD ["zkServer.sh", "start-foreground"]
 
 # Without these, Compose would silently drop the anonymous volumes of Confluent's image. With them, parts of a volume at
 # /var/lib/zookeeper are hidden. Only the latter can be detected (bin/check-volumes.sh), so this stage is the default.
-FROM plain
+FROM plain AS ferrokeeper
 VOLUME ["/var/lib/zookeeper/data", "/var/lib/zookeeper/log"]

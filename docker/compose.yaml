@@ -16,6 +16,8 @@ services:
     build:
       context: ..
       dockerfile: docker/Dockerfile
+      # With another IMAGE the build fails. Otherwise Compose would tag Ferrokeeper with that name, even `zookeeper`.
+      target: ${IMAGE:-ferrokeeper}
       args: [BUILDER, JOBS]
     hostname: zoo1
     ports: ["127.0.0.1:${ZOO1_PORT:-2181}:2181", "127.0.0.1:${ZOO1_ADMIN_PORT:-8080}:8080"]

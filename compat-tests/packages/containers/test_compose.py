@@ -109,6 +109,10 @@ def test_pages_with_a_prebuilt_image(machine):
     machine.run([*machine.enter, sys.executable, "-c", kazoo])
 
 
+def test_another_image_is_never_built(machine):
+    assert re.search(r"target stage .?zookeeper", machine.shell(f"! IMAGE=zookeeper {COMPOSE} up --wait"))
+
+
 @pytest.mark.release
 @pytest.mark.debootstrap
 @pytest.mark.timeout(HANGS_AFTER_S)
