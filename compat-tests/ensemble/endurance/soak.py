@@ -39,6 +39,7 @@ FAULTS = (
 FAULTS_PER_ROUND = 3
 # These steps need the largest buffers, which should have their full size before the early window.
 FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
+FAULTS_PER_WARM_UP_ROUND = 12
 # Slow enough to share the machine with other tests.
 PROFILE = NEMESIS._replace(pace_s=0.1, session_ms=40_000, expiry_s=PATIENCE)
 # After 10 s without work, a server is at rest, and ends its spare threads.
@@ -71,6 +72,8 @@ class Soak:
 
     def run(self, sandbox, hours):
         self.start(sandbox)
+        if hours:
+            self.warm_up()
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
             self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND)])
@@ -79,6 +82,18 @@ class Soak:
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
         assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
         self.ensemble.check_no_panic()
+
+    def warm_up(self):
+        """Runs a long round for each client thread after the first, and discards the samples of these rounds.
+
+        Each thread allocates its own histograms and pages when it first needs them, and many of those only while its member
+        leads. With 16 threads, that adds about 10 MiB during the first 200 faults, which would look like a leak.
+        """
+        for _ in range(self.client_threads - 1):
+            self.round([next(self.steps) for _ in range(FAULTS_PER_WARM_UP_ROUND)])
+        self.minutes.clear()
+        self.samples.clear()
+        print(f"the warm-up has ended after {self.hours() * 60:.1f} min")
 
     def round(self, steps):
         plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
