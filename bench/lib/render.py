@@ -211,7 +211,8 @@ class Results:
             for title, (own, java) in column.items()
         )
         cores = self.setup["cpu"].partition(" x ")[0]
-        if "program" in self.setup:
+        # Only `docker/compile` puts the commit and the date into the version.
+        if "(" in self.setup.get("program", ""):
             version = self.setup["program"].split()[1]
             build = (
                 f"These figures are from the fully optimised build of {version}. The quick start saves compile time,\n"
