@@ -88,7 +88,7 @@ def setup():
 
 def commit():
     """The last change of the code. Later commits of the results and the handbook do not count."""
-    code = ["--", "src", "jute", "bench/src", "bench/floor", "Cargo.*", ":!*.md"]
+    code = ["--", "src", "jute", "bench/src", "bench/floor", "Cargo.*", ":!*.md", ":!src/handbook/pictures"]
     is_modified = first_line("git", "status", "--porcelain", *code)
     return (first_line("git", "log", "-1", "--format=%h", *code) or "unknown") + ("-dirty" if is_modified else "")
 
