@@ -3,6 +3,7 @@
 #
 #   docker build --file docker/Dockerfile --tag ferrokeeper .
 
+# This line also pins the compiler of the workflows, and so that of a release.
 ARG BUILDER=rust:1.95.0-slim-bookworm
 FROM $BUILDER AS builder
 RUN apt-get update && \

@@ -6,14 +6,17 @@ on:
 permissions:
   contents: read
 jobs:
+  rust:
+    uses: ./.github/workflows/rust.yml
   release-tier:
+    needs: rust
     strategy:
       fail-fast: false
       matrix:
         directories: [workspace, ensemble, packages, clients protocol security operations]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: ${{ needs.rust.outputs.pinned }}
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
@@ -25,6 +28,8 @@ jobs:
         with:
           cache-key: ${{ strategy.job-index }}
       - run: compat-tests/run release ${{ matrix.directories }}
+      - if: failure()
+        uses: ./.github/actions/keep-failures
   # The release tier builds the Dockerfile on a stand-in. This job builds it on the official Rust image.
   compose:
     strategy:
@@ -43,9 +48,10 @@ jobs:
       - if: failure()
         run: docker compose -f docker/compose.yaml logs
   explore:
+    needs: rust
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: ${{ needs.rust.outputs.pinned }}
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
@@ -55,6 +61,8 @@ jobs:
       - uses: ./.github/actions/setup
       - run: micromamba create --yes --prefix /opt/deny --channel conda-forge cargo-deny
       - run: PATH=$PATH:/opt/deny/bin compat-tests/explore 180
+      - if: failure()
+        uses: ./.github/actions/keep-failures
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

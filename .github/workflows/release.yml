@@ -5,11 +5,14 @@ on:
 permissions:
   contents: read
 jobs:
+  rust:
+    uses: ./.github/workflows/rust.yml
   # No job has a cache, so that a release depends on its sources alone.
   build:
+    needs: rust
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: ${{ needs.rust.outputs.pinned }}
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
@@ -32,14 +35,14 @@ jobs:
           name: candidate
           path: target/qualification/candidate
   part:
-    needs: build
+    needs: [rust, build]
     strategy:
       fail-fast: false
       matrix:
         part: [workspace, protocol, clients, ensemble, upgrade, endurance, security, operations, packages, reproduce, soak]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: ${{ needs.rust.outputs.pinned }}
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
@@ -58,14 +61,16 @@ jobs:
           name: candidate
           path: target/qualification/candidate
       - run: compat-tests/qualify ${{ matrix.part }}
+      - if: failure()
+        uses: ./.github/actions/keep-failures
       - uses: actions/upload-artifact@v4
         with:
           name: result-${{ matrix.part }}
           path: compat-tests/qualification/results/${{ matrix.part }}.*
   qualified:
-    needs: part
+    needs: [rust, part]
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: ${{ needs.rust.outputs.pinned }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -85,10 +90,11 @@ jobs:
           name: release-x86-64
           path: target/qualified
   aarch64:
+    needs: rust
     runs-on: ubuntu-24.04-arm
     # docker/release needs Debian 12. The runner shares its Docker engine with the container.
     container:
-      image: rust:1.95.0-bookworm
+      image: ${{ needs.rust.outputs.pinned }}
       options: --init
     steps:
       - uses: actions/checkout@v4
@@ -104,6 +110,8 @@ jobs:
       - run: docker/release
       - run: tar --extract --file target/packages/*-linux-*.tar.gz --strip-components=1 --directory /opt
       - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run
+      - if: failure()
+        uses: ./.github/actions/keep-failures
       - uses: actions/upload-artifact@v4
         with:
           name: release-aarch64

@@ -33,12 +33,9 @@ def test_actionlint(sandbox):
     sandbox.run([tool("actionlint"), *workflows], cwd=ROOT)
 
 
-def test_workflows_pin_one_toolchain_and_check_the_oldest():
+def test_workflows_pin_one_toolchain_and_check_the_oldest(sandbox):
     oldest = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
     assert f"{oldest} or newer" in (ROOT / "README.md").read_text()
-    workflows = "".join(path.read_text() for path in ROOT.glob(".github/workflows/*.yml"))
-    versions = set(re.findall(r" rust:([^-\s]+)", workflows))
-    assert f"{oldest}.0" in versions
-    [pinned] = versions - {f"{oldest}.0"}
-    assert re.fullmatch(r"1\.\d+\.\d+", pinned)
-    assert f"BUILDER=rust:{pinned}-" in (ROOT / "docker/Dockerfile").read_text()
+    images = sandbox.run([ROOT / ".ci/rust-images"]).stdout
+    assert re.fullmatch(rf"pinned=rust:1\.\d+\.\d+-bookworm\noldest=rust:{oldest}\.0-bookworm\n", images)
+    assert [path.name for path in ROOT.glob(".github/**/*.yml") if re.search(r"rust:\S", path.read_text())] == []
