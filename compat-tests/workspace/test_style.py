@@ -7,7 +7,8 @@ import pytest
 
 from harness.project import ROOT, TARGET, TESTS
 
-pytestmark = pytest.mark.standard
+# Not in the standard tier: a user's own versions of these tools may have other rules.
+pytestmark = pytest.mark.quick
 
 RUFF = [sys.executable, "-m", "ruff", "--config", TESTS / "pyproject.toml"]
 
