@@ -1,0 +1,15 @@
+"""Finds LLVM's tools for the profiles that an instrumented program writes."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+
+def llvm_tool(name):
+    """The tool from rustc's version of LLVM, because the format of a raw profile changes between versions."""
+    major = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
+    libraries = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip())
+    found = shutil.which(libraries.parent / "bin" / name) or shutil.which(f"{name}-{major}")
+    return found or sys.exit(f"needs {name}: rustup component add llvm-tools, or apt-get install llvm-{major}")
