@@ -21,7 +21,7 @@ import pytest
 from ensemble.mixes import mixes
 from harness import java
 from harness.needs import UNSHARE
-from harness.project import SEED, TESTS
+from harness.project import FERROKEEPER, ROOT, SEED, TARGET, TESTS
 
 ROUNDS = int(os.environ.get("FAULT_ROUNDS", 1))
 SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
@@ -44,10 +44,25 @@ SECONDS = float(os.environ.get("FAULT_SECONDS", 60))
     "early_commits", [pytest.param("false", id="default"), pytest.param("true", id="early", marks=pytest.mark.extended)]
 )
 def test_faults(sandbox, subtests, record_property, mix, profile, seconds, early_commits):
-    kinds = mix.participants(3)
+    record_property("faults", run_rounds(sandbox, subtests, mix.participants(3), profile, seconds, early_commits))
+
+
+@pytest.mark.namespaces
+@pytest.mark.release
+@pytest.mark.timeout(ROUNDS * (SECONDS + 780) + 3000)
+@pytest.mark.xdist_group("cargo")
+def test_faults_with_overflow_checks(sandbox, subtests):
+    """The debug build panics where a release lets an integer wrap."""
+    sandbox.run(["cargo", "build", "--locked", "--package=ferrokeeper"], cwd=ROOT, env={"CARGO_TARGET_DIR": TARGET})
+    program = shutil.copy(TARGET / "debug/ferrokeeper", sandbox.path)
+    run_rounds(sandbox, subtests, ["ferrokeeper"] * 3, "all", SECONDS, "false", program)
+
+
+def run_rounds(sandbox, subtests, kinds, profile, seconds, early_commits, program=FERROKEEPER):
+    """Returns the number of faults."""
     for kind in set(kinds) - {"ferrokeeper"}:
         java.classpath(kind)  # The round cannot download anything.
-    env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "TMPDIR": sandbox.path}
+    env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "TMPDIR": sandbox.path, "FERROKEEPER": program}
     faults = 0
     for seed in range(SEED, SEED + ROUNDS):
         with subtests.test(f"seed {seed}"):
@@ -58,4 +73,4 @@ def test_faults(sandbox, subtests, record_property, mix, profile, seconds, early
             print(report)
             faults += int(re.search(r"^(\d+) faults: ", report, re.M)[1])
             shutil.rmtree(directory)
-    record_property("faults", faults)
+    return faults
