@@ -210,11 +210,6 @@ class Ensemble:
             server.wait_logged()
         return zxid
 
-    def check_no_panic(self):
-        for log in self.directory.glob("*/run*.log"):
-            panic = re.search(r".*panicked at.*(\n.*){0,5}", log.read_text(errors="replace"))
-            assert not panic, f"{log}: {panic.group()}"
-
     def kill(self):
         for server in self:
             server.kill()

@@ -11,6 +11,7 @@ import os
 import sys
 from pathlib import Path
 
+from harness.crashes import EXIT_IS_JUDGED
 from harness.ensemble import Ensemble
 from harness.project import KIND
 from harness.server import Server, four_letter, server_command
@@ -27,7 +28,9 @@ def become(command, directory):
     log = os.open(Path(directory) / "server.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(log, 1)
     os.dup2(log, 2)
-    os.execvp(command[0], command)
+    # A suite ends its servers by signals, and ignores their status.
+    environment = {name: value for name, value in os.environ.items() if name not in EXIT_IS_JUDGED}
+    os.execvpe(command[0], command, environment)
 
 
 def serve(directory, port, *lines):

@@ -4,7 +4,7 @@ import contextlib
 import socket
 import threading
 
-from harness.server import preload_library
+from harness.preload import preload_library
 
 
 class Relay:

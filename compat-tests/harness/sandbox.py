@@ -1,4 +1,7 @@
-"""A directory that owns what a test starts: on close every process ends, and the files stay only after a failure."""
+"""A directory that owns what a test starts: on close every process ends, and the files stay only after a failure.
+
+Closing fails if one of our processes has crashed: see crashes.py.
+"""
 
 import contextlib
 import os
@@ -10,11 +13,16 @@ import sys
 import tempfile
 from pathlib import Path
 
+from harness.crashes import EXIT_IS_JUDGED, crash_log, is_fatal, may_follow, panics
 from harness.ensemble import Ensemble
-from harness.project import FERROKEEPER, KIND, TESTS
+from harness.project import BINARIES, FERROKEEPER, KIND, TESTS
 from harness.server import Server
 
 HANGS_AFTER_S = 3000
+
+
+class Crashed(Exception):
+    """One of our processes has panicked, or has ended in a way that the test did not declare."""
 
 
 class Sandbox:
@@ -24,6 +32,7 @@ class Sandbox:
     def __init__(self, name):
         self.path = Path(tempfile.mkdtemp(prefix="ferrokeeper-" + re.sub(r"[^\w-]+", "_", name)[:40] + "-"))
         self.keep = False
+        self._crash_log = crash_log()
         self._cleanups = contextlib.ExitStack()
 
     def __enter__(self):
@@ -32,7 +41,11 @@ class Sandbox:
 
     def __exit__(self, failure, *_):
         Sandbox.open.remove(self)
-        self._cleanups.close()
+        try:
+            self._cleanups.close()
+        finally:
+            if crashes := [*self._crash_log.take(), *panics(self.path)]:
+                raise Crashed("\n".join([*crashes, f"kept in {self.path}"]))
         if not (failure or self.keep):
             shutil.rmtree(self.path)
 
@@ -74,8 +87,8 @@ class Sandbox:
             # A group and not a session: the kernel shares the CPUs equally among sessions, whatever `nice` says.
             if not options.get("start_new_session"):
                 defaults["process_group"] = 0
-            process = subprocess.Popen(command, env=environment, **defaults | options)
-        self.on_close(kill_group, process)
+            process = subprocess.Popen(command, env=self._crash_log.watching(environment), **defaults | options)
+        self.on_close(kill_and_judge, process)
         return process
 
     def run(self, command, *, check=True, input=None, patience=HANGS_AFTER_S, **options):
@@ -84,6 +97,8 @@ class Sandbox:
         The output passes through files, not pipes, so a child that outlives the command does not block the test.
         """
         __tracebackhide__ = True
+        if not check:
+            options["env"] = EXIT_IS_JUDGED | (options.get("env") or {})
         with contextlib.ExitStack() as stack:
             stdin, stdout, stderr = (
                 stack.enter_context(tempfile.TemporaryFile("a+", errors="replace")) for _ in range(3)
@@ -133,6 +148,20 @@ class Sandbox:
                 file.seek(max(0, path.stat().st_size - 6000))
                 tails += [f"==> {path} <==", *file.read().decode(errors="replace").splitlines()[-lines:]]
         return "\n".join(tails)
+
+
+def kill_and_judge(process):
+    """Kills the group, and records if one of our programs has crashed, or has failed unseen by the test."""
+    is_seen = process.returncode is not None
+    kill_group(process)
+    status = process.returncode
+    is_declared = not is_fatal(status) if is_seen else may_follow(status, signal.SIGKILL)
+    if not is_declared and any(map(is_our_program, process.args)):
+        crash_log().record(f"{' '.join(process.args)[:300]} exited with status {status}")
+
+
+def is_our_program(word):
+    return word == FERROKEEPER or Path(word).name == "ferrokeeper" or Path(word).parent == BINARIES
 
 
 def kill_group(process):

@@ -15,9 +15,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness import java, wire
+from harness.crashes import EXIT_IS_JUDGED, crash_log, first_panic, is_fatal, may_follow
 from harness.needs import UNSHARE_MOUNTS
 from harness.ports import free_port
-from harness.project import FERROKEEPER, KIND, TESTS, cached
+from harness.preload import preload_library
+from harness.project import FERROKEEPER, KIND, cached
 from harness.session import Session
 from harness.waiting import PATIENCE, eventually
 
@@ -82,13 +84,6 @@ def class_archive(kind):
         shutil.rmtree(server.directory)
 
     return cached(f"classes-{kind}", java.classpath(kind), record) / "classes.jsa"
-
-
-def preload_library(name):
-    """The library for LD_PRELOAD that is built from harness/`name`.c."""
-    source = TESTS / f"harness/{name}.c"
-    command = ["cc", "-O2", "-shared", "-fPIC", "-o", f"{name}.so", source, "-ldl"]
-    return cached(name, source.read_text(), lambda to: subprocess.run(command, cwd=to, check=True)) / f"{name}.so"
 
 
 def disk_library():
@@ -262,13 +257,15 @@ class Server:
     def spawn(self):
         """Starts the process, and does not wait."""
         assert not self.running(), f"{self} is running"
+        self.reap_undeclared_exit()
         if not self.config.exists():
             self.configure()
         command = self.command()
+        environment = os.environ | EXIT_IS_JUDGED | self.env
         self.runs += 1
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory, env=os.environ | self.env
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory, env=environment
             )
         return self
 
@@ -303,23 +300,34 @@ class Server:
         assert self.running(), f"{self} exited with status {self.process.returncode}:\n{self.log_tail()}"
 
     def wait_exit(self):
-        """Waits for the process to exit, and returns its status."""
+        """Declares that the process exits by itself, waits for that, and returns the status."""
+        return self.reap(lambda status: not is_fatal(status))
+
+    def stop(self, how=signal.SIGTERM):
+        """Ends the process, if there is one, and returns its status."""
+        if not self.running():
+            return self.reap_undeclared_exit()
+        self.process.send_signal(how)
+        if self.paused:
+            self.process.send_signal(signal.SIGCONT)
+        return self.reap(lambda status: may_follow(status, how))
+
+    def reap_undeclared_exit(self):
+        return self.process and self.reap(lambda _: False)
+
+    def reap(self, is_declared):
+        """Waits for the process, and returns its status. An undeclared end fails the test: see crashes.py."""
         process, self.process, self.paused = self.process, None, False
         try:
-            return process.wait(PATIENCE)
+            status = process.wait(PATIENCE)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
             raise AssertionError(f"{self} did not exit within {PATIENCE} s") from None
-
-    def stop(self, how=signal.SIGTERM):
-        """Ends the process, if there is one, and returns its status."""
-        if self.process is None:
-            return None
-        self.process.send_signal(how)
-        if self.paused:
-            self.process.send_signal(signal.SIGCONT)
-        return self.wait_exit()
+        # A kill may have come between a panic and its abort, and the log may be gone before the sandbox closes.
+        if self.kind == "ferrokeeper" and (not is_declared(status) or first_panic(self.log_path)):
+            crash_log().record(f"{self} exited with status {status}: see {self.log_path}")
+        return status
 
     def kill(self):
         return self.stop(signal.SIGKILL)

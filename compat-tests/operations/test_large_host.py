@@ -5,7 +5,7 @@ import random
 import pytest
 
 from harness import wire
-from harness.server import preload_library
+from harness.preload import preload_library
 from harness.session import set_body
 from operations.test_memory import MIB, heap_bytes
 

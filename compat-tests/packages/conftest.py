@@ -50,4 +50,4 @@ def java_image(docker_environment):
 
 @pytest.fixture
 def docker(sandbox, docker_environment):
-    return Docker(sandbox, docker_environment)
+    return Docker(sandbox, docker_environment).watch_exits()

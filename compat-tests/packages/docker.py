@@ -5,9 +5,11 @@ import json
 import os
 import re
 import subprocess
+import time
 
 from kazoo.client import KazooClient
 
+from harness.crashes import crash_log, is_fatal, may_follow
 from harness.project import lock
 from harness.sandbox import Sandbox
 from harness.waiting import PATIENCE, eventually
@@ -77,11 +79,30 @@ def remove_bridges_and_rules(sandbox, forward_policy):
 class Docker:
     """docker("ps", "--all") runs that command and returns its output.
 
-    What the methods create is removed when the sandbox closes. After a failure the containers' logs are saved first.
+    What the methods create is removed when the sandbox closes. The containers' logs are saved first.
     """
 
     def __init__(self, sandbox, environment):
         self.sandbox, self.environment = sandbox, environment
+        self.declared_exits = set()
+
+    def watch_exits(self):
+        """Fails the test if a container of our image, or a command in one, crashes: see harness/crashes.py."""
+        events = ["docker", "events", f"--since={time.time():.9f}", "--format={{json .}}"]
+        events += [f"--filter=event={action}" for action in ("kill", "die", "exec_die")]
+        stream = self.sandbox.spawn(events, log="docker-events", env=self.environment)
+
+        def judge():
+            # The stream may lag, and the engine remembers only its latest events. Together they have all.
+            latest = self.run([*events, f"--until={time.time():.9f}"]).stdout
+            assert stream.poll() is None, "the stream of the engine's events has ended"
+            streamed = (self.sandbox.path / "docker-events.log").read_text().rpartition("\n")[0]
+            lines = dict.fromkeys(streamed.splitlines() + latest.splitlines())
+            for text in undeclared_exits([json.loads(line) for line in lines], self.declared_exits):
+                crash_log().record(text)
+
+        self.sandbox.on_close(judge)
+        return self
 
     def __call__(self, *arguments, **options):
         return self.run(["docker", *arguments], **options).stdout.strip()
@@ -119,6 +140,21 @@ class Docker:
         self.sandbox.on_close(zk.stop)
         zk.start(timeout=PATIENCE)
         return zk
+
+
+def undeclared_exits(events, declared):
+    """Describes the ends in the engine's events that no signal explains, unless the container's id is in `declared`."""
+    # The engine may report a signal after the end that it caused.
+    signals = [event["Actor"] for event in events if event["Action"] == "kill"]
+    for event in events:
+        id, attributes = event["Actor"]["ID"], event["Actor"]["Attributes"]
+        status = int(attributes.get("exitCode", 0))
+        if status == 0 or "ferrokeeper" not in attributes["image"]:
+            continue
+        is_killed = any(each["ID"] == id and may_follow(status, int(each["Attributes"]["signal"])) for each in signals)
+        is_command = event["Action"] == "exec_die"
+        if is_fatal(status) or not (is_command or is_killed or id in declared):
+            yield f"{'a command in ' * is_command}container {id[:12]} exited with status {status}"
 
 
 class Container:
@@ -164,6 +200,8 @@ class Container:
         eventually(command, succeeds, interval=POLL_INTERVAL)
 
     def wait_exit(self):
+        """Declares that the container exits by itself, waits for that, and returns the status."""
+        self.docker.declared_exits.add(self.id)
         return int(self.docker("wait", self))
 
     def four_letter(self, word):
@@ -182,13 +220,12 @@ class Container:
             self.docker("logs", self, stdout=file, stderr=subprocess.STDOUT, check=False)
 
     def remove(self):
+        self.save_log()
         self.docker("rm", "--force", "--volumes", self, check=False)
         self.removed = True
 
     def close(self):
         if not self.removed:
-            if self.docker.sandbox.keep:
-                self.save_log()
             self.remove()
 
 
@@ -213,7 +250,6 @@ class Compose:
         return Container(self.docker, self("ps", "--quiet", service))
 
     def close(self):
-        if self.docker.sandbox.keep:
-            for id in self("ps", "--quiet", check=False).split():
-                Container(self.docker, id).save_log()
+        for id in self("ps", "--quiet", check=False).split():
+            Container(self.docker, id).save_log()
         self("down", "--volumes", "--timeout=5", check=False)

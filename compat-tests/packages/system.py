@@ -12,6 +12,8 @@ mkdir upper work root
 mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
 mount -t proc proc root/proc
 mount --rbind /dev root/dev
+# The crash log and its library: see harness/crashes.py.
+mount --bind -o X-mount.mkdir "${HARNESS_CRASH_LOG%/*}" "root${HARNESS_CRASH_LOG%/*}"
 exec chroot root sh -c 'echo mounted; exec sleep infinity'
 """
 

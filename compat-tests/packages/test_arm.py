@@ -47,7 +47,9 @@ def emulated(module_sandbox):
     home = sandbox.directory("archive")
     sandbox.run(["tar", "--extract", "--file", archive, "--strip-components=1", "--directory", home])
     script = sandbox.path / "ferrokeeper"
-    script.write_text(f'#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "{home}/bin/ferrokeeper" "$@"\n')
+    script.write_text(
+        f'#!/bin/sh\nexec qemu-aarch64 -U LD_PRELOAD -L /usr/aarch64-linux-gnu "{home}/bin/ferrokeeper" "$@"\n'
+    )
     script.chmod(0o755)
     return script
 

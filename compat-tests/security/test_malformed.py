@@ -124,7 +124,6 @@ def fuzz(servers, new_case, deliver, check_serving):
         print(f"{count} inputs. The last ones:", *(case[:400].hex() for case in recent), sep="\n")
 
     for server, (memory_kib, files) in before.items():
-        assert "panicked" not in server.log(), str(server)
         check_serving(server)
         eventually(
             lambda: f"{server} to close its sockets: {open_files(server)} open files, {files} before",
@@ -166,9 +165,7 @@ def fuzz_standalone(sandbox, subtests):
             fuzz([server], new_case, lambda rng, data: deliver(rng, server, data), check_serving)
         with subtests.test("recovers what it logged"):
             assert server.stop() == 0
-            assert "panicked" not in server.log()
             write_and_read(server.start())
-            assert "panicked" not in server.log()
 
     return run
 

@@ -92,7 +92,6 @@ class Target:
             peak_mib = server.memory_kib(peak=True) >> 10
             print(f"{server}: peak of {peak_mib} MiB; the flood sent {self.flood.sent_bytes >> 20} MiB")
             assert peak_mib < MEMORY_MIB, str(server)
-            assert "panicked" not in server.log()
             server.connect().close()
 
 

@@ -10,7 +10,7 @@ import subprocess
 from harness import trees
 from harness.authority import Authority
 from harness.ensemble import Ensemble, Member
-from harness.server import preload_library
+from harness.preload import preload_library
 from harness.session import SESSION_MOVED, Session, check
 from harness.waiting import PATIENCE, eventually
 from harness.wire import Lost

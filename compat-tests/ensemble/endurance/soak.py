@@ -81,7 +81,6 @@ class Soak:
                 member.must_run()
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
         assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
-        self.ensemble.check_no_panic()
 
     def warm_up(self):
         """Runs a long round for each client thread after the first, and discards the samples of these rounds.
@@ -224,17 +223,19 @@ def main(hours, directory=CACHE):
     for file in (result_file, chart_file):
         file.unlink(missing_ok=True)
     soak, errors = Soak(), []
-    with Sandbox("soak") as sandbox:
-        print(f"SEED={SEED}; the members run in {sandbox.path}")
-        try:
+    try:
+        with Sandbox("soak") as sandbox:
+            print(f"SEED={SEED}; the members run in {sandbox.path}")
+            sandbox.keep = True  # until the verdict
             soak.run(sandbox, float(hours))
-        except (Exception, KeyboardInterrupt) as error:
-            traceback.print_exc()
-            errors.append(repr(error))
-        result = soak.result(errors)
-        sandbox.keep = bool(result["failures"])
-    if sandbox.keep:
+    except (Exception, KeyboardInterrupt) as error:
+        traceback.print_exc()
+        errors.append(repr(error))
+    result = soak.result(errors)
+    if result["failures"]:
         print(f"kept in {shutil.move(sandbox.path, directory)}")
+    else:
+        shutil.rmtree(sandbox.path)
     result_file.write_text(json.dumps(result, separators=(",", ":")) + "\n")
     if result["measures"]:
         chart_file.write_text(chart.draw(result))

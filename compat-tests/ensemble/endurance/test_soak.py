@@ -8,8 +8,8 @@ import pytest
 
 from ensemble.endurance import drift, faults, measures, members
 from ensemble.endurance.soak import Soak
+from harness.preload import preload_library
 from harness.project import FERROKEEPER, TESTS
-from harness.server import preload_library
 
 pytestmark = [pytest.mark.release, pytest.mark.openssl, pytest.mark.timeout(2400)]
 

@@ -49,6 +49,7 @@ class Round:
             self.workload.finish()
             print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
             self.check_excluded_reads()
+            self.ensemble.kill()
         except BaseException:
             self.ensemble.kill()
             for server in self.ensemble:
@@ -72,10 +73,9 @@ class Round:
         self.workload.stop(30)
 
     def check_processes(self):
-        """Ferrokeeper may exit only after a disk fault, and must never panic."""
+        """Ferrokeeper may exit only after a disk fault."""
         for server, status, had_disk_fault in self.nemesis.exits:
             assert server.kind != "ferrokeeper" or had_disk_fault, f"{server} exited with status {status}"
-        self.ensemble.check_no_panic()
 
     def check_excluded_reads(self):
         """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""

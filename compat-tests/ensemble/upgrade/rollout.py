@@ -122,7 +122,6 @@ class Rollout:
         records = self.scenario.workload.history.records
         verdict = linearizability.check(records)
         assert verdict["keys"] and not verdict["undecided"] and not verdict["stale reads excluded"], verdict
-        self.ensemble.check_no_panic()
         return {
             **self.counts,
             "faults": sum(self.counts[name] for name in ("kills", "freezes", "partitions")),

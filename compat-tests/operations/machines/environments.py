@@ -10,9 +10,9 @@ from typing import NamedTuple
 from harness.ensemble import Ensemble, Member
 from harness.firewall import run
 from harness.needs import UNSHARE_MOUNTS
+from harness.preload import preload_library
 from harness.project import FERROKEEPER
 from harness.relay import MemberRelays
-from harness.server import preload_library
 
 UNKNOWN_USER = 1000660000  # as OpenShift assigns them
 X86_64_V2 = "qemu64,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3"

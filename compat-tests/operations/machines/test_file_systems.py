@@ -2,8 +2,9 @@
 
 import pytest
 
+from harness.preload import preload_library
 from harness.project import FERROKEEPER
-from harness.server import SUPER_DIGEST, SUPER_PASSWORD, preload_library
+from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 
 
 def lacking(operation):

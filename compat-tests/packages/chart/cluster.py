@@ -182,7 +182,6 @@ class Kubelet:
         for uid in self.containers.keys() - pods.keys():
             container = self.containers.pop(uid)
             self.docker("stop", "--time=30", container)
-            container.save_log()
             container.remove()
         for uid, pod in pods.items():
             for volume in pod["spec"]["volumes"]:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.preload import preload_library
 from harness.project import FERROKEEPER, ROOT, TESTS, cached
 from harness.sandbox import Sandbox
-from harness.server import preload_library
 from operations.handbook.pages import HANDBOOK, blocks
 from packages.docker import POLL_INTERVAL, Container, Docker, spawn_engine
 
@@ -94,7 +94,7 @@ def checkout_as_on_windows(sandbox):
 def machine():
     # The name of a test would make the paths of the engine's sockets too long.
     with Sandbox("compose") as sandbox:
-        yield Machine(sandbox)
+        yield Machine(sandbox).watch_exits()
 
 
 def test_pages_with_a_prebuilt_image(machine):
