@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use admin::Backup;
+use base::hooks;
 use base::time::AsMillis;
 use checkpoint::recovery::{check_types, remove_orphans};
 use checkpoint::{Checkpoints, StopReceiver, raise_files_lost};
@@ -34,7 +35,7 @@ pub(crate) fn load(
     let began = Instant::now();
     let total_bytes = settings.memory.total_bytes;
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
-    crate::footprint::avoid_huge_pages_if_small(total_bytes);
+    avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config);
     let (store, mut tree) = open_store(config, &storage)?;
     // Writes a snapshot if orphans were removed, because the removal is not logged, and a replay would skip a later
@@ -77,6 +78,16 @@ pub(crate) fn load(
         stop_checkpoints,
     };
     Ok((pipeline, stores, writers))
+}
+
+/// Turns transparent huge pages off if the memory budget is small. Partly used huge pages waste tens of megabytes under
+/// load, which is more than a small budget leaves to the allocator.
+fn avoid_huge_pages_if_small(total_bytes: usize) {
+    const SMALL_BYTES_MAX: usize = 512 << 20;
+    if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
+        // A failure changes nothing.
+        let _ = nix::sys::prctl::set_thp_disable(true);
+    }
 }
 
 /// Logs how much data the server has. A member applies only what it knows to be committed, which on Java's files may be

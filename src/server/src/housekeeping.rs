@@ -19,7 +19,6 @@ use tokio::runtime::Handle;
 use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
 use crate::data_dir::{DataDirMonitor, WritingSince};
-use crate::footprint;
 
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -89,8 +88,6 @@ pub(crate) struct Housekeeper {
     pub data_dir: DataDirMonitor,
     handshake_timeout: Duration,
     next_sweep: Instant,
-    /// Whether the startup code has been dropped from memory.
-    settled: bool,
     last_had_space: Instant,
 }
 
@@ -103,7 +100,6 @@ impl Housekeeper {
             data_dir: DataDirMonitor::new(config.sync_limit()),
             handshake_timeout: config.sessionless_timeout,
             next_sweep: now + SWEEP,
-            settled: false,
             last_had_space: now,
         }
     }
@@ -152,11 +148,6 @@ impl Housekeeper {
             member,
             ..
         } = status;
-        if !self.settled && !hooks::shares_process() {
-            // Deferred until now, because each thread first runs its own startup code.
-            self.settled = true;
-            footprint::drop_start_code();
-        }
         pipeline
             .session_tracker()
             .check_connections(self.handshake_timeout);

@@ -8,7 +8,6 @@ mod data;
 mod data_dir;
 mod error;
 pub mod findings;
-mod footprint;
 mod housekeeping;
 pub mod members;
 mod next_start;
