@@ -6,12 +6,15 @@ RELEASE names a directory with such files. Without that the tests build them, in
 import os
 import platform
 import re
+import signal
+import subprocess
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
 from harness.ports import free_port
+from harness.preload import panicking
 from harness.project import ROOT, TARGET
 from harness.waiting import eventually
 from packages.docker import POLL_INTERVAL, Docker
@@ -116,7 +119,22 @@ class TestRelease:
         docker("load", "--quiet", "--input", release.file("ferrokeeper-*-image-*.tar.gz"))
         options = ["--rm", "--network=none", "--entrypoint=sha256sum"]
         assert docker("run", *options, release.image, "/usr/bin/ferrokeeper").split()[0] == sha256(program).hexdigest()
-        assert [path for path in (f"{ROOT}/src/", f"{TARGET}/", "/registry/src/") if path.encode() in program] == []
+        sandbox.run(["objcopy", "--decompress-debug-sections", root / "bin/ferrokeeper", "expanded"])
+        expanded = (sandbox.path / "expanded").read_bytes()
+        paths = (f"{ROOT}/src/", f"\0{ROOT}\0", f"{TARGET}/", "/registry/src/")
+        assert [path for path in paths if path.encode() in expanded] == []
+
+    def test_backtrace_of_a_panic_names_source_lines(self, sandbox, release):
+        home = sandbox.directory("home")
+        unpack_archive(sandbox, release, home)
+        # Not through the sandbox, which would fail the test for the panic.
+        command = [home / "bin/ferrokeeper", "status", "127.0.0.1:1"]
+        done = subprocess.run(command, env=panicking(home), cwd=home, capture_output=True, text=True)
+        assert done.returncode == -signal.SIGABRT, done.stderr
+        frames = re.findall(r"^ +at (?:\./)*(src/\S+\.rs):(\d+)", done.stderr, re.M)
+        lines = [(ROOT / file).read_text().splitlines()[int(number) - 1] for file, number in frames]
+        for call in ("::now()", "tools::run("):
+            assert any(call in line for line in lines), done.stderr
 
     @pytest.mark.root
     def test_archive_serves(self, sandbox, release, root):

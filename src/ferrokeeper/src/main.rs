@@ -147,8 +147,9 @@ fn run_shell(arguments: shell::arguments::Arguments, as_java: bool) -> ExitCode 
 /// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions
 /// are on disk, so a restart recovers a known state.
 fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
-    let trace = std::backtrace::Backtrace::force_capture();
-    eprintln!("ferrokeeper is aborting, this is a bug: {panic}\n{trace}");
+    // The message comes first, because reading the line tables takes time and memory.
+    eprintln!("ferrokeeper is aborting, this is a bug: {panic}");
+    eprintln!("{}", std::backtrace::Backtrace::force_capture());
     tracing::error!("stopping: {panic}");
     logging::flush();
     std::process::abort();
