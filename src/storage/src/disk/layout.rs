@@ -23,7 +23,7 @@ use nix::unistd::{AccessFlags, access};
 use super::lock::{self, DirectoryLock};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
-use crate::os::{create_dir, list, remove};
+use crate::os::{create_dir, list, memory, remove};
 use crate::{DirectoryKind, StorageConfig, StorageError};
 
 /// The format of the directory `ferrokeeper`.
@@ -177,12 +177,17 @@ impl Directory {
 pub struct Locks(Mutex<Vec<DirectoryLock>>);
 
 impl Locks {
-    /// Locks those of the two directories that exist.
+    /// Locks those of the two directories that exist, and forgets the failed writes of the last holder.
     pub fn take(config: &StorageConfig) -> Result<Locks, StorageError> {
         let Layout { data, log } = Layout::of(config);
         let existing = [log.own, data.own].into_iter().filter(|dir| dir.is_dir());
         let locks = existing.map(|dir| DirectoryLock::take(&dir));
-        Ok(Locks(Mutex::new(locks.collect::<Result<_, _>>()?)))
+        let locks = locks.collect::<Result<_, _>>()?;
+        // Without syncs, the page cache may have the only copy of acknowledged writes.
+        if config.force_sync {
+            forget_failed_writes(&config.data_log_dir);
+        }
+        Ok(Locks(Mutex::new(locks)))
     }
 
     /// The PID of the last process that took the locks, in the namespace of that process.
@@ -195,6 +200,22 @@ impl Locks {
         if !dir.own.join("LOCK").exists() {
             self.0.lock().extend(DirectoryLock::take(&dir.own));
         }
+    }
+}
+
+/// Drops the newest log file from the page cache, so that the next reader sees what is on disk, as after a power failure.
+///
+/// Linux keeps the pages of a failed write, marks them as clean, and reports the error once. No later sync writes them,
+/// so the log would continue after a transaction that is on no disk. Dirty pages stay, and the start syncs them.
+///
+/// No other file needs this. A log file is synced before the next one begins, and snapshots, epochs and tables before they
+/// get their names. The ack mark and RocksDB's manifest are written again when they are opened.
+fn forget_failed_writes(log_dir: &Path) {
+    // The reader reports a directory or a file that cannot be opened.
+    if let Some((_, newest)) = java::logs(log_dir).unwrap_or_default().pop()
+        && let Ok(file) = File::open(newest)
+    {
+        memory::evict_all(&file);
     }
 }
 

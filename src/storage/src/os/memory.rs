@@ -66,3 +66,8 @@ pub(crate) fn evict(file: &File, len: u64) {
         let _ = posix_fadvise(file, 0, len as i64, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 }
+
+/// Drops all clean pages of a file from the page cache, where the file system supports that.
+pub(crate) fn evict_all(file: &File) {
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+}
