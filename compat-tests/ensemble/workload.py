@@ -9,7 +9,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from ensemble.histories.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
-from ensemble.histories.history import History
+from ensemble.histories.history import Epochs, History, select
 from ensemble.histories.ledgers import Banker, Incrementer, Reader
 from ensemble.histories.recorders import (
     FREE,
@@ -40,6 +40,8 @@ class Profile(NamedTuple):
     short_session_ms: int  # of SessionChurn
     linger_s: float  # the longest use of a short session
     expiry_s: float  # Abandoned sessions must expire within this time.
+    read_timeout_s: float = 1  # Under a nemesis, a client then tries another server.
+    extra_back_off_s: float = 0  # between attempts to connect
 
 
 COMMON = {Sequencer: 2, Emitter: 1, Watcher: 2, OneShot: 1}
@@ -166,6 +168,12 @@ class Workload:
         for checker, counts in statistics.items():
             print(f"{checker.__name__.rpartition('.')[2]}: {counts}")
         return statistics
+
+    def check_no_stale_reads(self):
+        """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""
+        epochs = Epochs(self.history.records)
+        stale = [record for record in select(self.history.records, "read") if not epochs.is_current(record)]
+        assert not stale, f"reads after a sync are from an earlier epoch: {stale}"
 
     def record_ephemerals(self, reader, sessions):
         """Waits until only these sessions have ephemeral znodes."""

@@ -10,7 +10,6 @@ from pathlib import Path
 from ensemble.faults.members import IsolatedEnsemble
 from ensemble.faults.nemesis import WEIGHTS, Nemesis, hand_over, kill_one, kill_successive_leaders
 from ensemble.faults.network import Network
-from ensemble.histories.history import Epochs, select
 from ensemble.workload import NEMESIS, Workload
 from harness import trees
 from harness.waiting import eventually
@@ -48,7 +47,8 @@ class Round:
             print(f"{self.nemesis.counts.total()} faults: {dict(self.nemesis.counts)}")
             self.workload.finish()
             print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
-            self.check_excluded_reads()
+            if all(server.kind == "ferrokeeper" for server in self.ensemble):
+                self.workload.check_no_stale_reads()
             self.ensemble.kill()
         except BaseException:
             self.ensemble.kill()
@@ -76,14 +76,6 @@ class Round:
         """Ferrokeeper may exit only after a disk fault."""
         for server, status, had_disk_fault in self.nemesis.exits:
             assert server.kind != "ferrokeeper" or had_disk_fault, f"{server} exited with status {status}"
-
-    def check_excluded_reads(self):
-        """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""
-        if all(server.kind == "ferrokeeper" for server in self.ensemble):
-            records = self.workload.history.records
-            epochs = Epochs(records)
-            stale = [record for record in select(records, "read") if not epochs.is_current(record)]
-            assert not stale, f"reads after a sync are from an earlier epoch: {stale}"
 
 
 if __name__ == "__main__":

@@ -38,9 +38,14 @@ class Tracked(Session):
         self.has_nemesis = workload.profile.has_nemesis
         if self.has_nemesis:
             self.patience_s = 3600  # The round decides how long an outage may last.
-            self.read_timeout_s = 1.0  # Then the client tries another server.
+            self.read_timeout_s = workload.profile.read_timeout_s
+        self.extra_back_off_s = workload.profile.extra_back_off_s
         self.last_heard = None
         self.earlier_events = []  # from lost connections
+
+    def back_off(self):
+        super().back_off()
+        time.sleep(self.extra_back_off_s)
 
     def lose(self):
         self.earlier_events += super().take_events()
