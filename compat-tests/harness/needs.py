@@ -40,6 +40,7 @@ if os.getuid() != 0:
     UNSHARE_MOUNTS.append("--map-root-user")
 
 ROOT = Requirement("root", lambda: os.getuid() == 0)
+X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
 NEEDS = {
     "java": [program("javac", "default-jdk-headless"), program("mvn", "maven")],
@@ -89,7 +90,18 @@ NEEDS = {
         program("bindfs", "bindfs"),
     ],
     "gvisor": [ROOT, program("runsc", "runsc")],
-    "x86_emulator": [succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]'), program("qemu-x86_64", "qemu-user")],
+    "x86_emulator": [X86_64, program("qemu-x86_64", "qemu-user")],
+    "vms": [
+        ROOT,
+        X86_64,
+        file("/dev/net/tun"),
+        program("qemu-system-x86_64", "qemu-system-x86"),
+        program("ip", "iproute2"),
+        program("cpio", "cpio"),
+        program("strip", "binutils"),
+        program("mkfs.ext4", "e2fsprogs"),
+        program("mkfs.xfs", "xfsprogs"),
+    ],
     "nftables": [program("nft", "nftables")],
     "docker": [
         program("dockerd", "docker.io", "iptables"),

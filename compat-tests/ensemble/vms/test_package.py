@@ -1,0 +1,126 @@
+"""The Debian package under a real systemd, with the data on a volume of its own."""
+
+import signal
+
+import pytest
+
+from ensemble.vms import images
+from ensemble.vms.guest import EMULATION_PATIENCE, Guest
+from ensemble.vms.members import DATA, GuestEnsemble
+from harness.project import FERROKEEPER, ROOT
+from harness.waiting import eventually
+
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.vms,
+    pytest.mark.debootstrap,
+    pytest.mark.xdist_group("vms"),
+    pytest.mark.timeout(1800),
+]
+
+VOLUME = "/dev/vdb"
+EXIT_BAD_CONFIGURATION, EXIT_NO_DATA_DIRECTORY = 2, 3
+
+
+@pytest.fixture(scope="module")
+def debian():
+    return images.debian()
+
+
+@pytest.fixture(scope="module")
+def initramfs(module_sandbox):
+    module_sandbox.run([ROOT / "docker/debian/build", module_sandbox.path], env={"FERROKEEPER": FERROKEEPER})
+    [package] = module_sandbox.path.glob("ferrokeeper_*.deb")
+    return images.initramfs(module_sandbox.path, package)
+
+
+@pytest.fixture
+def server(network, sandbox, debian, initramfs):
+    """A standalone server that systemd has started, with the znode /kept. The volume was mounted by hand."""
+    guest = Guest(sandbox, 1, initramfs, "ext4", debian)
+    [server] = GuestEnsemble(sandbox, [guest])
+    guest.power_on()
+    guest.wait_booted()
+    guest.run(f"dpkg --install /ferrokeeper.deb; mount {VOLUME} {DATA}")
+    assert unit(server, "ActiveState") == "inactive"
+    server.configure()
+    guest.run("systemctl enable --now ferrokeeper")
+    # No retry: the unit is active only once the port is open.
+    server.connect().create("/kept")
+    return server
+
+
+def test_package_under_systemd(server):
+    """The steps share a guest, because Debian boots slowly in an emulator."""
+    reload(server)
+    crash(server)
+    upgrade(server)
+    mount_late_by_script(server, {"datadir.autocreate": "false"}, EXIT_NO_DATA_DIRECTORY)
+    boot_before_the_volume_in_fstab(server)
+    mount_late_by_script(server, {"standaloneEnabled": "false"}, EXIT_BAD_CONFIGURATION)
+    purge(server)
+
+
+def reload(server):
+    server.guest.run("systemctl reload ferrokeeper")
+    server.wait_log("SIGHUP: ")
+
+
+def crash(server):
+    server.guest.run(f"kill -KILL {unit(server, 'MainPID')}")
+    assert server.wait_exits() == [signal.SIGKILL]
+    assert_serves_its_data(server)
+
+
+def upgrade(server):
+    before = unit(server, "MainPID")
+    server.guest.run("dpkg --install /ferrokeeper.deb")
+    assert_serves_its_data(server)
+    assert unit(server, "MainPID") != before
+
+
+def mount_late_by_script(server, settings, exit_code):
+    """With these settings the server refuses an empty directory, and the unit retries until the volume is there."""
+    server.settings = settings
+    server.configure()
+    server.guest.run(f"systemctl stop ferrokeeper; umount {DATA}; systemctl start --no-block ferrokeeper")
+    exits = server.wait_exits()
+    assert not server.guest.run(f"ls {DATA}")
+    server.guest.run(f"mount {VOLUME} {DATA}")
+    assert_serves_its_data(server)
+    server.guest.run("journalctl --sync")
+    assert set(exits + server.take_exits()) == {exit_code}
+
+
+def boot_before_the_volume_in_fstab(server):
+    """With the default settings the server would start empty, so the unit must wait."""
+    guest, server.settings = server.guest, {}
+    server.configure()
+    guest.run(f"echo {VOLUME} {DATA} ext4 nofail,x-systemd.device-timeout=0 > /etc/fstab; sync")
+    guest.cut_power()
+    guest.power_on(has_disk=False)
+    guest.wait_booted()
+    # After this, only the volume holds the unit back.
+    guest.run("systemctl start network-online.target")
+    assert guest.run("systemctl list-jobs --no-legend ferrokeeper.service").split()[-2:] == ["start", "waiting"]
+    assert not guest.run(f"ls {DATA}")
+    guest.attach_disk()
+    assert_serves_its_data(server)
+    guest.run("rm /etc/fstab; systemctl daemon-reload")
+
+
+def purge(server):
+    server.guest.run(f"dpkg --purge ferrokeeper; ls {DATA}/version-2/log.*; journalctl --sync")
+    assert server.four_letter("ruok") is None
+
+
+def assert_serves_its_data(server):
+    def serves():
+        return server.mode() and unit(server, "ActiveState") == "active"
+
+    eventually(f"{server} to serve", serves, EMULATION_PATIENCE, interval=1)
+    assert server.session().exists("/kept")
+
+
+def unit(server, key):
+    return server.guest.run(f"systemctl show --value --property={key} ferrokeeper")
