@@ -4,8 +4,8 @@
 //! A request is an opcode and a record.
 
 use std::net::Ipv4Addr;
-use std::sync::atomic::AtomicBool;
 
+use base::atomics::AtomicBool;
 use base::ids::{ConnId, ServerId, SessionId, Zxid};
 use base::memory::Account;
 use base::time::WallTime;

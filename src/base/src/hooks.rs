@@ -16,7 +16,7 @@ pub trait Simulator: Sync {
     fn exits(&self, why: &dyn Display);
     fn scaled(&self, size: usize) -> usize;
     fn shares_process(&self) -> bool;
-    fn may_preempt(&self);
+    fn may_preempt(&self, point: PreemptionPoint);
     fn charge(&self, time: Duration);
     fn reached(&self, name: &'static str);
 }
@@ -78,11 +78,19 @@ pub fn shares_process() -> bool {
     simulator().is_some_and(Simulator::shares_process)
 }
 
-/// Lets the simulator run another thread first. Call before taking a lock.
+/// Where tests and the simulator can switch to another thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum PreemptionPoint {
+    BeforeLock,
+    AfterUnlock,
+    BeforeAtomic,
+}
+
+/// Lets the simulator run another thread first.
 #[inline]
-pub fn may_preempt() {
+pub fn may_preempt(point: PreemptionPoint) {
     if let Some(simulator) = simulator() {
-        simulator.may_preempt();
+        simulator.may_preempt(point);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Newtypes for numbers that must not be mixed up. On the wire and in JSON, each is its plain number.
 
 use std::fmt;
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use crate::atomics::{AtomicI64, Ordering};
 use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// Parses the 64 bits of an id from hexadecimal, with or without `0x`.

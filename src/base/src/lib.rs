@@ -3,6 +3,7 @@
 
 pub mod address_family;
 pub mod atomic_file;
+pub mod atomics;
 mod cgroup;
 pub mod escape;
 pub mod hashing;

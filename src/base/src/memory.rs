@@ -13,8 +13,8 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use crate::atomics::{AtomicU64, AtomicUsize, Ordering};
 use crate::cgroup::{self, Cgroup};
 
 /// The granularity of [`Reservation::resize_in_steps`].

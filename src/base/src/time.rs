@@ -14,10 +14,11 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Add, AddAssign, Sub};
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+
+use crate::atomics::{AtomicI64, Ordering};
 
 pub type WallTime = Time<Wall>;
 pub type SessionTime = Time<Sessions>;

@@ -25,10 +25,10 @@ mod tests;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicBool, Ordering};
 use base::hooks;
 use base::ids::Zxid;
 use base::locks::Mutex;

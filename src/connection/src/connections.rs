@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use base::atomics::{AtomicBool, Ordering};
 use base::hashing::RandomState;
 use base::ids::ConnId;
 use base::locks::{Mutex, MutexGuard, Rank};

@@ -7,8 +7,8 @@
 //! Rebalancing sends clients away too, but refuses nobody. A session that comes back is not moved again.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::atomics::{AtomicBool, Ordering};
 use base::ids::SessionId;
 use base::locks::Mutex;
 use base::time::{SessionTime, millis};

@@ -1,9 +1,9 @@
 //! Tracks how much can still be written before the disk is full. The log writer polls the free space periodically, and
 //! more often as it shrinks. Admitting a request only compares two numbers.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::atomics::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AtomicTime, SessionTime, Sessions};
 use datatree::ops::{self, Write};

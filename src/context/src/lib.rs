@@ -10,9 +10,9 @@ mod role;
 pub mod settings;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicU64, Ordering};
 use base::ids::SessionId;
 use base::locks::{Mutex, Rank, RwLock};
 use base::time::{self, Clock, SessionTime, WallTime};

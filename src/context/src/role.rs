@@ -3,7 +3,7 @@
 //! The role changes under the tree's write lock and is read under the read lock, so a batch of requests sees a single
 //! role. This module knows nothing about elections.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use base::atomics::{AtomicU8, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {

@@ -1,9 +1,9 @@
 //! The settings for request processing, derived from the configuration.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::atomics::{AtomicU64, Ordering};
 use base::ids::ServerId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;

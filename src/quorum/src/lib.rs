@@ -50,9 +50,9 @@ mod status;
 mod sync;
 
 use std::fmt::Display;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use base::atomics::AtomicBool;
 use base::ids::ServerId;
 use base::locks::{Condvar, Mutex, Rank};
 use base::time::{self, Clock};

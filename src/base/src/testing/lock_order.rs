@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::fmt;
 use std::panic::Location;
 
+use super::interleave::may_preempt;
+use crate::hooks::PreemptionPoint;
 use crate::locks::Rank;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -109,6 +111,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.remove();
+        may_preempt(PreemptionPoint::AfterUnlock);
     }
 }
 

@@ -1,14 +1,14 @@
-//! The locks of tests and the simulator. They assert the lock order. A thread can be preempted before it takes one, and
-//! the seed decides which thread runs next.
+//! The locks of tests and the simulator. They assert the lock order. A thread can be preempted before it takes one and
+//! after it releases one, and the seed decides which thread runs next.
 
 use std::ops::{Deref, DerefMut};
 use std::time::{Duration, Instant};
 
 use parking_lot::WaitTimeoutResult;
 
-use super::interleave::lock_interleaved;
+use super::interleave::{lock_interleaved, may_preempt};
 use super::lock_order::{Access, Held};
-use crate::hooks::may_preempt;
+use crate::hooks::PreemptionPoint;
 use crate::locks::Rank;
 
 impl Rank {
@@ -43,7 +43,7 @@ impl<T> Mutex<T> {
 
     #[track_caller]
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-        may_preempt();
+        may_preempt(PreemptionPoint::BeforeLock);
         let inner = self.inner.try_lock()?;
         let held = Held::new::<T>(self.rank, Access::Exclusive);
         Some(Guard { inner, held })
@@ -51,7 +51,7 @@ impl<T> Mutex<T> {
 
     #[track_caller]
     pub fn try_lock_until(&self, deadline: Instant) -> Option<MutexGuard<'_, T>> {
-        may_preempt();
+        may_preempt(PreemptionPoint::BeforeLock);
         let inner = self.inner.try_lock_until(deadline)?;
         let held = Held::new::<T>(self.rank, Access::Exclusive);
         Some(Guard { inner, held })
@@ -90,7 +90,7 @@ impl<T> RwLock<T> {
 
     #[track_caller]
     pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
-        may_preempt();
+        may_preempt(PreemptionPoint::BeforeLock);
         let inner = self.inner.try_read()?;
         let held = Held::new::<T>(self.rank, Access::Shared);
         Some(Guard { inner, held })
@@ -116,6 +116,7 @@ impl<T> RwLock<T> {
 #[must_use = "the lock is released when the guard is dropped"]
 pub struct Guard<G> {
     inner: G,
+    /// Dropped after `inner`, so that the thread is preempted with the lock released.
     held: Held,
 }
 

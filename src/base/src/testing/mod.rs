@@ -1,5 +1,6 @@
 //! Helpers for tests and the simulators. Never part of a deployed server.
 
+pub(crate) mod atomics;
 pub(crate) mod bug_switch;
 pub mod child_process;
 pub mod interleave;

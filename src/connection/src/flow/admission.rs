@@ -6,9 +6,9 @@
 //! one FIFO queue.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Poll, Waker};
 
+use base::atomics::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use base::hooks;
 use base::locks::Mutex;
 use base::memory::Account;

@@ -8,9 +8,9 @@
 //! reads run, and eviction frees the memory.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Poll, Waker};
 
+use base::atomics::{AtomicUsize, Ordering};
 use base::hashing::RandomState;
 use base::ids::ConnId;
 use base::locks::{Mutex, MutexGuard};

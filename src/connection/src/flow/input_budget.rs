@@ -5,10 +5,10 @@
 //! its holder never waits for more. Only a holder that has stalled while others wait is evicted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use base::atomics::{AtomicBool, Ordering};
 use base::locks::Mutex;
 use base::memory::{Account, Reservation};
 use base::time::SessionTime;

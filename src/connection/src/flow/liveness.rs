@@ -21,10 +21,10 @@
 //! expires its sessions.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use base::atomics::{AtomicBool, Ordering};
 use base::locks::Mutex;
 use base::time::{AtomicTime, SessionTime, Sessions};
 use context::Role;

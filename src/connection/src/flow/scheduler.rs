@@ -12,10 +12,10 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicBool, Ordering};
 use base::hooks;
 use base::locks::Mutex;
 use base::time_slice::TimeSlice;

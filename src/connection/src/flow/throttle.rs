@@ -8,10 +8,10 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicUsize, Ordering};
 use base::time::AsMillis;
 use config::RequestThrottleSettings;
 use proto::OpCode;

@@ -40,11 +40,11 @@ mod write_context;
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use apply::{apply, leading_bytes, leading_path, path_of};
 pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
+use base::atomics::{AtomicBool, Ordering};
 use base::hashing::RandomState;
 use base::time::{AtomicTime, Wall, WallTime};
 pub use early::refusal as early_refusal;

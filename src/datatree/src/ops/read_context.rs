@@ -1,7 +1,6 @@
 //! The context for serving a read.
 
-use std::sync::atomic::AtomicBool;
-
+use base::atomics::AtomicBool;
 use base::ids::{ConnId, SessionId};
 use proto::ErrorCode;
 

@@ -1,9 +1,9 @@
 //! Refuses writes that would grow the tree beyond the memory of this server or of another voter. The error is the one
 //! for a full disk. Only prep refuses, so a follower applies whatever is committed.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use base::atomics::{AtomicUsize, Ordering};
 use base::memory::{Account, MemoryBudget};
 use proto::ErrorCode;
 

@@ -12,11 +12,9 @@ pub mod password;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicBool, AtomicI32, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
-};
 use std::time::Duration;
 
+use base::atomics::{AtomicBool, AtomicI32, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use base::hashing::RandomState;
 use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
 use base::locks::Mutex;

@@ -4,8 +4,7 @@
 //! while the tree keeps changing. This is copy-on-write: a node that the checkpoint has not read yet is saved before it
 //! is modified. So beginning an image only swaps lists, however many nodes are dirty.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-
+use base::atomics::{AtomicBool, AtomicUsize, Ordering};
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 

@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use base::atomics::{AtomicU8, Ordering};
 use base::ids::{SessionId, Zxid};
 use base::time::{AsMillis, WallTime, millis};
 use proto::StatPersisted;

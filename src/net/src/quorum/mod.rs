@@ -10,12 +10,12 @@ mod send_queue;
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use base::address_family::PreferredFamily;
+use base::atomics::{AtomicBool, AtomicU64, Ordering};
 use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::{Mutex, Rank};
 use base::memory::Account;

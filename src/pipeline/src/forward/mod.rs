@@ -11,10 +11,10 @@ mod leader;
 pub(crate) mod resend;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use base::atomics::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use base::hashing::RandomState;
 use base::ids::{AtomicZxid, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};

@@ -16,8 +16,8 @@ mod testing;
 mod validation;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use base::atomics::{AtomicBool, AtomicUsize, Ordering};
 use base::ids::{Epoch, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};

@@ -1,8 +1,9 @@
 //! Measures the log's disk: how long a write usually takes, and how long the current one has taken so far. Only the log
 //! writer updates these values; any thread reads them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+
+use base::atomics::{AtomicBool, AtomicU64, Ordering};
 
 /// An inline write blocks the thread's other connections, so it is allowed only while the disk is at least this fast.
 const INLINE_US_MAX: u64 = 250;

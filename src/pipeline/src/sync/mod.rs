@@ -11,9 +11,9 @@ mod disk;
 mod proposals;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicUsize, Ordering};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use connection::Connections;

@@ -12,8 +12,8 @@ pub(crate) mod streams;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use base::atomics::{AtomicBool, AtomicUsize, Ordering};
 use base::hooks;
 use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::Mutex;

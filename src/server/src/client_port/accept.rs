@@ -3,9 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use base::atomics::{AtomicUsize, Ordering};
 use base::hashing::RandomState;
 use base::locks::Mutex;
 use hashbrown::HashMap;

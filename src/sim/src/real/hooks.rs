@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use base::hooks::PreemptionPoint;
 use base::ids::Zxid;
 use bytes::Bytes;
 use checkpoint::Checkpoints;
@@ -116,8 +117,8 @@ impl base::hooks::Simulator for Hooks {
         threads::owner().is_some()
     }
 
-    fn may_preempt(&self) {
-        threads::may_preempt();
+    fn may_preempt(&self, point: PreemptionPoint) {
+        threads::may_preempt(point);
     }
 
     /// The thread sleeps, as if computing on a separate core while the other threads run.

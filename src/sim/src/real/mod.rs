@@ -48,7 +48,6 @@ use scenario::{Fault, Scenario};
 use servers::Node;
 use side_workloads::SideWorkload;
 use system::threads;
-pub use system::threads::may_preempt;
 use wires::Wires;
 
 use crate::checkers::{Verdict, Violation, ephemerals, linearizability, liveness, violated};

@@ -10,9 +10,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::atomic_file;
+use base::atomics::{AtomicU64, Ordering};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
 pub use repairs::{LastRepair, Repairs};

@@ -13,12 +13,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use base::atomic_file;
+use base::atomics::{AtomicBool, AtomicU64, Ordering};
 use base::ids::{AtomicZxid, Zxid};
 use base::locks::{Mutex, Rank};
 use base::time::WallTime;

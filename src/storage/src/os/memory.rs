@@ -10,9 +10,9 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 // Always link mimalloc, even when the global allocator is the system's, as in tests.
+use base::atomics::{AtomicU64, Ordering};
 use base::hooks;
 use mimalloc as _;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};

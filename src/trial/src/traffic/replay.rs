@@ -3,8 +3,7 @@
 //! A read runs at the zxid of its response. A write is validated just before that zxid, and must give the transaction
 //! in Java's log. It is always Java's transaction that is applied, so one difference does not cause others.
 
-use std::sync::atomic::AtomicBool;
-
+use base::atomics::AtomicBool;
 use base::ids::{ConnId, Zxid};
 use capture::{Content, Exchange, Message};
 use datatree::auth::{AuthOutcome, Id, scheme};

@@ -7,8 +7,7 @@ mod nodes;
 mod responses;
 mod writes;
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-
+use base::atomics::{AtomicBool, AtomicU8, Ordering};
 pub(super) use lists::{filtered, looks_at_children, recursive, with_stats_and_data};
 pub(super) use multi_read::{multi_read, multi_read_bytes};
 pub use nodes::Flag;

@@ -1,7 +1,6 @@
 //! Limits on the size and cost of requests.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
+use base::atomics::{AtomicBool, Ordering};
 use base::ids::Zxid;
 use base::time::{WallTime, millis};
 use proto::client::{FilteredListRequest, GetChildrenRequest, GetDataRequest};

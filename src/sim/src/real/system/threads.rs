@@ -7,6 +7,7 @@ use std::ffi::{c_int, c_long};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
+use base::hooks::PreemptionPoint;
 use base::rng::Rng;
 
 use super::SERVERS_MAX;
@@ -36,6 +37,9 @@ pub(crate) enum Key {
 pub(crate) const NEVER: Time = Time::MAX;
 /// The longest time for which a thread is preempted.
 const PREEMPTED_MAX: Time = 8 * MS;
+/// How many times less likely a preemption is at any other point than before a lock. A server passes so many of those
+/// points that it would otherwise be preempted most of the time.
+const RARER_THAN_AT_LOCKS: u64 = 8;
 const DESCRIPTORS_MAX: usize = 8192;
 
 struct Thread {
@@ -213,13 +217,15 @@ pub(super) fn wake(key: Key, count_max: usize) -> usize {
 }
 
 /// Sometimes preempts a server's thread here, for anything from a moment to a few milliseconds.
-pub fn may_preempt() {
+pub(crate) fn may_preempt(point: PreemptionPoint) {
     if server().is_none() {
         return;
     }
     let mut scheduler = scheduler();
     let share = scheduler.preemptions;
-    if scheduler.rng.chance(share) {
+    if scheduler.rng.chance(share)
+        && (point == PreemptionPoint::BeforeLock || scheduler.rng.below(RARER_THAN_AT_LOCKS) == 0)
+    {
         let time = scheduler.rng.below(PREEMPTED_MAX) >> scheduler.rng.below(12);
         drop(scheduler);
         sleep(time);
