@@ -201,6 +201,12 @@ injected_bugs! {
     OF_THREADS {
         /// Whether a session is closing is checked before its request takes the prep lock.
         ClosingCheckedEarly,
+        /// Admission looks for waiters before it releases a permit's bytes.
+        WaitersCheckedEarly,
+        /// The holder of the combining lock does not look for new work after it unlocks.
+        CombinerLeavesEarly,
+        /// A touch checks whether its session is queued for a report before it stores its time.
+        TouchMarkCheckedEarly,
     }
 }
 

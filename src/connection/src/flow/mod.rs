@@ -50,6 +50,8 @@ pub mod connection_throttle;
 pub mod cost;
 pub mod gate;
 pub mod input_budget;
+#[cfg(test)]
+mod interleaved;
 pub mod liveness;
 pub mod pacer;
 pub mod scheduler;

@@ -1,10 +1,11 @@
-//! Races that a single thread cannot show: requests that overtake each other between two locks.
+//! Races that a single thread cannot show: requests that overtake each other between two locks or atomics.
 
 use base::injected_bug::{self, InjectedBug};
 use base::interleave::interleave;
-use base::time::AsMillis;
+use base::time::{AsMillis, millis};
+use leases::SessionTable;
 
-use super::member::LINK;
+use super::member::{LINK, Server, client_of};
 use super::*;
 
 const SEEDS: u64 = 200;
@@ -195,4 +196,33 @@ fn replaced_connection_does_not_kill_the_closing_one() {
     rig.send(&new, &[create(1, "/a", 0), close(2)].concat());
     rig.pipeline.disconnect(&old.client);
     assert!(session.has_ended_locally() && new.client.state().is_open());
+}
+
+#[test]
+fn a_touch_during_a_report_is_in_that_report_or_the_next() {
+    let mut learner = Server::learner();
+    let peer = client_of(&mut learner, &mut Server::leader());
+    let session = peer.client.session().unwrap();
+    let pipeline = learner.pipeline();
+    let forwarder = &pipeline.stages.forwarder;
+    let mut now = pipeline.now();
+    for seed in 0..SEEDS {
+        forwarder.touched(&session, now);
+        let later = now + millis(1);
+        let touch = || forwarder.touched(&session, later);
+        let mut reported = Vec::new();
+        let mut report = || reported.extend(pipeline.session_tracker().take_queued());
+        interleave(seed, vec![Box::new(touch), Box::new(&mut report)]);
+        report();
+        let last = reported.last().unwrap();
+        assert_eq!(last.touched_at, later, "seed {seed}: a touch is lost");
+        now = later;
+    }
+}
+
+#[test]
+#[should_panic = "a touch is lost"]
+fn checking_the_mark_too_early_loses_a_touch() {
+    injected_bug::inject(Some(InjectedBug::TouchMarkCheckedEarly));
+    a_touch_during_a_report_is_in_that_report_or_the_next();
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
 use base::time_slice::TimeSlice;
 
@@ -53,7 +54,7 @@ impl<T> CombiningLock<T> {
                 }
             }
             drop(doing);
-            if !is_more_left() {
+            if !is_more_left() || is_enabled(InjectedBug::CombinerLeavesEarly) {
                 return false;
             }
         }
@@ -63,6 +64,9 @@ impl<T> CombiningLock<T> {
 #[cfg(test)]
 mod tests {
     use std::cell::{Cell, RefCell};
+
+    use base::injected_bug::inject;
+    use base::interleave::interleave;
 
     use super::*;
 
@@ -80,5 +84,37 @@ mod tests {
         assert!(!work.run(|_| {}, || false, do_one));
         let all: Vec<i32> = (1..=left.get()).collect();
         assert_eq!(*done.borrow(), all);
+    }
+
+    #[test]
+    fn work_of_concurrent_threads_runs_once_and_in_order() {
+        for seed in 0..500 {
+            let work = CombiningLock::default();
+            let submitted = Rank::Core.mutex(0);
+            let queue = Mutex::new(VecDeque::new());
+            let done = Mutex::new(Vec::new());
+            let submit = || {
+                let mut submitted = submitted.lock();
+                *submitted += 1;
+                queue.lock().push_back(*submitted);
+                drop(submitted);
+                let swap = |doing: &mut _| std::mem::swap(&mut *queue.lock(), doing);
+                let is_more_left = || !queue.lock().is_empty();
+                while work.run(swap, is_more_left, |next| done.lock().push(next)) {}
+            };
+            interleave(
+                seed,
+                vec![Box::new(submit), Box::new(submit), Box::new(submit)],
+            );
+            assert!(queue.lock().is_empty(), "seed {seed}: work is stranded");
+            assert_eq!(*done.lock(), [1, 2, 3], "seed {seed}");
+        }
+    }
+
+    #[test]
+    #[should_panic = "work is stranded"]
+    fn leaving_without_another_look_strands_work() {
+        inject(Some(InjectedBug::CombinerLeavesEarly));
+        work_of_concurrent_threads_runs_once_and_in_order();
     }
 }
