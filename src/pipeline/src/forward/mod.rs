@@ -60,10 +60,15 @@ pub(crate) struct Forwarder {
 /// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
 /// still in flight, through this server or another. No two servers assign the same number, and none collides with a
 /// client's xid.
+///
+/// A number is assigned outside the link's lock, so the requests of two threads can be sent out of order. That is
+/// harmless. One connection's requests stay in order, and a transaction finds its request by an equal number. Only
+/// [`Forwarder::release`] relies on the order: it frees the permit of an overtaken write early, and each thread has at
+/// most one write that is numbered and not yet sent.
 struct RequestNumbers {
     server: u32,
     next: AtomicU32,
-    /// The leader has processed all numbers up to this one. Updated under the tree's write lock.
+    /// The highest number that the leader has processed. Updated under the tree's write lock.
     done: AtomicI32,
 }
 

@@ -226,3 +226,35 @@ fn checking_the_mark_too_early_loses_a_touch() {
     injected_bug::inject(Some(InjectedBug::TouchMarkCheckedEarly));
     a_touch_during_a_report_is_in_that_report_or_the_next();
 }
+
+#[test]
+fn writes_that_are_forwarded_out_of_order_get_their_responses_and_release_their_permits() {
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
+    let peers = [(); 2].map(|()| client_of(&mut learner, &mut leader));
+    let mut overtaken = 0;
+    for seed in 0..SEEDS {
+        let rig = &learner.rig;
+        let exists = || rig.send(&peers[0], &create(1, "/zookeeper", 0));
+        let has_no_parent = || rig.send(&peers[1], &create(1, "/a/b", 0));
+        interleave(seed, vec![Box::new(exists), Box::new(has_no_parent)]);
+        let is_in_order = learner
+            .upstream
+            .requests
+            .lock()
+            .is_sorted_by_key(|(_, number, ..)| *number);
+        overtaken += usize::from(!is_in_order);
+        learner.pass_on(LINK, &leader);
+        learner.follow(&leader.commit());
+        for (peer, error) in peers.iter().zip([ErrorCode::NODE_EXISTS.0, NO_NODE]) {
+            assert_eq!(learner.rig.answers(peer), [(1, error)], "seed {seed}");
+        }
+        let admission = &learner.pipeline().connections().limits.admission;
+        assert_eq!(
+            (admission.requests(), admission.bytes()),
+            (0, 0),
+            "seed {seed}"
+        );
+    }
+    assert!(overtaken > 0);
+}
