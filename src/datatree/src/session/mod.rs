@@ -3,7 +3,7 @@
 //!
 //! A **local session** is known only to its server, which upgrades it to a global one before its first ephemeral.
 //!
-//! Time is an argument. A touch is a single store into the session, so a ping does not modify the shared table. A
+//! Time is an argument. A touch writes only to the session, so a ping does not modify the shared table. A
 //! session moves to its new expiry bucket lazily, when the old bucket is due.
 
 #![deny(clippy::disallowed_methods)]
@@ -537,8 +537,11 @@ impl Sessions {
         self.table.lock().by_id.remove(&id)
     }
 
+    /// Records a sign of life. Another thread may have recorded a later one since the caller read the clock.
     pub fn touch(&self, session: &Session, now: SessionTime) {
-        session.heard_at.store(now, Ordering::Relaxed);
+        if now > session.heard_at() {
+            session.heard_at.fetch_max(now, Ordering::Relaxed);
+        }
         self.renew(session, now);
     }
 
@@ -567,13 +570,11 @@ impl Sessions {
         session
             .timeout_ms
             .store(timeout.millis_i32(), Ordering::Relaxed);
-        session.heard_at.store(now, Ordering::Relaxed);
-        let expires = self.bucket(now + timeout);
-        session.expires_at.store(expires, Ordering::Relaxed);
-        session.given.store(Duration::ZERO, Ordering::Relaxed);
         if shorter {
             self.shorten(session, now + timeout);
         }
+        // The new timeout counts from the latest touch, which may be another thread's.
+        self.touch(session, now.max(session.heard_at()));
     }
 
     /// Moves the expiry to `at`, if that is earlier.
@@ -691,6 +692,8 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use base::interleave::interleave;
+
     use super::*;
 
     fn at(ms: i64) -> SessionTime {
@@ -743,6 +746,24 @@ mod tests {
         sessions.touch(&session, at(2500));
         assert_eq!(expired(&sessions, 4000), [0i64; 0]);
         assert_eq!(expired(&sessions, 6000), [7]);
+    }
+
+    #[test]
+    fn the_latest_of_concurrent_touches_counts() {
+        for seed in 0..500 {
+            let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+            let first_timeout = millis(if seed % 2 == 0 { 3000 } else { 60_000 });
+            let session = sessions.track(SessionId(7), first_timeout, at(0));
+            let ping = || sessions.touch(&session, at(1000));
+            let resume = || sessions.touch_with(&session, millis(3000), at(1500));
+            let report = || sessions.touch_late(&session, at(2000));
+            interleave(
+                seed,
+                vec![Box::new(ping), Box::new(resume), Box::new(report)],
+            );
+            assert_eq!(session.heard_at(), at(2000), "seed {seed}");
+            assert_eq!(expired(&sessions, 5000), [0i64; 0], "seed {seed}");
+        }
     }
 
     #[test]

@@ -400,9 +400,7 @@ fn reading_large_response_keeps_session_alive() {
     let session = client.session().unwrap();
     let is_heard = || {
         let long_ago = rig.pipeline.now() - millis(100_000);
-        rig.pipeline
-            .sessions()
-            .touch_with(&session, millis(4000), long_ago);
+        rig.pipeline.sessions().shorten(&session, long_ago);
         rig.pipeline.session_tracker().check_connections(PATIENCE);
         session.expires_at() > rig.pipeline.now()
     };

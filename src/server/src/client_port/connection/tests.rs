@@ -117,7 +117,7 @@ async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8
     let sessions = &rig.pipeline.context().sessions;
     let now = rig.pipeline.context().now();
     for some in says {
-        sessions.touch_with(&session, millis(4000), now - millis(100_000));
+        sessions.shorten(&session, now - millis(100_000));
         let before = session.expires_at();
         other.write_all(some).unwrap();
         until(|| session.expires_at() > before).await;
