@@ -62,6 +62,7 @@ impl Stages {
             // Only reads, in local sessions.
             NewRole::ReadOnly => {
                 self.begin_hold(Role::Looking, Clients::Close);
+                // The driver restores the lease before the next role serves.
                 self.connections.gate.set_quorum_contact(None);
                 self.context.sessions.clear();
                 self.context.rules.extensions.set_reach(Reach::Nowhere);

@@ -237,6 +237,7 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.show_configuration();
         self.publish_members();
+        self.core.lock().sessions.restore_gate();
         self.replica.set_role(NewRole::Leading(epoch));
         if let Some(ending) = self.records.end_restored_sessions()
             && let Role::Leading { restored, .. } = &mut self.core.lock().role
@@ -250,6 +251,7 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.forwarding.start(status, upstream);
         self.show_configuration();
+        self.core.lock().sessions.restore_gate();
         self.replica.set_role(NewRole::Learner(epoch));
         // The leader's sessions now apply, not those from the backup.
         self.records.forget_restore();

@@ -1,6 +1,6 @@
 //! Steps the [`leases`] machine, sends its packets, and copies its contact to the gate. Makes no decision.
 //!
-//! Everything here runs under the core lock, and never as deferred work. The next output of `zab` may be a ping, which
+//! Everything here runs under the core lock, and no step is deferred. The next output of `zab` may be a ping, which
 //! vouches for all touches that have arrived.
 
 use std::sync::Arc;
@@ -70,9 +70,6 @@ impl Sessions {
         peer: &Peer,
         outbox: &mut Outbox,
     ) -> Vec<Touch> {
-        // Read-only mode takes the lease off the gate.
-        self.is_gate_outdated |=
-            matches!(input, Input::Lead | Input::Learn(..)) && !self.replica.is_leased();
         let mut outputs = Vec::new();
         let mut ctx = leases::Context {
             now: SessionTime::from_millis(now.as_millis()),
@@ -112,6 +109,14 @@ impl Sessions {
     /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is released.
     pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
+            self.replica.set_quorum_contact(self.contact);
+        }
+    }
+
+    /// Puts the lease back on the gate, if read-only mode has taken it off. Call from the deferred work that begins to
+    /// serve. Read-only mode is deferred too, and so can begin after the step in which the next role got its lease.
+    pub(crate) fn restore_gate(&self) {
+        if !self.replica.is_leased() {
             self.replica.set_quorum_contact(self.contact);
         }
     }

@@ -31,6 +31,7 @@ use tokio::net::{TcpListener, TcpStream};
 use zab::{Input, Output, Status, Txn};
 
 use super::*;
+use crate::driver::Deferred;
 use crate::sync::streams::Snapshot;
 
 struct NoListeners;
@@ -421,6 +422,29 @@ async fn stopping_member_logs_accepted_proposals() {
     follower.member.leave();
     follower.disk.stop();
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
+}
+
+/// Read-only mode begins as deferred work, which can lag behind a whole election.
+#[tokio::test]
+async fn late_read_only_mode_leaves_the_next_leader_its_lease() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
+    {
+        let mut core = member.core.lock();
+        core.outbox.defer(Deferred::ServeReadOnly);
+        core.outbox.defer(Deferred::Became(Status::Leading));
+        core.step_leases(leases::Input::Lead);
+        core.outbox.defer(Deferred::Lead(EPOCH));
+        core.sessions.update_gate();
+        assert!(member.replica.is_leased());
+        member.finish(core);
+    }
+    until(|| member.context.role() == Role::Leading).await;
+    assert!(
+        member.replica.is_leased(),
+        "the leader serves without a lease"
+    );
+    stop(&member, disk);
 }
 
 /// The leader is the only voter, and so stays leader through any other change.
