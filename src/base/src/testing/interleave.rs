@@ -14,9 +14,9 @@ use crate::hooks::{self, PreemptionPoint};
 use crate::injected_bug;
 use crate::rng::Rng;
 
-/// A seed picks one of these as the most preemption points in a turn. Some races need several switches in a row, and
-/// others need one thread to get far ahead.
-const TURN_LENGTHS: [u64; 4] = [1, 4, 16, 64];
+/// Each turn takes one of these as its limit of preemption points. A race needs a short turn that ends inside a window,
+/// and then a long turn of another thread.
+const TURN_LENGTHS: [u64; 2] = [4, 16];
 
 /// Runs the closures concurrently, in an order that only the seed decides.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
@@ -24,11 +24,7 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
     let mut rng = Rng::new(seed);
     // A whole request passes so many atomics that a window before one of its few locks would rarely be hit.
     let only_locks = rng.chance(500);
-    let turn_length = if only_locks {
-        2
-    } else {
-        *rng.pick(&TURN_LENGTHS)
-    };
+    let turn_lengths: &[u64] = if only_locks { &[2] } else { &TURN_LENGTHS };
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for run in all {
@@ -44,6 +40,7 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
         while !threads.is_empty() {
             let at = rng.index(threads.len());
             let (grant, paused, _) = &threads[at];
+            let turn_length = *rng.pick(turn_lengths);
             let has_paused = grant.send(rng.below(turn_length)).is_ok() && paused.recv().is_ok();
             if !has_paused && let Err(panic) = threads.swap_remove(at).2.join() {
                 std::panic::resume_unwind(panic);

@@ -15,7 +15,7 @@ use super::gate::Gate;
 use super::input_budget::InputBudget;
 use super::liveness::PollWatermark;
 
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 1000;
 const LIMIT: usize = 1 << 20;
 const CONN: ConnId = ConnId(1);
 

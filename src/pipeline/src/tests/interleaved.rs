@@ -206,7 +206,7 @@ fn a_touch_during_a_report_is_in_that_report_or_the_next() {
     let pipeline = learner.pipeline();
     let forwarder = &pipeline.stages.forwarder;
     let mut now = pipeline.now();
-    for seed in 0..SEEDS {
+    for seed in 0..5 * SEEDS {
         forwarder.touched(&session, now);
         let later = now + millis(1);
         let touch = || forwarder.touched(&session, later);
