@@ -11,8 +11,10 @@ from clients.clickhouse.servers import ClickHouseServer, nodes, start_replicas
 from clients.clickhouse.workload import REPLICATED_DATABASE, VIEW, Workload
 from harness.authority import Authority
 from harness.project import ROOT
+from harness.relay import Relay
 from harness.server import ferrokeeper
 from harness.session import multi_body
+from harness.waiting import eventually
 from harness.wire import CREATE, MULTI, create_body
 
 pytestmark = pytest.mark.extended
@@ -20,6 +22,8 @@ pytestmark = pytest.mark.extended
 THREE = ["ferrokeeper"] * 3
 # A replica that loses its member abandons its session, whose ephemeral znodes block some work until the session expires.
 SHORT_SESSIONS = {"session_timeout_ms": 10_000}
+# The handbook's advice for refreshable views: see `test_interrupted_replace_blocks_ddl_until_its_table_is_removed`.
+PROMPT_DROPS = {"database_atomic_delay_before_drop_table_sec": 0}
 
 
 def handbook_settings():
@@ -34,12 +38,12 @@ def start_with_tls(sandbox, settings):
     ensemble = sandbox.ensemble(THREE, settings=authority.unified_port_settings(authority.issue("zk", "IP:127.0.0.1")))
     config = {"openSSL": {"client": {"caConfig": authority.certificate, "verificationMode": "strict"}}}
     secure = [node | {"secure": 1} for node in nodes(ensemble.connect_string)]
-    return ensemble, start_replicas(sandbox, ensemble.connect_string, config, node=secure, **settings)
+    return ensemble, start_replicas(sandbox, ensemble.connect_string, config | PROMPT_DROPS, node=secure, **settings)
 
 
 def start_plain(sandbox, settings):
     ensemble = sandbox.ensemble(THREE)
-    return ensemble, start_replicas(sandbox, ensemble.connect_string, **settings)
+    return ensemble, start_replicas(sandbox, ensemble.connect_string, PROMPT_DROPS, **settings)
 
 
 @pytest.mark.slow
@@ -61,6 +65,65 @@ def test_replicas_work_through_leader_kills(sandbox, start):
         assert at_follower.session() == session
         leader.start()
     workload.stop_and_check()
+
+
+class LossyRelay(Relay):
+    """Loses a connection's responses from the first request on that contains `trigger`."""
+
+    trigger = None
+    is_losing = False
+
+    def tap(self, chunks, is_request):
+        previous = b""
+        for chunk in chunks:
+            if is_request and (trigger := self.trigger) and trigger in previous[1 - len(trigger) :] + chunk:
+                self.trigger, self.is_losing = None, True
+            if is_request or not self.is_losing:
+                yield chunk
+            previous = chunk
+
+    def disconnect(self):
+        super().disconnect()
+        self.is_losing = False
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_interrupted_replace_blocks_ddl_until_its_table_is_removed(sandbox, start_server, kind):
+    """A flaw of ClickHouse, which each refresh of a view risks.
+
+    A replica that loses its connection in CREATE OR REPLACE drops the new table, and keeps the files for eight minutes.
+    Its DDL worker needs the same directory to catch up.
+    """
+    server = start_server(kind=kind)
+    relay = LossyRelay(sandbox, server.port)
+    initiator = ClickHouseServer(sandbox, server.connect_string).start()
+    victim = ClickHouseServer(sandbox, f"127.0.0.1:{relay.port}").start()
+    for replica in (initiator, victim):
+        replica.query(REPLICATED_DATABASE)
+    victim.query("create table r.wide (n UInt32) engine = ReplicatedMergeTree order by n")
+
+    def interrupt_replace(table):
+        """The initiator returns once the victim has committed, in a transaction that also sets the victim's digest."""
+        relay.trigger = b"/digest"
+        initiator.query(f"create or replace table {table} (n UInt32) engine = ReplicatedMergeTree order by n")
+        assert relay.is_losing
+        relay.disconnect()
+
+    interrupt_replace("r.first")
+    [[uuid]] = victim.retry("select uuid from system.dropped_tables", until=bool)
+    failure = re.compile(f"Error on initialization of r: .*{uuid}/ already exists")
+    eventually("the DDL worker to fail repeatedly", lambda: len(failure.findall(victim.log())) > 1, interval=0.2)
+    with pytest.raises(QueryError, match="TIMEOUT_EXCEEDED"):
+        initiator.query("alter table r.wide add column blocked UInt8", distributed_ddl_task_timeout=1)
+
+    victim.kill()
+    victim.config |= PROMPT_DROPS
+    victim.start().retry("alter table r.wide add column if not exists recovered UInt8")
+    # An ALTER sets the digest later, in the background.
+    victim.query("system sync replica r.wide")
+    interrupt_replace("r.second")
+    victim.retry("select n from r.second")
+    initiator.query("alter table r.wide add column passes UInt8")
 
 
 @pytest.mark.java
