@@ -7,9 +7,13 @@
 //! };
 //! ```
 //!
-//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's `PlainLoginModule`, and those
+//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's modules for passwords, and those
 //! options of the JDK's `Krb5LoginModule` that select a keytab or a ticket cache. `${...}` is not expanded: a section
 //! that contains it is unusable.
+//!
+//! Other modules may stand beside those. ZooKeeper runs a module only to log itself in, never to check a client, and takes
+//! the accounts from the options of all modules. The exception is another module for Kerberos, with which ZooKeeper would
+//! accept no password.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,8 +31,12 @@ use super::{Accounts, Login, Password};
 use crate::kerberos::Source;
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// Kafka's guides use this module instead of ZooKeeper's. The two are equivalent: the mechanism is still DIGEST-MD5.
-const KAFKA_PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+/// Kafka's guides use its modules instead of ZooKeeper's. All are equivalent: the mechanism is still DIGEST-MD5.
+const FOR_PASSWORDS: [&str; 3] = [
+    DIGEST,
+    "org.apache.kafka.common.security.plain.PlainLoginModule",
+    "org.apache.kafka.common.security.scram.ScramLoginModule",
+];
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 const ACCOUNT: &str = "user_";
 
@@ -60,7 +68,15 @@ struct Module {
 
 impl Module {
     fn is_for_passwords(&self) -> bool {
-        self.name == DIGEST || self.name == KAFKA_PLAIN
+        FOR_PASSWORDS.contains(&self.name.as_str())
+    }
+
+    fn is_known(&self) -> bool {
+        self.name == KERBEROS || self.is_for_passwords()
+    }
+
+    fn resembles_kerberos(&self) -> bool {
+        self.name.contains("Krb5") || self.options.contains_key("principal")
     }
 
     fn option(&self, name: &str) -> Option<String> {
@@ -221,8 +237,9 @@ impl Section {
 
     /// Checks the section, and returns its Kerberos login module.
     fn kerberos(&self) -> Result<Option<&Module>, SectionError> {
-        let is_unknown = |module: &&Module| module.name != KERBEROS && !module.is_for_passwords();
-        if let Some(other) = self.modules.iter().find(is_unknown) {
+        let has_known = self.modules.iter().any(Module::is_known);
+        let mut unknown = self.modules.iter().filter(|module| !module.is_known());
+        if let Some(other) = unknown.find(|module| !has_known || module.resembles_kerberos()) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
         // The JDK would expand a property.
@@ -241,11 +258,15 @@ impl Section {
         accounts.collect()
     }
 
-    /// The options `username` and `password`.
+    /// The options `username` and `password` of the modules for passwords.
     fn login(&self) -> Result<Login, SectionError> {
         let find = |wanted: &str| -> Result<String, SectionError> {
-            let found = self.options().find(|(name, _)| *name == wanted);
-            Ok(found.ok_or(SectionError::NoLogin)?.1.clone())
+            let mut modules = self
+                .modules
+                .iter()
+                .filter(|module| module.is_for_passwords());
+            let found = modules.find_map(|module| module.options.get(wanted));
+            found.cloned().ok_or(SectionError::NoLogin)
         };
         Ok(Login {
             user: find("username")?,
@@ -425,11 +446,15 @@ Other { a.B optional; };
         }
         assert_eq!(
             offer(&format!("{kerberos} a.B required;")),
+            Ok(Offer::Gssapi(expected(false)))
+        );
+        assert_eq!(
+            offer(&format!("{digest} a.B required {keytab}")),
             Err(SectionError::UnknownModule("a.B".to_owned()))
         );
         let ibm = "com.ibm.security.auth.module.Krb5LoginModule";
         assert_eq!(
-            offer(&format!("{ibm} required;")),
+            offer(&format!("{digest} {ibm} required;")),
             Err(SectionError::UnknownModule(ibm.to_owned()))
         );
     }
@@ -456,17 +481,26 @@ Other { a.B optional; };
     }
 
     #[test]
-    fn kafka_module_defines_accounts() {
-        let text = "A { org.apache.kafka.common.security.plain.PlainLoginModule required \
-                    username=a password=b user_c=d; };";
-        let jaas = Jaas::parse(text).unwrap();
-        let section = jaas.section("A").unwrap();
-        let Offer::DigestMd5(accounts) = section.offer().unwrap() else {
-            panic!("no accounts");
-        };
-        assert_eq!(accounts.get("c").unwrap().reveal(), "d");
-        assert!(!accounts.contains_key("a"));
-        assert_eq!(section.login().unwrap().user, "a");
+    fn kafka_modules_define_accounts_alone_and_beside_others() {
+        let kafka = "org.apache.kafka.common.security";
+        let plain = format!("{kafka}.plain.PlainLoginModule required");
+        let scram = format!("{kafka}.scram.ScramLoginModule required");
+        let oauth = format!("{kafka}.oauthbearer.OAuthBearerLoginModule required");
+        for modules in [
+            format!("{plain} username=a password=b user_c=d;"),
+            format!("{scram} username=a password=b user_c=d;"),
+            format!("{plain} user_c=d; {scram} username=a password=b;"),
+            format!("{oauth} username=x user_c=d; {plain} username=a password=b;"),
+        ] {
+            let jaas = Jaas::parse(&format!("A {{ {modules} }};")).unwrap();
+            let section = jaas.section("A").unwrap();
+            let Offer::DigestMd5(accounts) = section.offer().unwrap() else {
+                panic!("no accounts in {modules}");
+            };
+            assert_eq!(accounts.get("c").unwrap().reveal(), "d", "{modules}");
+            assert!(!accounts.contains_key("a"), "{modules}");
+            assert_eq!(section.login().unwrap().user, "a", "{modules}");
+        }
     }
 
     #[test]
