@@ -13,6 +13,7 @@ from ensemble.upgrade.previous import previous_release
 from ensemble.upgrade.rollout import Fallback, Rollout
 from ensemble.upgrade.tls_rollout import TlsRollout
 from harness.project import FERROKEEPER
+from operations.one_volume import assert_only_its_log_serves, stopped_server
 
 # The timeout includes the build of the previous release, beside other tests.
 pytestmark = [
@@ -51,6 +52,17 @@ def test_previous_release_reads_the_events_of_a_reload(sandbox, previous):
     server.reload({"maxCnxns": "many"})
     events = sandbox.run([previous.binary, "events", "--server", server.connect_string]).stdout
     assert "maxCnxns is now 50" in events and "refused to reload" in events
+
+
+def test_write_by_the_previous_release_after_a_final_snapshot_needs_its_log(sandbox, previous):
+    server = stopped_server(sandbox)
+    server.binary = previous.binary
+    client = server.start().connect()
+    assert client.exists("/first")
+    client.create("/second")
+    server.kill()
+    server.binary = FERROKEEPER
+    assert_only_its_log_serves(sandbox, server, "/second")
 
 
 def invert_lease_flag(packet):

@@ -198,6 +198,28 @@ impl Checkpointer<'_> {
         if !files.is_complete() {
             worker.round(true)?;
         }
+        if policy.snapshot_at_stop {
+            attempt("write the final snapshot", self.write_final_snapshot());
+        }
+        Ok(())
+    }
+
+    /// Writes the snapshot after which a start needs no log. Purges nothing, like the snapshot after a start.
+    fn write_final_snapshot(&self) -> Result<(), StorageError> {
+        let files = self.state.files();
+        let tree = self.context.tree.read();
+        if !files.are_covered_by(&tree) {
+            tracing::warn!(
+                "no final snapshot, because this member has transactions that no leader has confirmed, or lacks data. \
+                 The next start needs this dataLogDir, or a leader"
+            );
+            return Ok(());
+        }
+        let zxid = tree.applied_zxid();
+        let snapshot = files.stage_final(&tree)?;
+        drop(tree);
+        snapshot.add()?;
+        tracing::info!("final snapshot at zxid {zxid}: the next start needs no log");
         Ok(())
     }
 

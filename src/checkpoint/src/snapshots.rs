@@ -38,6 +38,8 @@ pub struct Policy {
     pub snapshot_txns: Option<u64>,
     /// `snapSizeLimitInKb`.
     pub snapshot_log_bytes: Option<u64>,
+    /// `snapshot.atStop`.
+    pub snapshot_at_stop: bool,
     pub retained_snapshots: usize,
     /// The log keeps this many transactions, for members that lag.
     pub retained_txns: u64,

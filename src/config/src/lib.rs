@@ -339,6 +339,8 @@ pub struct Files {
     pub log_file_bytes: Option<u64>,
     /// `snapshot.trust.empty`
     pub trusts_missing_snapshot: bool,
+    /// `snapshot.atStop`
+    pub snapshot_at_stop: bool,
 }
 
 #[derive(Debug, Clone)]

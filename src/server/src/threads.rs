@@ -122,6 +122,7 @@ fn start_writers(
             log_end_at_start: log_handle.last_zxid(),
             snapshot_txns: config.files.snapshot_txns,
             snapshot_log_bytes: config.files.snapshot_log_bytes,
+            snapshot_at_stop: config.files.snapshot_at_stop,
             retained_snapshots: config.files.retained_snapshots,
             retained_txns: hooks::scaled(config.retained_txns_min as usize) as u64,
             retained_age: config.log_retention,

@@ -17,6 +17,7 @@ use base::ids::Zxid;
 use datatree::tree::Tree;
 
 use crate::disk::mark::AckMark;
+use crate::disk::stop_mark::StopMark;
 use crate::disk::{layout, quarantine};
 use crate::files::{Files, SharedFiles, StagedSnapshot};
 use crate::quarantine::Reason;
@@ -29,19 +30,40 @@ pub struct Install {
     zxid: Zxid,
     staged: StagedSnapshot,
     keeps_history: bool,
+    is_final: bool,
 }
 
 impl Files {
     /// Writes a snapshot of a tree that is not the live one. An error changes nothing.
     pub fn stage(&self, tree: &Tree) -> Result<Install, StorageError> {
-        let mut staged = StagedSnapshot::create(self, "next-install.tmp")?;
-        SnapshotWriter::whole_file(tree, |bytes| staged.write(bytes))?;
-        Ok(Install {
-            files: self.clone(),
-            zxid: tree.applied_zxid(),
-            staged,
-            keeps_history: false,
-        })
+        let mut install = Install::begin(self, tree)?;
+        SnapshotWriter::whole_file(tree, |bytes| install.staged.write(bytes))?;
+        Ok(install)
+    }
+
+    /// Like [`Files::stage`], for a final snapshot, after which a start needs no log. The caller must append nothing more.
+    pub fn stage_final(&self, tree: &Tree) -> Result<Install, StorageError> {
+        let mut install = Install::begin(self, tree)?;
+        SnapshotWriter::whole_final_file(tree, |bytes| install.staged.write(bytes))?;
+        install.is_final = true;
+        Ok(install)
+    }
+
+    /// Whether a snapshot of this tree would have all that the files have. A member's log may end with proposals that are
+    /// not known to be committed. No snapshot may hold those, and yet a leader may have counted their acknowledgements.
+    pub fn are_covered_by(&self, tree: &Tree) -> bool {
+        self.damage().is_none()
+            && !tree.is_placeholder()
+            && tree.exact_from() <= tree.applied_zxid()
+            && tree.applied_zxid() == self.0.log.last_zxid()
+    }
+
+    /// Writes the stop mark for the final snapshot at `zxid`.
+    fn mark_final(&self, zxid: Zxid) -> Result<(), StorageError> {
+        let SharedFiles { layout, log, .. } = &*self.0;
+        assert_eq!(zxid, log.last_zxid(), "a final snapshot covers the log");
+        StopMark::write(layout, &self.snapshot_path(zxid))
+            .map_err(|e| StorageError::io("writing the stop mark", &layout.data.files, e))
     }
 
     /// Lets the next start catch up from the log, if that leaves the reserve alone. Call if a leader's snapshot does not fit.
@@ -51,6 +73,16 @@ impl Files {
 }
 
 impl Install {
+    fn begin(files: &Files, tree: &Tree) -> Result<Install, StorageError> {
+        Ok(Install {
+            files: files.clone(),
+            zxid: tree.applied_zxid(),
+            staged: StagedSnapshot::create(files, "next-install.tmp")?,
+            keeps_history: false,
+            is_final: false,
+        })
+    }
+
     /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the disks have spare space.
     /// Call only for a leader's snapshot, and if the log lacks no transaction before that snapshot.
     pub fn keep_history(&mut self) {
@@ -78,7 +110,12 @@ impl Install {
     /// Adds the snapshot to the history that `version-2` has.
     pub fn add(self) -> Result<(), StorageError> {
         let generation = self.files.0.log.generation();
-        self.files.add_snapshot(self.staged, self.zxid, generation)
+        self.files
+            .add_snapshot(self.staged, self.zxid, generation)?;
+        if self.is_final {
+            self.files.mark_final(self.zxid)?;
+        }
+        Ok(())
     }
 
     /// Durably replaces the files. The caller borrows `log` from the log writer, so no append runs concurrently. After an
@@ -89,6 +126,7 @@ impl Install {
             zxid,
             staged,
             keeps_history,
+            is_final,
         } = self;
         let SharedFiles { config, layout, .. } = &*files.0;
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
@@ -120,6 +158,12 @@ impl Install {
         files.0.log.budget().clear_out_of_space();
         *newest = Some(zxid);
         *files.0.damage.lock() = None;
+        if is_final {
+            files.mark_final(zxid)?;
+        } else {
+            // A start with an interim log has left the mark in place.
+            StopMark::remove(layout).map_err(failed)?;
+        }
         os::remove(&layout::interim_dir(config)).map_err(failed)
     }
 }

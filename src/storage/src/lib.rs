@@ -23,7 +23,8 @@
 //! # A start
 //!
 //! If Java would start from `version-2` with data, the server has the same tree (`start/view.rs`). The exceptions are
-//! damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry that was acknowledged.
+//! damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry that was acknowledged. After a
+//! **final snapshot** a start needs no log (`disk/stop_mark.rs`).
 //!
 //! The state names its snapshot and its last transaction by their checksums. If `version-2` has both, and no later
 //! snapshot, the server loads the state. Otherwise the server loads the snapshot as Java would, and writes the state in the

@@ -49,7 +49,9 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
         ..storage_config(config)
     };
     let Some(salvaged) = &view.salvaged else {
-        return Ok(storage::open(&storage)?.0);
+        let (store, tree) = storage::open(&storage)?;
+        renew_final_snapshot(config, &store, &tree)?;
+        return Ok(store);
     };
     // The view may be of a quarantined copy.
     drop(data::lock(config)?);
@@ -70,6 +72,14 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     Ok(store)
 }
 
+/// Ends a tool's use of intact files like a clean stop, because opening them has removed the stop mark.
+pub(crate) fn renew_final_snapshot(config: &Config, store: &Storage, tree: &Tree) -> Result<()> {
+    if config.files.snapshot_at_stop && store.files.are_covered_by(tree) {
+        store.files.stage_final(tree)?.add()?;
+    }
+    Ok(())
+}
+
 /// The log will be empty. Other members may have reused the last zxids, so no learner may sync from the middle.
 fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Result<Install> {
     check_types(tree).map_err(Error::failed)?;
@@ -83,7 +93,11 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
         begin_epoch(tree, &rules, epoch);
     }
     let _progress = Progress::new("writing the snapshot", 0);
-    Ok(store.files.stage(tree)?)
+    if config.files.snapshot_at_stop {
+        Ok(store.files.stage_final(tree)?)
+    } else {
+        Ok(store.files.stage(tree)?)
+    }
 }
 
 fn record(config: &Config) -> MemberRecord {

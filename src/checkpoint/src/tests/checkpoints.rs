@@ -26,6 +26,7 @@ pub(super) const POLICY: Policy = Policy {
     log_end_at_start: Zxid::ZERO,
     snapshot_txns: None,
     snapshot_log_bytes: None,
+    snapshot_at_stop: false,
     retained_snapshots: 3,
     retained_txns: 0,
     retained_age: None,

@@ -59,6 +59,7 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
         snapshot_log_bytes: bytes(r.int("snapSizeLimitInKb", -1, LONG, KILOBYTES)),
         log_file_bytes: bytes(r.int("txnLogSizeLimitInKb", -1, LONG, KILOBYTES)),
         trusts_missing_snapshot: r.boolean("snapshot.trust.empty", false),
+        snapshot_at_stop: r.boolean("snapshot.atStop", false),
     }
 }
 

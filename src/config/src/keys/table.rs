@@ -99,6 +99,7 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("snapSizeLimitInKb"),
         prop("txnLogSizeLimitInKb"),
         prop("snapshot.trust.empty"),
+        prop("snapshot.atStop"),
         prop("commitLogCount"),
         prop("datadir.autocreate"),
         prop("db.autocreate"),

@@ -236,6 +236,7 @@ fn contract_covers_the_key_table() {
         [
             "memory.limit",
             "slowRequest.thresholdMs",
+            "snapshot.atStop",
             "clientThreads",
             "clickhouse.extensions",
             "earlyCommits",

@@ -207,18 +207,20 @@ fn file_limits_apply_only_if_set_and_positive() {
         snapshot_log_bytes: None,
         log_file_bytes: None,
         trusts_missing_snapshot: false,
+        snapshot_at_stop: false,
     };
     assert_eq!(read("").0.files, unset);
     let disabled = "autopurge.snapRetainCount=1\nsnapSizeLimitInKb=0\ntxnLogSizeLimitInKb=-1";
     assert_eq!(read(disabled).0.files, unset);
     let text = "autopurge.snapRetainCount=5\nsnapCount=7\nsnapSizeLimitInKb=2\ntxnLogSizeLimitInKb=1\n\
-                snapshot.trust.empty=true";
+                snapshot.trust.empty=true\nsnapshot.atStop=true";
     let set = crate::Files {
         retained_snapshots: 5,
         snapshot_txns: Some(7),
         snapshot_log_bytes: Some(2048),
         log_file_bytes: Some(1024),
         trusts_missing_snapshot: true,
+        snapshot_at_stop: true,
     };
     assert_eq!(read(text).0.files, set);
 }

@@ -9,7 +9,7 @@
 //! <dataDir>/ferrokeeper/last-repair
 //! ```
 //! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be rebuilt. See
-//! `quarantine` for its files. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
+//! `quarantine` and `stop_mark` for their files. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -146,7 +146,7 @@ impl Directory {
         atomic_file::sync_parent(&path)
     }
 
-    /// Removes the files that a killed server has staged.
+    /// Removes the files that a killed server has staged, and the stop mark.
     pub(crate) fn remove_staged(&self) -> io::Result<()> {
         for path in [list(&self.own)?, list(&self.files)?].concat() {
             let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -6,3 +6,4 @@ pub(crate) mod layout;
 mod lock;
 pub(crate) mod mark;
 pub mod quarantine;
+pub(crate) mod stop_mark;

@@ -248,7 +248,7 @@ impl Files {
         })
     }
 
-    fn snapshot_path(&self, zxid: Zxid) -> PathBuf {
+    pub(crate) fn snapshot_path(&self, zxid: Zxid) -> PathBuf {
         self.0.layout.data.files.join(format!("snapshot.{zxid:x}"))
     }
 

@@ -53,6 +53,13 @@ const FILE_HEADER: FileHeader = FileHeader {
     db_id: -1,
 };
 
+/// The header of a final snapshot. No reader interprets the `db_id`, which only gives the file other checksums than an
+/// ordinary snapshot of the same tree has: see `disk/stop_mark.rs`.
+const FINAL_FILE_HEADER: FileHeader = FileHeader {
+    db_id: -2,
+    ..FILE_HEADER
+};
+
 #[derive(Debug, Serialize, Deserialize)]
 struct SessionRecord {
     id: SessionId,

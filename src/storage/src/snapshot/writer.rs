@@ -14,13 +14,15 @@ use datatree::tree::{Tree, digest};
 use hashbrown::HashMap;
 
 use super::{
-    DigestRecord, END, FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord, put_node, put_seal,
+    DigestRecord, END, FILE_HEADER, FINAL_FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord,
+    put_node, put_seal,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Packet,
     File,
+    FinalFile,
 }
 
 enum Stage {
@@ -59,11 +61,26 @@ impl SnapshotWriter {
     /// Passes a whole file to `write`, in pieces.
     pub(crate) fn whole_file<E>(
         tree: &Tree,
+        write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        Self::file(tree).write_all(tree, write)
+    }
+
+    /// Like [`SnapshotWriter::whole_file`], for a final snapshot.
+    pub(crate) fn whole_final_file<E>(
+        tree: &Tree,
+        write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        Self::new(tree, Form::FinalFile).write_all(tree, write)
+    }
+
+    fn write_all<E>(
+        mut self,
+        tree: &Tree,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut writer = SnapshotWriter::file(tree);
         let mut piece = Vec::new();
-        while writer.fill(tree, 1 << 20, &mut piece) {
+        while self.fill(tree, 1 << 20, &mut piece) {
             write(&piece)?;
             piece.clear();
         }
@@ -121,7 +138,7 @@ impl SnapshotWriter {
     }
 
     fn add_to_sum(&mut self, bytes: &[u8]) {
-        if self.form == Form::File {
+        if self.form != Form::Packet {
             self.sum.write_slice(bytes);
         }
     }
@@ -129,8 +146,10 @@ impl SnapshotWriter {
     fn step(&mut self, tree: &Tree, end: usize, summed: &mut usize, out: &mut Vec<u8>) {
         match &mut self.stage {
             Stage::Header => {
-                if self.form == Form::File {
-                    put(out, &FILE_HEADER);
+                match self.form {
+                    Form::Packet => {}
+                    Form::File => put(out, &FILE_HEADER),
+                    Form::FinalFile => put(out, &FINAL_FILE_HEADER),
                 }
                 put(out, &(self.sessions.len() as i32));
                 self.stage = Stage::Sessions(std::mem::take(&mut self.sessions).into_iter());

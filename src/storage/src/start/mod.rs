@@ -140,6 +140,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
 /// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.
 fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     os::remove(&layout::interim_dir(&view.config))?;
+    // The stop mark must be durably gone before the first write, and from the log's directory first.
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
         DiskBudget::of_files(dir).free_space_for_start(0);

@@ -21,6 +21,7 @@ use proto::additions::identity::{EnsembleId, MemberRecord};
 use crate::disk::budget::DiskBudget;
 use crate::disk::layout::Layout;
 use crate::disk::mark::AckMark;
+use crate::disk::stop_mark::{LogEvidence, StopMark};
 use crate::disk::{budget, layout, mark};
 use crate::error::unless_damaged;
 use crate::files::load;
@@ -170,14 +171,17 @@ impl View {
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
         let would_start_empty =
             self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO;
-        // A restore leaves the ack mark, and a volume that is not mounted does not.
-        let is_unmounted = self.ends.is_empty()
-            && !snapshots.is_empty()
-            && acknowledged.is_none()
-            && self.config.data_dir != self.config.data_log_dir
-            && (layout.was_used() || !layout.log.files.is_dir());
-        if would_start_empty || is_unmounted {
-            let why = "its files are missing";
+        let evidence = snapshots.last().map(|(_, newest)| LogEvidence {
+            mark: StopMark::read(&layout, newest),
+            has_java_run: self.epochs.has_java_run(),
+            // A restore leaves the ack mark, and a volume that is not mounted does not.
+            is_log_gone: self.ends.is_empty()
+                && acknowledged.is_none()
+                && self.config.data_dir != self.config.data_log_dir
+                && (layout.was_used() || !layout.log.files.is_dir()),
+        });
+        let objection = evidence.and_then(LogEvidence::objection);
+        if let Some(why) = objection.or(would_start_empty.then_some("its files are missing")) {
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
         // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in

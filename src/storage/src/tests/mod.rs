@@ -16,6 +16,7 @@ mod salvage;
 mod state;
 #[cfg(target_arch = "x86_64")]
 mod steps;
+mod stop_mark;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -192,7 +192,10 @@ fn open_empty(config: &Config) -> Result<Storage> {
     };
     let found = match storage::open(&storage) {
         Ok((store, _)) if store.log.last_zxid() == Zxid::ZERO => return Ok(store),
-        Ok((store, _)) => format!("up to zxid {}", store.log.last_zxid()),
+        Ok((store, tree)) => {
+            install::renew_final_snapshot(config, &store, &tree)?;
+            format!("up to zxid {}", store.log.last_zxid())
+        }
         Err(error) => error.damage().ok_or(error)?,
     };
     bail!(
