@@ -9,18 +9,19 @@ pub(crate) mod loops;
 mod socket;
 pub(crate) mod transport;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use base::address_family::PreferredFamily;
+use base::java_text;
 use base::locks::Mutex;
 use config::Config;
 use net::FourLetterHandler;
 use net::listener::{self, BACKLOG, PerFamily};
 use pipeline::Pipeline;
-use proto::membership::{ListenAddress, ServerLine};
+use proto::membership::{HostText, ListenAddress, ServerLine, with_zone};
 use socket2::Socket;
 use telemetry::logging::RepeatFilter;
 use tokio::task::AbortHandle;
@@ -40,6 +41,8 @@ pub(crate) struct ClientPort {
     backlog: u32,
     keepalive: bool,
     family: PreferredFamily,
+    /// See [`Config::is_bare_client_port`].
+    is_bare: bool,
     security: Security,
     counts: Counts,
     loops: Arc<Loops>,
@@ -124,6 +127,7 @@ impl ClientPort {
             backlog: config.listen_backlog.unwrap_or(BACKLOG),
             keepalive: config.client_tcp_keepalive,
             family: config.preferred_family,
+            is_bare: config.is_bare_client_port(matches!(security, Security::Tls(_))),
             security,
             counts: Counts::default(),
             loops: loops.clone(),
@@ -140,7 +144,7 @@ impl ClientPort {
     ) -> io::Result<()> {
         let accept = self
             .clone()
-            .accept_on_all(resolved.bind(|at| self.bind(at))?);
+            .accept_on_all(resolved.bind(|at| self.bind(&address, at))?);
         let mut state = self.state.lock();
         state.address = Some(address);
         state.accepting = Some(self.loops.spawn(accept));
@@ -179,7 +183,7 @@ impl ClientPort {
     async fn accept_when_free(self: Arc<Self>, address: ListenAddress) {
         let mut trouble = RepeatFilter::default();
         loop {
-            match self.resolve_and_bind(address.clone()).await {
+            match self.resolve_and_bind(&address).await {
                 Ok(listeners) => return self.accept_on_all(listeners).await,
                 Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
                     tracing::error!("cannot listen for clients on {address}, retrying: {error}");
@@ -200,20 +204,34 @@ impl ClientPort {
         }
     }
 
-    async fn resolve_and_bind(&self, address: ListenAddress) -> io::Result<PerFamily<Bound>> {
+    async fn resolve_and_bind(&self, address: &ListenAddress) -> io::Result<PerFamily<Bound>> {
         let family = self.family;
-        let resolve = move || net::resolve::resolve(&address, family).map_err(io::Error::other);
+        let name = address.clone();
+        let resolve = move || net::resolve::resolve(&name, family).map_err(io::Error::other);
         let resolved = tokio::task::spawn_blocking(resolve).await??;
-        resolved.bind(|at| self.bind(at))
+        resolved.bind(|at| self.bind(address, at))
     }
 
-    fn bind(&self, address: SocketAddr) -> io::Result<Bound> {
+    fn bind(&self, name: &ListenAddress, address: SocketAddr) -> io::Result<Bound> {
         let listener = listener::bind(address, self.backlog, self.keepalive)?;
         let address = listener.local_addr()?.as_socket().unwrap_or(address);
-        match self.security {
-            Security::Tls(_) => tracing::info!("binding to port {address} (TLS)"),
-            _ => tracing::info!("binding to port {address}"),
-        }
+        // Testcontainers set-ups wait for exactly this line of Java's.
+        let host = self.java_host(name, address);
+        tracing::info!("binding to port {host}:{}", address.port());
         Ok((listener, address))
+    }
+
+    /// Formats a host like Java's `InetSocketAddress`: the name if there is one, a slash, and the IP address.
+    fn java_host(&self, name: &ListenAddress, bound: SocketAddr) -> String {
+        let is_literal = |host: &str| host.parse::<Ipv4Addr>().is_ok() || with_zone(host).is_some();
+        match name.host.as_deref() {
+            Some(host) if is_literal(host) => format!("/{}", HostText(host)),
+            Some(host) => format!("{host}/{}", HostText(&java_text::ip(bound.ip()))),
+            None if !self.is_bare => "/0.0.0.0".to_owned(),
+            None if self.family == PreferredFamily::Ipv6 && bound.is_ipv6() => {
+                "::/[0:0:0:0:0:0:0:0]".to_owned()
+            }
+            None => "0.0.0.0/0.0.0.0".to_owned(),
+        }
     }
 }
