@@ -24,6 +24,7 @@ mod listings;
 pub mod lock;
 mod memory_monitor;
 mod metrics_port;
+mod other_members;
 mod pools;
 pub mod query;
 pub mod report;

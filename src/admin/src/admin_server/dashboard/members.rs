@@ -1,5 +1,4 @@
-//! Polls the state of each ensemble member. Ferrokeeper members are queried on the election port, which every member
-//! has. Java members are queried with `srvr` on the client port.
+//! Polls the state of each ensemble member for the dashboard.
 //!
 //! Only members are polled, only while the dashboard is open, and at most once every few seconds. An unresponsive
 //! member delays the page only briefly.
@@ -12,28 +11,20 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use base::time::WallTime;
-use proto::four_letter::Command;
 use proto::membership::HostText;
 use quorum::{MemberView, QuorumPeer};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::ensemble::is_loopback;
 use crate::ensemble::survey::{Member, NoReport, Survey};
+use crate::other_members::{QueryMethod, ask};
 use crate::report::{Mode, Report, Role, ServerState};
 use crate::self_check::PAUSE_FOR_MEMBERS;
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
-const WORD_LIMIT: Duration = Duration::from_millis(500);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-const RESPONSE_BYTES_MAX: u64 = 4096;
-/// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
-const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 /// After a longer pause between polls, a member that is down again may have been up in between.
 const CONTINUITY: Duration = Duration::from_secs(120);
 
@@ -54,15 +45,6 @@ impl PolledMember {
             _ => self.report.mode_name(),
         }
     }
-}
-
-/// How a member was queried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum QueryMethod {
-    ElectionPort,
-    Srvr,
-    /// The member is connected, but has given no usable response since this time.
-    Neither(Instant),
 }
 
 #[derive(Clone, Debug)]
@@ -222,51 +204,6 @@ fn absent_for<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Op
     testimonies.min().map(|(_, age)| age)
 }
 
-async fn ask(
-    own: &Arc<QuorumPeer>,
-    view: &MemberView,
-    before: Option<QueryMethod>,
-) -> io::Result<(QueryMethod, Report)> {
-    if before != Some(QueryMethod::ElectionPort) {
-        let word = match &view.client {
-            Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
-            None => None,
-        };
-        if let Some(report) = word
-            && (before.is_some() || report.is_java)
-        {
-            return Ok((QueryMethod::Srvr, report));
-        }
-        if let Some(QueryMethod::Neither(since)) = before
-            && since.elapsed() < QUESTION_AGAIN
-            && own.election_net().is_connected(view.id)
-        {
-            return Ok((QueryMethod::Neither(since), Report::default()));
-        }
-    }
-    let answer = timeout(RESPONSE_TIMEOUT, own.election_net().ask(view.id)).await??;
-    Ok(match parse(&answer) {
-        Some(report) => (QueryMethod::ElectionPort, report),
-        None => (QueryMethod::Neither(Instant::now()), Report::default()),
-    })
-}
-
-async fn word(host: &str, port: u16) -> Option<Report> {
-    let mut stream = TcpStream::connect((host, port)).await.ok()?;
-    stream.write_all(Command::Srvr.encode()).await.ok()?;
-    let mut text = Vec::new();
-    let mut stream = stream.take(RESPONSE_BYTES_MAX);
-    stream.read_to_end(&mut text).await.ok()?;
-    parse(&String::from_utf8_lossy(&text))
-}
-
-/// Parses the response to a status query or to `srvr`. The peer may only pretend to be a member.
-fn parse(text: &str) -> Option<Report> {
-    let mut report = Report::from_json(text).or_else(|| Report::from_srvr(text))?;
-    report.received_at = Some(Instant::now());
-    (report.role != Some(Role::Standalone)).then_some(report)
-}
-
 /// Adds the disk space and the ensemble's status to the overview. `report` is this server's.
 pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value) {
     show_disk_space(&report, out);
@@ -359,6 +296,7 @@ fn link(host: &str, url: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::other_members::parse;
 
     #[test]
     fn parses_status_reports_and_rejects_garbage() {
