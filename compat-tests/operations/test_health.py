@@ -7,7 +7,9 @@ import pytest
 
 from harness.ensemble import Ensemble, Member
 from harness.ports import free_port
+from harness.preload import preload_library
 from harness.project import FERROKEEPER, ROOT
+from harness.relay import Relay
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from operations.admin.helpers import HOUR_MS, under_load
@@ -57,12 +59,12 @@ def run(sandbox, *arguments, **options):
     return sandbox.run([FERROKEEPER, "ensemble", *arguments], check=False, **options)
 
 
-def shown(sandbox, server, health, states, *arguments):
+def shown(sandbox, server, health, states, *arguments, **options):
     """Repeats the command until it shows this verdict and these states, and returns the JSON."""
     results = []
 
     def matches():
-        done = run(sandbox, "--server", server, "--output", "json", *arguments)
+        done = run(sandbox, "--server", server, "--output", "json", *arguments, **options)
         results.append(result := json.loads(done.stdout))
         assert done.returncode == EXIT_CODES[result["health"]]
         return result["health"] == health and [member["state"] for member in result["members"]] == states
@@ -75,6 +77,13 @@ def wait(sandbox, member):
     done = run(sandbox, "--server", member.connect_string, "--wait", f"{PATIENCE}s")
     assert done.returncode == 0 and done.stdout.startswith("HEALTHY"), done
     return done.stdout
+
+
+def out_of_reach(members):
+    """The environment of a command whose connections to these members' client ports are refused."""
+    closed = free_port()
+    redirects = "".join(f" {member.port}:{closed}" for member in members)
+    return {"LD_PRELOAD": preload_library("redirect"), "REDIRECTS": redirects}
 
 
 def test_any_member_or_its_file_leads_to_all_members(sandbox):
@@ -124,6 +133,36 @@ def test_exit_code_follows_the_quorum(sandbox):
     assert done.returncode == 3 and done.stdout.startswith("UNAVAILABLE  No server responds.\n")
     assert "add their addresses to --server" in done.stdout
     assert "gave up after 1s" in done.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("leader", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_member_behind_a_forwarded_port_asks_the_others(sandbox, leader):
+    ensemble = sandbox.ensemble([leader, *OURS[1:]], settings={"4lw.commands.whitelist": None})
+    given = f"127.0.0.1:{Relay(sandbox, ensemble[1].port).port}"
+    outside = out_of_reach(ensemble)
+    result = shown(sandbox, given, "healthy", ["serving"] * 3, env=outside)
+    assert [member["relayed_by"] for member in result["members"]] == [None, 1, 1]
+    assert result["members"][2]["version"].startswith("Java") == (leader == "java")
+    done = run(sandbox, "--server", given, "--wait", f"{PATIENCE}s", "--may-stop", 2, env=outside)
+    assert done.returncode == 0 and "asked through server 1. The client port is unchecked" in done.stdout
+
+    ensemble[2].kill()
+    done = run(sandbox, "--server", given, env=outside)
+    assert done.returncode != 0 and "server 2: server 1 gets no report from it either" in done.stdout
+
+
+def test_one_closed_client_port_is_a_fault(sandbox):
+    ensemble = sandbox.ensemble(OURS)
+    states = ["serving", "unreachable", "serving"]
+    shown(sandbox, ensemble[1].connect_string, "degraded", states, env=out_of_reach([ensemble[2]]))
+
+
+def test_relayed_reports_show_a_stranger_nothing_of_the_status_query(sandbox):
+    ensemble = sandbox.ensemble(OURS, admin=True)
+    for relayed in eventually("reports", lambda: json.loads(ensemble[1].four_letter("mbrs") or "[]")):
+        assert relayed["report"]["id"] == relayed["id"] != 1
+        assert not relayed["report"].keys() & {"history", "dashboard"}
 
 
 def test_leader_without_followers_does_not_vouch_for_a_quorum(sandbox):

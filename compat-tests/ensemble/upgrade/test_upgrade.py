@@ -14,6 +14,7 @@ from ensemble.upgrade.rollout import Fallback, Rollout
 from ensemble.upgrade.tls_rollout import TlsRollout
 from harness.project import FERROKEEPER
 from operations.one_volume import assert_only_its_log_serves, stopped_server
+from operations.test_health import out_of_reach, shown
 
 # The timeout includes the build of the previous release, beside other tests.
 pytestmark = [
@@ -63,6 +64,15 @@ def test_write_by_the_previous_release_after_a_final_snapshot_needs_its_log(sand
     server.kill()
     server.binary = FERROKEEPER
     assert_only_its_log_serves(sandbox, server, "/second")
+
+
+def test_reports_of_the_previous_release_are_relayed(sandbox, previous):
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, start=False)
+    new, *old = ensemble
+    for member in old:
+        member.binary = previous.binary
+    ensemble.start()
+    shown(sandbox, new.connect_string, "healthy", ["serving"] * 3, env=out_of_reach(old))
 
 
 def invert_lease_flag(packet):

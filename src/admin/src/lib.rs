@@ -44,11 +44,15 @@ pub use admin_server::AdminServer;
 pub use backup::Backup;
 pub use error::OpenError;
 pub use metrics_port::open as open_metrics_port;
+use other_members::ReportRelay;
 pub use status::Status;
 
 /// Responds, on the current runtime, to administrative requests and to other members' queries and relayed requests.
 pub fn serve(status: &Arc<Status>) {
     if let Some(member) = &status.member {
+        status
+            .report_relay
+            .get_or_init(|| ReportRelay::start(member));
         let status = Arc::downgrade(status);
         let response = move || {
             let status = status.upgrade()?;

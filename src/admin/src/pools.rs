@@ -21,7 +21,7 @@ use net::http::{Response, StatusCode};
 /// Few threads, because the allocator retains megabytes for each thread that has built a response.
 const CHEAP_THREADS: usize = 2;
 const EXPENSIVE_THREADS: usize = 1;
-const ENSEMBLE_THREADS: usize = 2;
+pub(crate) const ENSEMBLE_THREADS: usize = 2;
 /// Smaller listings are never refused, so that operators can inspect a server that is short of memory.
 const LARGE_BYTES_MIN: usize = 1 << 20;
 /// Limit on the paths in one listing of watches or ephemerals, however much memory there is.

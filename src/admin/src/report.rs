@@ -3,6 +3,7 @@
 //! | Question | Encoding | Who responds |
 //! |---|---|---|
 //! | `rprt` | one line of JSON | Ferrokeeper |
+//! | `mbrs` | a JSON list with a [`RelayedReport`] of each other member that responds | Ferrokeeper members after 0.2.0 |
 //! | `srvr` | `Name: value` lines, with only the [`Summary`] | also Java |
 //! | a status query on the election port | the same JSON, with the history and the dashboard's URL | Ferrokeeper members |
 //!
@@ -50,6 +51,7 @@ pub struct Report {
     /// The epoch in which the member serves.
     pub epoch: Option<Epoch>,
     #[serde(serialize_with = "text", deserialize_with = "zxid")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub zxid: Option<Zxid>,
     pub nodes: Option<u64>,
     pub clients: Option<u64>,
@@ -63,6 +65,37 @@ pub struct Report {
     pub summary: Option<Summary>,
     #[serde(skip)]
     pub received_at: Option<Instant>,
+}
+
+/// The report of a member, as another member passes it on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RelayedReport {
+    /// The member that was asked.
+    pub id: ServerId,
+    is_java: bool,
+    report: Report,
+}
+
+impl RelayedReport {
+    /// Leaves out what only a status query gets.
+    pub(crate) fn new(id: ServerId, mut report: Report) -> RelayedReport {
+        report.member.history = None;
+        report.process.dashboard = None;
+        RelayedReport {
+            id,
+            is_java: report.is_java,
+            report,
+        }
+    }
+
+    /// Dates the report by the request, so that it never passes for newer than it is.
+    pub(crate) fn to_report(&self, asked_at: Instant) -> Report {
+        Report {
+            is_java: self.is_java,
+            received_at: Some(asked_at),
+            ..self.report.clone()
+        }
+    }
 }
 
 /// The condition of the process and its resources. Java does not report these.

@@ -23,6 +23,7 @@ use crate::backup::Backup;
 use crate::clients::RecentRequests;
 use crate::large_nodes::LargeNodeScan;
 use crate::memory_monitor::MemoryMonitor;
+use crate::other_members::ReportRelay;
 use crate::pools::Pools;
 use crate::report::{
     Alarm, Announced, MemberReport, PendingSettings, ProcessReport, Report, Role, ServerState,
@@ -58,6 +59,7 @@ pub struct Status {
     /// The dashboard's URL, if enabled.
     pub dashboard: OnceLock<String>,
     pub(crate) self_check: OnceLock<Arc<SelfCheck>>,
+    pub(crate) report_relay: OnceLock<ReportRelay>,
     /// Tells this process from another with the same server id.
     pub(crate) instance: u64,
     /// Set once the server has been told to stop.
@@ -91,6 +93,7 @@ impl Status {
             mismatches: AtomicU64::new(0),
             dashboard: OnceLock::new(),
             self_check: OnceLock::new(),
+            report_relay: OnceLock::new(),
             instance: UNIX_EPOCH.elapsed().map_or(0, |t| t.subsec_nanos().into()),
             is_stopping: AtomicBool::new(false),
         }

@@ -36,6 +36,8 @@ base::named_enum! {
         Alrm = "alrm",
         /// Ferrokeeper's: the report.
         Rprt = "rprt",
+        /// Ferrokeeper's: the reports of the other members.
+        Mbrs = "mbrs",
     }
 }
 
@@ -58,6 +60,7 @@ impl Command {
             Command::TelnetClose => b"\xff\xf4\xff\xfd",
             Command::Alrm => b"srvralrm",
             Command::Rprt => b"srvrrprt",
+            Command::Mbrs => b"srvrmbrs",
             _ => self.name().as_bytes(),
         }
     }

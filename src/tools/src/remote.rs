@@ -217,6 +217,8 @@ pub(crate) struct Remote {
     pub membership: Option<Membership>,
     /// The servers that have just let a whole timeout pass. A four-letter command gives them only a short second chance.
     pub silent: Vec<Address>,
+    /// Whether a survey may ask one member about the others. Not for commands that go on to open sessions there.
+    pub accepts_relayed_reports: bool,
     /// For `servers`.
     pub given_tls: Option<Arc<ClientTls>>,
     /// For all other addresses.

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use base::ids::{ServerId, Zxid};
 use proto::additions::admin::AdminError;
+use proto::additions::identity::EnsembleId;
 use proto::membership::Membership;
 
 use super::directory::Directory;
 use super::{Address, in_parallel};
-use crate::report::{Report, Role, ServerState};
+use crate::report::{RelayedReport, Report, Role, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +46,8 @@ pub enum NoReport {
     OtherServer(ServerId),
     #[error("a member of another ensemble responds")]
     OtherEnsemble,
+    #[error("server {0} gets no report from it either. From here: {1}")]
+    NotRelayed(ServerId, Box<NoReport>),
 }
 
 /// Why one member has not executed an administrative request.
@@ -71,6 +74,9 @@ pub trait Probe: Sync {
     fn given(&self) -> Given;
 
     fn report(&self, address: &Address) -> Result<Report, NoReport>;
+
+    /// Has a member ask the others. `None` if that member cannot, or if the caller must reach each member itself.
+    fn relayed_reports(&self, address: &Address) -> Option<Vec<RelayedReport>>;
 
     /// The id and the membership of a serving Java member.
     fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)>;
@@ -104,6 +110,8 @@ pub struct Member {
     pub is_guessed: bool,
     pub is_voter: bool,
     pub report: Result<Report, NoReport>,
+    /// The member that has passed the report on, because `address` is out of reach from here.
+    pub relayed_by: Option<ServerId>,
     /// The member leads or follows in another epoch than the latest leader, and has not noticed yet.
     pub is_stale: bool,
     /// How many transactions the member is behind the leader.
@@ -121,6 +129,7 @@ impl Member {
             is_guessed: false,
             is_voter: true,
             report,
+            relayed_by: None,
             is_stale: false,
             lag: None,
             is_lagging: false,
@@ -268,13 +277,20 @@ impl Survey {
             let report = |address| responses.get(address)?.as_ref().ok();
             directory.learn(&Vec::from_iter(others.chain(&given).filter_map(report)));
         }
-        Survey::assemble(directory, &responses, &given)
+        Survey::assemble(directory, &responses, &given, |at| {
+            probe.relayed_reports(at)
+        })
     }
 
-    fn assemble(directory: Directory, responses: &Responses, given: &[Address]) -> Survey {
+    fn assemble(
+        directory: Directory,
+        responses: &Responses,
+        given_addresses: &[Address],
+        relay: impl Fn(&Address) -> Option<Vec<RelayedReport>>,
+    ) -> Survey {
         let given = responses
             .iter()
-            .filter(|(address, _)| given.contains(address));
+            .filter(|(address, _)| given_addresses.contains(address));
         let Some(membership) = directory.membership.clone() else {
             let row = |(address, report): (&Address, &Result<Report, NoReport>)| Member {
                 address: Some(address.clone()),
@@ -290,7 +306,8 @@ impl Survey {
             is_voter: membership.is_voter(id),
             ..find_member(id, &directory, responses)
         };
-        let members: Vec<Member> = directory.ids().map(member).collect();
+        let mut members: Vec<Member> = directory.ids().map(member).collect();
+        add_relayed_reports(&mut members, responses, given_addresses, relay);
         let strays = given.filter_map(|(address, report)| {
             let mut addresses = members.iter().flat_map(|member| &member.address);
             let why = match report {
@@ -341,6 +358,7 @@ impl Survey {
 
     pub fn compare_with(&mut self, earlier: &Survey) {
         let earlier_zxid = earlier.leader().and_then(|leader| leader.reported()?.zxid);
+        let relay = self.members.iter().find_map(|member| member.relayed_by);
         for member in &mut self.members {
             let Ok(now) = &member.report else { continue };
             let behind = earlier_zxid
@@ -351,7 +369,15 @@ impl Survey {
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
-            member.requests_per_s = before.and_then(|before| rate(before.reported()?, now));
+            // Servers count the probe's own commands too: `srvr`, `rprt` and `mbrs`.
+            let own_requests = match relay {
+                _ if now.is_java => 1,
+                Some(_) if member.relayed_by.is_some() => 0,
+                Some(id) if member.id == Some(id) => 3,
+                _ => 2,
+            };
+            member.requests_per_s =
+                before.and_then(|before| rate(before.reported()?, now, own_requests));
         }
     }
 }
@@ -407,6 +433,66 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
     }
 }
 
+/// Asks a given member for the reports of the others, if none of those is in reach, as through a forwarded port.
+///
+/// If another member responds, the members' addresses work from here, and so a silent client port is a fault. The same holds
+/// for an address that the operator gave.
+fn add_relayed_reports(
+    members: &mut [Member],
+    responses: &Responses,
+    given: &[Address],
+    relay: impl Fn(&Address) -> Option<Vec<RelayedReport>>,
+) {
+    let reached = Vec::from_iter(given.iter().filter_map(|address| {
+        let own = &responses.get(address)?.as_ref().ok()?.member;
+        let id = own
+            .id
+            .filter(|_| members.iter().any(|member| member.id == own.id))?;
+        Some((id, own.ensemble, address))
+    }));
+    let is_given = |member: &Member| {
+        reached.iter().any(|(id, ..)| member.id == Some(*id))
+            || member.address.as_ref().is_some_and(|at| given.contains(at))
+    };
+    let others = Vec::from_iter(members.iter_mut().filter(|member| !is_given(member)));
+    if others.is_empty() || others.iter().any(|member| member.report.is_ok()) {
+        return;
+    }
+    let asked_at = Instant::now();
+    let response = reached
+        .iter()
+        .find_map(|(id, ensemble, address)| Some((*id, *ensemble, relay(address)?)));
+    let Some((via, ensemble, reports)) = response else {
+        return;
+    };
+    for member in others {
+        let Err(why @ (NoReport::Unreachable(_) | NoReport::UnknownAddress)) = &member.report
+        else {
+            continue;
+        };
+        member.report = match reports.iter().find(|it| member.id == Some(it.id)) {
+            Some(relayed) => check_sender(relayed.to_report(asked_at), relayed.id, ensemble),
+            None => Err(NoReport::NotRelayed(via, why.clone().into())),
+        };
+        member.relayed_by = member.report.is_ok().then_some(via);
+    }
+}
+
+/// Rejects a relayed report that has come from another server, as at a reused address.
+fn check_sender(
+    report: Report,
+    id: ServerId,
+    ensemble: Option<EnsembleId>,
+) -> Result<Report, NoReport> {
+    match (report.member.id, report.member.ensemble.zip(ensemble)) {
+        (Some(other), _) if other != id => Err(NoReport::OtherServer(other)),
+        (_, Some((theirs, ours))) if theirs != ours && report.is_in_quorum() => {
+            Err(NoReport::OtherEnsemble)
+        }
+        _ => Ok(report),
+    }
+}
+
 /// A member that serves has all transactions of earlier epochs, whatever zxid it shows.
 fn lag(leader: Zxid, own: Zxid) -> u64 {
     if own >= leader {
@@ -418,11 +504,9 @@ fn lag(leader: Zxid, own: Zxid) -> u64 {
     }
 }
 
-fn rate(before: &Report, now: &Report) -> Option<f64> {
-    // Servers count the probe's own commands too.
-    let own = if now.is_java { 1 } else { 2 };
+fn rate(before: &Report, now: &Report, own_requests: u64) -> Option<f64> {
     let requests = now.requests?.checked_sub(before.requests?)?;
-    let requests = requests.saturating_sub(own);
+    let requests = requests.saturating_sub(own_requests);
     let seconds = now
         .received_at?
         .duration_since(before.received_at?)
@@ -434,8 +518,6 @@ fn rate(before: &Report, now: &Report) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use proto::additions::identity::EnsembleId;
-
     use super::*;
     use crate::report::MemberReport;
 
@@ -481,7 +563,7 @@ mod tests {
             (at("c"), serving(3, THEIRS)),
         ]);
         reject_other_ensembles(&mut responses, &given);
-        let survey = Survey::assemble(directory, &responses, &given);
+        let survey = Survey::assemble(directory, &responses, &given, |_| None);
         let errors = survey
             .members
             .iter()
@@ -497,6 +579,53 @@ mod tests {
             survey.strays,
             [(at("joining"), "server 4 is not a member".to_owned())]
         );
+    }
+
+    #[test]
+    fn relayed_reports_count_only_if_no_other_member_is_in_reach() {
+        let down = || Err(NoReport::Unreachable("down".to_owned()));
+        // Server 1 is behind a forwarded port, and server 3 is out of reach.
+        let third = |given: &[Address], second, relayed: Result<Report, NoReport>| {
+            let mut directory = Directory::default();
+            let lines = "server.1=a:1:2;5\nserver.2=b:1:2;5\nserver.3=c:1:2;5";
+            directory.set_membership(&lines.parse().unwrap());
+            let responses = Responses::from([
+                (at("forwarded"), serving(1, OURS)),
+                (at("a"), down()),
+                (at("b"), second),
+                (at("c"), down()),
+            ]);
+            let reports = Vec::from_iter(relayed.map(|it| RelayedReport::new(ServerId(3), it)));
+            let relay = |address: &Address| (*address == at("forwarded")).then(|| reports.clone());
+            let survey = Survey::assemble(directory, &responses, given, relay);
+            let member = &survey.members[2];
+            match &member.report {
+                Ok(_) => format!("relayed by {}", member.relayed_by.unwrap()),
+                Err(why) => why.to_string(),
+            }
+        };
+        let one = &[at("forwarded")][..];
+        let with_third = &[at("forwarded"), at("c")][..];
+        for (given, second, relayed, expected) in [
+            (one, down(), serving(3, OURS), "relayed by 1"),
+            (one, serving(2, OURS), serving(3, OURS), "down"),
+            (with_third, down(), serving(3, OURS), "down"),
+            (one, down(), serving(2, OURS), "server 2 responds"),
+            (
+                one,
+                down(),
+                serving(3, THEIRS),
+                "a member of another ensemble responds",
+            ),
+            (
+                one,
+                down(),
+                down(),
+                "server 1 gets no report from it either. From here: down",
+            ),
+        ] {
+            assert_eq!(third(given, second, relayed), expected);
+        }
     }
 
     #[test]

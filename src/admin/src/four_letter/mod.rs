@@ -44,6 +44,7 @@ impl FourLetterHandler for Status {
             }
             // `mntr` counts the connections' file descriptors.
             Alrm | Cons | Crst | Mntr | Rprt | Stat => &self.pools.cheap,
+            Mbrs => &self.pools.ensemble,
             Conf | Dirs | Dump | Wchc | Wchp | Wchs => &self.pools.expensive,
         };
         self.allows(command).then(|| pool.clone())

@@ -16,6 +16,7 @@ use telemetry::process;
 
 use crate::gauges;
 use crate::listings::{self, Buckets};
+use crate::other_members::ReportRelay;
 use crate::report::{LONG_NODES, Role};
 use crate::self_check::PAUSE_FOR_COMMANDS;
 use crate::status::Status;
@@ -43,6 +44,10 @@ pub(super) fn reply(
         Rprt => {
             status.refresh_self_check(PAUSE_FOR_COMMANDS);
             writeln!(out, "{}", json!(status.report()))
+        }
+        Mbrs => {
+            let reports = status.report_relay.get().and_then(ReportRelay::reports);
+            writeln!(out, "{}", json!(reports))
         }
         Envi => environment(out),
         Gtmk => write!(out, "{}", status.trace_mask.load(Relaxed)),

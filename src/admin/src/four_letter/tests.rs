@@ -94,7 +94,7 @@ fn whitelists() {
         for word in words() {
             assert_eq!(
                 server.status.allows(Command::parse(word).unwrap()),
-                allowed.contains(&word) || matches!(word, "srvr" | "alrm" | "rprt"),
+                allowed.contains(&word) || matches!(word, "srvr" | "alrm" | "rprt" | "mbrs"),
                 "{setting:?} {word}"
             );
         }
@@ -126,7 +126,7 @@ fn responses_while_not_serving() {
             "isro" => "null",
             "gtmk" => "306",
             "hash" => "This ZooKeeper instance is not currently serving requests",
-            "stmk" | "envi" | "rprt" | "rqld" | "ydld" => continue,
+            "stmk" | "envi" | "rprt" | "mbrs" | "rqld" | "ydld" => continue,
             _ => "This ZooKeeper instance is not currently serving requests\n",
         };
         // A leader may leave clients to the other members.

@@ -17,7 +17,7 @@ pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) ->
     use Command::*;
     const KEY: &str = "4lw.commands.whitelist";
     // The tools need these.
-    let mut whitelist = BTreeSet::from([Srvr, Alrm, Rprt]);
+    let mut whitelist = BTreeSet::from([Srvr, Alrm, Rprt, Mbrs]);
     if read_only_mode {
         whitelist.insert(Isro);
     }
@@ -31,7 +31,7 @@ pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) ->
                         .filter(|one| !matches!(one, Rqld | Ydld)),
                 );
             }
-            None | Some(Alrm | Rprt | TelnetClose) => {
+            None | Some(Alrm | Rprt | Mbrs | TelnetClose) => {
                 r.warn(KEY, format!("{KEY}: there is no command {word}"))
             }
             Some(command) => {

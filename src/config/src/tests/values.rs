@@ -1,6 +1,6 @@
 //! Values of single settings.
 
-use proto::four_letter::Command::{Alrm, Isro, Mntr, Rprt, Ruok, Srvr, Stat, Wchp};
+use proto::four_letter::Command::{Alrm, Isro, Mbrs, Mntr, Rprt, Ruok, Srvr, Stat, Wchp};
 
 use super::*;
 
@@ -82,7 +82,7 @@ fn defaults() {
     assert_eq!(config.fsync_warning_threshold, millis(1000));
     assert_eq!(
         config.reloadable.four_letter_whitelist,
-        [Srvr, Alrm, Rprt].into()
+        [Srvr, Alrm, Rprt, Mbrs].into()
     );
     assert!(!config.skip_acl && !config.reloadable.enforce_quota && !config.extended_types_enabled);
     assert_eq!(config.auth.digest_algorithm, "SHA1");
@@ -155,7 +155,7 @@ fn values_reach_their_fields() {
     assert!(!c.tree_digest_enabled && !c.close_session_txn_enabled && !c.data_dir_autocreate);
     assert_eq!(
         c.reloadable.four_letter_whitelist,
-        [Srvr, Alrm, Rprt, Isro, Ruok, Stat, Mntr].into()
+        [Srvr, Alrm, Rprt, Mbrs, Isro, Ruok, Stat, Mntr].into()
     );
     assert_eq!(
         c.reloadable.super_digest.as_ref().map(Secret::reveal),

@@ -34,12 +34,13 @@ pub(super) fn run(
 ) -> Result<()> {
     let began = Instant::now();
     let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
+    remote.accepts_relayed_reports = true;
     let mut earlier = Survey::take(remote);
     if wait.is_none() && began.elapsed() >= super::report::TIMEOUT {
         let silent = earlier
             .members
             .iter()
-            .filter(|member| member.report.is_err());
+            .filter(|member| member.report.is_err() || member.relayed_by.is_some());
         remote.silent = silent.filter_map(|member| member.address.clone()).collect();
     }
     // A restart follows a gate, and a file may have been changed just before.
@@ -207,6 +208,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
             "id": member.id,
             "address": member.address.as_ref().map(Address::to_string),
             "address_guessed": member.is_guessed,
+            "relayed_by": member.relayed_by,
             "voter": member.is_voter,
             "role": role(member, report),
             "state": state(member),
@@ -319,7 +321,13 @@ fn notes(survey: &Survey) -> Vec<Note> {
             Err(why) => add("warning", member.name(), why.to_string()),
             Ok(Report { process, .. }) => {
                 for alarm in &process.alarms {
-                    let text = format!("{} (`ferrokeeper help alarms {}`)", alarm.text, alarm.name);
+                    // A relayed alarm has no text.
+                    let what = if alarm.text.is_empty() {
+                        &alarm.name
+                    } else {
+                        &alarm.text
+                    };
+                    let text = format!("{what} (`ferrokeeper help alarms {}`)", alarm.name);
                     add(&alarm.severity, member.name(), text);
                 }
                 // An outage becomes an alarm only after some seconds.
@@ -364,6 +372,12 @@ fn notes(survey: &Survey) -> Vec<Note> {
                     add("warning", member.name(), text);
                 }
             }
+        }
+        if let Some(via) = member.relayed_by {
+            let text = format!(
+                "out of reach from here, and asked through server {via}. The client port is unchecked"
+            );
+            add("note", member.name(), text);
         }
         if member.is_guessed {
             let text = "the client port is a guess, because the server.N line has none and the member has not told";

@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use admin::ensemble::survey::{Given, NoReport, Probe};
+use admin::report::RelayedReport;
 pub(crate) use admin::report::{Report, Role, ServerState};
 use base::ids::ServerId;
 use proto::four_letter::Command;
@@ -43,6 +44,14 @@ impl Probe for Remote {
             received_at: Some(Instant::now()),
             ..report
         })
+    }
+
+    /// Version 0.2.0 takes the command for `srvr`, whose response does not parse.
+    fn relayed_reports(&self, address: &Address) -> Option<Vec<RelayedReport>> {
+        if !self.accepts_relayed_reports {
+            return None;
+        }
+        serde_json::from_str(&self.ask(address, Command::Mbrs).ok()?).ok()
     }
 
     /// From `conf` if that is allowed, and otherwise in a session.
