@@ -11,7 +11,7 @@ import pytest
 
 from harness import jaas, wire
 from harness.ports import free_port
-from harness.project import ROOT
+from harness.project import FERROKEEPER, ROOT
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.waiting import PATIENCE, eventually
 from operations.members.tool import RECONFIG, Tool
@@ -247,11 +247,11 @@ def test_system_properties_stay_and_do_not_replace_a_line(start):
 
 def test_variables_of_the_image_stay(sandbox, start):
     server = start(flags=[f"-Djava.security.auth.login.config={sandbox.path}/jaas.conf"], start=False)
-    variables = {"IMAGE": "bitnami", "ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "bob", "ZOO_SERVER_PASSWORDS": "b"}
+    variables = {"ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "bob", "ZOO_SERVER_PASSWORDS": "b"}
     variables |= {"ZOO_CONF_DIR": sandbox.path, "ZOO_DATA_DIR": server.data, "ZOO_DATA_LOG_DIR": server.data}
-    script = ["env", *(f"{name}={value}" for name, value in variables.items()), ROOT / "docker/bin/zoo-cfg.sh"]
+    generated = sandbox.run([FERROKEEPER, "image", "zoo-cfg"], env=variables).stdout
     server.configure()
-    server.config.write_text(sandbox.run(script).stdout + server.config.read_text())
+    server.config.write_text(generated + server.config.read_text())
     assert server.start().reload({"maxCnxns": 50}).endswith("1 changed")
     assert read(Caller(server.port)) == AUTH_REQUIRED
     assert read(sasl_login(server, "bob", "b")) == 0

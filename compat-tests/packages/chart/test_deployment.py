@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import re
+import shutil
 import threading
 
 import pytest
@@ -322,6 +323,42 @@ def test_starts_on_the_volumes_of_bitnamis_chart(sandbox, release):
     assert zk.get("/kept")[0] == b"value"
     zk.stop()
     release.uninstall()
+
+
+def test_pods_with_data_are_not_new(sandbox, release):
+    """Bitnami's chart has run our image, so the volumes have no `conf`. The first pod lacks an acknowledged write."""
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3)
+    session = ensemble.leader().session()
+    session.create("/earlier")
+    ensemble.wait_equal_zxid()
+    ensemble[1].kill()
+    session.create("/later")
+    ensemble.kill()
+    for member in ensemble:
+        shutil.copytree(member.data, release.kubelet.volumes / f"data-zk-{member.sid - 1}/data")
+    sandbox.run(["chown", "-R", "1001:1001", release.kubelet.volumes])
+
+    release.install(3)
+    for container in release.containers():
+        assert container.exec("zkCli.sh", "ls", "/").endswith("[earlier, later, zookeeper]")
+    release.uninstall()
+
+
+def test_volumes_serve_in_another_namespace(sandbox, cluster, docker, image, release):
+    release.install(3)
+    release.containers()[0].exec("zkCli.sh", "create", "/kept")
+    release.uninstall()
+
+    restored = Release(cluster, "restored", docker, image)
+    try:
+        sandbox.run(["cp", "--archive", *release.kubelet.volumes.glob("data-zk-*"), restored.kubelet.volumes])
+        restored.install(3)
+        restored.scale(4)
+        assert all(".restored.svc." in line for line in restored.voters())
+        assert restored.containers()[3].exec("zkCli.sh", "ls", "/").endswith("[kept, zookeeper]")
+        restored.uninstall()
+    finally:
+        restored.kubelet.stop()
 
 
 def test_sasl_and_tls(release):

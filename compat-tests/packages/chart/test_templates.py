@@ -120,13 +120,3 @@ def test_rendering_is_repeatable(sandbox, name):
 def test_new_configuration_restarts_the_pods(sandbox):
     first, second = (documents(render(sandbox, {"configuration": f"a={n}"}), "kind: StatefulSet") for n in (1, 2))
     assert first != second
-
-
-def test_configuration_cannot_move_the_data(sandbox):
-    """A pod that ignored the line would start without the log that is in that directory."""
-    (sandbox.path / "zoo.cfg").write_text("dataLogDir=/bitnami/zookeeper/data\n")
-    (sandbox.path / "more.cfg").write_text("dataLogDir=/elsewhere\n")
-    variables = {"ZOO_PORT_NUMBER": 2181, "ZOO_CONF_DIR": sandbox.path, "ENSEMBLE_SETTINGS": sandbox.path / "more.cfg"}
-    done = sandbox.run([CHART.parent / "bin/ensemble.sh", "settings"], env=variables, check=False)
-    assert done.returncode == 2
-    assert "dataLogDir=/elsewhere contradicts" in done.stderr

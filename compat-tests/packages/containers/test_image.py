@@ -35,7 +35,8 @@ def test_standalone_without_variables(docker, image):
     pid, user, program, *_ = container.exec("ps", "-o", "pid,user,args").splitlines()[1].split()
     assert (pid, user[:8], program) == ("1", "zookeepe", "/usr/bin/ferrokeeper")  # ps truncates the user's name.
     # Test tools wait for this line.
-    eventually("the port in the log", lambda: "binding to port" in container.log(), interval=POLL_INTERVAL)
+    line = "binding to port 0.0.0.0/0.0.0.0:2181\n"
+    eventually("the port in the log", lambda: line in container.log(), interval=POLL_INTERVAL)
     eventually("the health check", lambda: container.state()["Health"]["Status"] == "healthy", interval=POLL_INTERVAL)
 
     docker("stop", container)
@@ -78,6 +79,15 @@ def test_health_checks_of_confluent(sandbox, docker, image):
     assert container.exec("zookeeper-shell", "localhost:2181", "ls", "/").endswith("[zookeeper]")
     assert not container.succeeds("zookeeper-shell", "localhost:2181", "ls", "/missing")
     assert f"authProvider.1={provider}" in container.config()
+
+
+def test_mounted_health_check(sandbox, docker, image):
+    script = sandbox.path / "check"
+    script.write_text('#!/usr/bin/env bash\nnc localhost "$1" -z && echo srvr | nc -4 -w 60 localhost "$1"\n')
+    script.chmod(0o755)
+    container = docker.start(image, f"--volume={script}:/check:ro")
+    container.wait_probe("/check 2181 | grep standalone")
+    assert not container.succeeds("nc", "localhost", "2182", "-z")
 
 
 def test_gssapi_library_loads(docker, image):
@@ -313,9 +323,10 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
         ("/bitnami/zookeeper/data", None, {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOO_DATA_LOG_DIR": "/datalog"}),
         ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log", {"ZOO_DATA_LOG_DIR": "/datalog"}),
         ("/opt/zookeeper-3.4.13/data", None, {}),
+        ("/zookeeper/data", "/zookeeper/txns", {}),
         ("/own", None, {"ALLOW_ANONYMOUS_LOGIN": "yes", "ZOO_DATA_DIR": "/own"}),
     ],
-    ids=["stray-bitnami", "stray-confluent", "bitnami", "confluent", "wurstmeister", "explicit"],
+    ids=["stray-bitnami", "stray-confluent", "bitnami", "confluent", "wurstmeister", "debezium", "explicit"],
 )
 def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir, variables):
     data = sandbox.directory("data")
@@ -325,6 +336,52 @@ def test_data_decides_the_directories(sandbox, docker, image, data_dir, log_dir,
         (data / "version-2/snapshot.0").unlink()  # That release writes no snapshot at its first start.
     mounts = {f"--volume={data}:{data_dir}", f"--volume={logs}:{log_dir or data_dir}"}
     assert_continues_from_java(docker, docker.start(image, *mounts, env=variables), stat)
+
+
+def write_and_remove(container, path, ending="stop"):
+    """Creates a znode, and removes the container with its anonymous volumes. Returns the znodes that it found."""
+    container.wait_probe("zkServer.sh status")
+    found = set(container.exec("ferrokeeper", "ls", "/").split()) - {"zookeeper"}
+    container.exec("ferrokeeper", "create", path)
+    container.docker(ending, container)
+    container.remove()
+    return found
+
+
+@pytest.mark.extended
+@pytest.mark.root
+@pytest.mark.parametrize("variable", ["ZOOKEEPER_CLIENT_PORT=2181", "ALLOW_ANONYMOUS_LOGIN=yes"])
+def test_variable_of_another_image_does_not_bypass_the_volumes(sandbox, docker, image, variable):
+    options = [f"--env={variable}", *(f"--volume={sandbox.directory(name)}:/{name}" for name in ("data", "datalog"))]
+    first = docker.start(image, *options)
+    first.wait_serving()
+    assert "dataDir is /data, because you have mounted a volume there" in first.log()
+    assert "warning: you have mounted" not in first.log()
+    write_and_remove(first, "/first", "kill")
+    assert write_and_remove(docker.start(image, *options), "/second") == {"first"}
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    "data_dir, variable",
+    [
+        pytest.param("/data", "ZOO_MY_ID=1", id="official", marks=pytest.mark.extended),
+        pytest.param("/var/lib/zookeeper/data", "ZOOKEEPER_CLIENT_PORT=2181", id="confluent"),
+    ],
+)
+def test_only_the_data_volume(sandbox, docker, image, data_dir, variable):
+    options = [f"--env={variable}", f"--volume={sandbox.directory('data')}:{data_dir}"]
+    first = docker.start(image, *options)
+    first.wait_serving()
+    assert "but none for the transaction log" in first.log()
+    write_and_remove(first, "/first")
+    assert write_and_remove(docker.start(image, *options), "/second", "kill") == {"first"}
+
+    refusing = docker.start(image, *options)
+    assert refusing.wait_exit() != 0
+    assert "ferrokeeper recover" in refusing.log()
+    docker("run", "--rm", *options, image, "ferrokeeper", "recover", "/conf/zoo.cfg", "--yes")
+    assert "first" in write_and_remove(docker.start(image, *options), "/third")
 
 
 def test_new_server_on_the_volume_of_3_4_leaves_its_data_to_java(sandbox, docker, image):

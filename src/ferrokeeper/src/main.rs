@@ -5,6 +5,7 @@ mod cli;
 mod help;
 mod java;
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -71,7 +72,12 @@ fn main() -> ExitCode {
     if java::is_called() {
         return java::main();
     }
-    execute().unwrap_or_else(print_stop)
+    let words = Vec::from_iter(std::env::args_os());
+    match &words[..] {
+        // Bypasses clap, so that neither the help nor the completions offer this, and a container's command stays as it is.
+        [_, command, script @ ..] if command == "image" => image::run(script),
+        _ => execute(words).unwrap_or_else(print_stop),
+    }
 }
 
 /// Templates often define a variable as empty, which clap would reject as a file name.
@@ -84,8 +90,8 @@ fn unset_empty_variables() {
     }
 }
 
-fn execute() -> Result<ExitCode, Stop> {
-    let (command, definitions) = cli::parse(std::env::args_os().collect())?;
+fn execute(words: Vec<OsString>) -> Result<ExitCode, Stop> {
+    let (command, definitions) = cli::parse(words)?;
     let properties = SystemProperties::new(variable, definitions.iter().map(String::as_str));
     Ok(match command {
         Command::Server { server } => {

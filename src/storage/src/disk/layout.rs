@@ -323,6 +323,31 @@ pub(crate) fn check(config: &StorageConfig) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// What Ferrokeeper or Java has left in a directory that may be a dataDir, a dataLogDir or both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    pub has_version_dir: bool,
+    /// The directory has served as dataDir: it has a snapshot, or the directory of the state.
+    pub has_tree: bool,
+    /// The directory has served as dataLogDir.
+    pub has_log: bool,
+}
+
+impl Contents {
+    /// A `version-2` that cannot be listed may hold anything, and never counts as empty.
+    pub fn of(dir: &Path) -> Contents {
+        let data = Directory::for_data(dir);
+        let has_version_dir = data.files.is_dir();
+        let has_any =
+            |files: Result<Vec<_>, _>| files.map_or(has_version_dir, |files| !files.is_empty());
+        Contents {
+            has_version_dir,
+            has_tree: data.own.exists() || has_any(java::all_snapshots(dir)),
+            has_log: Directory::for_logs(dir).own.exists() || has_any(java::logs(dir)),
+        }
+    }
+}
+
 /// Whether a snapshot, a log or a state exists.
 pub fn is_any_there(config: &StorageConfig) -> bool {
     let layout = Layout::of(config);

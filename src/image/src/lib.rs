@@ -1,0 +1,66 @@
+//! What the container image and the Helm chart do before the server starts. The scripts in `docker/bin` call
+//! `ferrokeeper image`, which is no interface of its own.
+//!
+//! Each command first looks (at variables, mounts, files and the other pods), then decides in a function without I/O,
+//! and then acts.
+//!
+//! | Question | Decides | Looks and acts |
+//! |---|---|---|
+//! | Which directories hold the data? | `directories` | `entry_point`, `volumes` |
+//! | Which zoo.cfg do the variables ask for? | `zoo_cfg`, `pod::settings` | `entry_point` |
+//! | Does this pod found, join or resume an ensemble, and who leaves? | `pod::members` | `pod` |
+//!
+//! Corresponds to the entry points of the official image, of Bitnami's and of Confluent's.
+
+mod directories;
+mod entry_point;
+mod mounts;
+mod pod;
+mod variables;
+mod volumes;
+mod zoo_cfg;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+#[cfg(test)]
+use rocksdb_unity as _;
+use variables::Variables;
+
+/// The server's exit code for an invalid configuration.
+const INVALID: u8 = 2;
+
+/// Runs a script: `words` are its name and its arguments. Most scripts end by executing another program.
+pub fn run(words: &[OsString]) -> ExitCode {
+    match dispatch(words) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            log(format!("{error:#}"));
+            ExitCode::from(INVALID)
+        }
+    }
+}
+
+fn dispatch(words: &[OsString]) -> Result<()> {
+    match words {
+        [script, command @ ..] if script == "entry-point" => {
+            entry_point::enter(Variables::with_files()?, command)
+        }
+        [script, file] if script == "check-volumes" => {
+            entry_point::check_volumes(&Variables::of_process(), file.as_ref())
+        }
+        [script] if script == "zoo-cfg" => entry_point::print_zoo_cfg(&Variables::with_files()?),
+        [script, words @ ..] if script == "ensemble" => pod::run(Variables::with_files()?, words),
+        _ => bail!(
+            "this command is for the scripts of the container image: see `ferrokeeper help containers`"
+        ),
+    }
+}
+
+/// Writes a line to the container's log, whatever the server's log level is.
+fn log(line: impl Display) {
+    let _ = writeln!(io::stderr(), "{line}");
+}

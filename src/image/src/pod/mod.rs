@@ -1,0 +1,294 @@
+//! `ensemble.sh`: runs and manages the members of the Helm chart, one in each pod.
+//!
+//! The first pod founds the ensemble. Every other pod first follows without a vote, and then runs `ensemble add` for
+//! itself, so the ensemble serves while it grows. The server keeps the membership on the volume, beside zoo.cfg.
+//!
+//! | Variable | Value |
+//! |---|---|
+//! | `POD_NAME` | `ENSEMBLE_NAME-0` for the first pod, and so on; not set in a job |
+//! | `ENSEMBLE_DOMAIN` | the DNS suffix of the pods' names |
+//! | `ENSEMBLE_PORTS` | each member's quorum and election ports, such as `2888:3888` |
+//! | `ENSEMBLE_FIRST_ID` | the first pod's server id |
+//! | `ENSEMBLE_SIZE` | a file with the number of pods |
+//! | `ENSEMBLE_PASSWORD` | the password of the user `super`, who changes the members |
+//! | `ENSEMBLE_SEED` | instead of the password: a secret to derive the password from |
+//! | `ENSEMBLE_SETTINGS` | a file with more lines for zoo.cfg, if any |
+
+mod certificates;
+mod discovery;
+mod members;
+mod settings;
+mod start;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use anyhow::{Context, Result, bail, ensure};
+use base::ids::ServerId;
+use certificates::PemSecret;
+use members::{Naming, Ordinal, Pod, PodState, Shrink};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use sha2::{Digest, Sha256};
+
+use crate::entry_point::{Container, execute, write};
+use crate::log;
+use crate::variables::Variables;
+
+const USAGE: &str = "usage:
+  ensemble.sh start           starts this pod's server
+  ensemble.sh shrink COUNT    removes all but the first COUNT members, before their pods are deleted
+  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, which the others then join
+  ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// The file that requests a recovery at the next start. It is not on the volume, so the request ends with the pod.
+const RECOVERY_REQUEST: &str = "/tmp/recover";
+
+pub(crate) fn run(variables: Variables, words: &[OsString]) -> Result<()> {
+    let chart = Chart::new(variables)?;
+    let texts = Vec::from_iter(words.iter().map(|word| word.to_str().unwrap_or_default()));
+    match texts[..] {
+        ["start"] => start::start(chart),
+        ["background"] => chart.join_and_renew(),
+        ["shrink", count] => chart.shrink(count.parse().context(USAGE)?),
+        ["recover"] => chart.request_recovery(confirm),
+        ["recover", "--yes"] => chart.request_recovery(|| Ok(())),
+        ["admin", ..] => execute(chart.tool()?.args(&words[1..])),
+        _ => bail!(USAGE),
+    }
+}
+
+/// A container of the chart: a member's, or a job's.
+struct Chart {
+    container: Container,
+    naming: Naming,
+    client_port: u16,
+}
+
+impl Chart {
+    fn new(variables: Variables) -> Result<Chart> {
+        Ok(Chart {
+            naming: Naming {
+                stateful_set: variables.parse("ENSEMBLE_NAME")?,
+                domain: variables.parse("ENSEMBLE_DOMAIN")?,
+                first_id: ServerId(variables.parse::<u32>("ENSEMBLE_FIRST_ID")?.into()),
+            },
+            client_port: variables.parse("ZOO_PORT_NUMBER")?,
+            container: Container::new(variables),
+        })
+    }
+
+    fn variables(&self) -> &Variables {
+        &self.container.variables
+    }
+
+    fn pod(&self) -> Result<Pod> {
+        let parse = || {
+            let (_, ordinal) = self.variables().get("POD_NAME")?.rsplit_once('-')?;
+            let (quorum_port, election_port) =
+                self.variables().get("ENSEMBLE_PORTS")?.split_once(':')?;
+            Some(Pod {
+                naming: self.naming.clone(),
+                ordinal: ordinal.parse().ok()?,
+                quorum_port: quorum_port.parse().ok()?,
+                election_port: election_port.parse().ok()?,
+                client_port: self.client_port,
+            })
+        };
+        parse().context(
+            "POD_NAME or ENSEMBLE_PORTS is missing or invalid: run this command in a member's pod",
+        )
+    }
+
+    /// The number of pods, which can change while a pod runs.
+    fn size(&self) -> Result<Ordinal> {
+        let file: PathBuf = self.variables().parse("ENSEMBLE_SIZE")?;
+        let size = fs::read_to_string(&file)
+            .ok()
+            .and_then(|text| text.trim().parse().ok());
+        size.with_context(|| format!("cannot read the number of pods from {}", file.display()))
+    }
+
+    /// `super:PASSWORD`. A seed is hashed, because it is a credential for Kubernetes and must not leave the pod.
+    fn credentials(&self) -> Result<String> {
+        let password = match self.variables().get("ENSEMBLE_SEED") {
+            Some(seed) => password_from(seed),
+            None => self.variables().parse("ENSEMBLE_PASSWORD")?,
+        };
+        Ok(format!("super:{password}"))
+    }
+
+    /// Our program, with the logins of the administrator.
+    fn tool(&self) -> Result<Command> {
+        let mut variables = self.variables().clone();
+        // A member's start has written the file.
+        if variables.get("POD_NAME").is_none() {
+            self.container.write_jaas()?;
+        }
+        if self.container.jaas_file().is_file() {
+            variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
+        }
+        if variables.get("FERROKEEPER_SERVER").is_none() {
+            variables.set(
+                "FERROKEEPER_SERVER",
+                format!("localhost:{}", self.client_port),
+            );
+        }
+        variables.set(
+            "FERROKEEPER_AUTH",
+            format!("digest:{}", self.credentials()?),
+        );
+        Ok(variables.command("ferrokeeper"))
+    }
+
+    /// Runs beside the server: makes it a voter, and keeps its key stores up to date.
+    fn join_and_renew(&self) -> Result<()> {
+        thread::scope(|scope| {
+            for secret in PemSecret::mounted() {
+                scope.spawn(move || {
+                    loop {
+                        thread::sleep(RENEWAL_INTERVAL);
+                        if let Err(error) = secret.update_key_store() {
+                            log(format!("{error:#}"));
+                        }
+                    }
+                });
+            }
+            self.join()
+        })
+    }
+
+    /// Waits until this pod's server follows, and gives it a vote. A failed attempt logs its reason, and is repeated.
+    fn join(&self) -> Result<()> {
+        let pod = self.pod()?;
+        let address = format!(
+            "{}:{}:{}",
+            self.naming.host(pod.ordinal),
+            pod.quorum_port,
+            pod.election_port
+        );
+        let mut add = self.tool()?;
+        add.args(["ensemble", "add", &pod.id().to_string(), &address]);
+        add.arg(format!("--client-port={}", self.client_port));
+        // The command prints a zoo.cfg with the super user's digest.
+        add.stdout(Stdio::null());
+        loop {
+            if let PodState::Serving(members) = discovery::ask_server("localhost", self.client_port)
+            {
+                if members.is_voter(pod.id()) {
+                    return Ok(());
+                }
+                if !succeeds(&mut add) {
+                    log("this pod has no vote yet: trying again");
+                }
+            }
+            thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the attempts.
+    fn shrink(&self, wanted: Ordinal) -> Result<()> {
+        // Before the first installation there is no such file.
+        let size = self.size().unwrap_or(0);
+        let hosts = Vec::from_iter((0..size.max(wanted)).map(|ordinal| self.naming.host(ordinal)));
+        loop {
+            let pods = Vec::from_iter(
+                hosts
+                    .iter()
+                    .map(|host| discovery::ask_server(host, self.client_port)),
+            );
+            match self.naming.shrink(size, wanted, &pods) {
+                Shrink::Done => return Ok(()),
+                Shrink::NoEnsemble => {
+                    log("there is no ensemble that anybody could leave");
+                    return Ok(());
+                }
+                Shrink::WaitForQuorum => {
+                    log("waiting for a quorum, without which no member can leave")
+                }
+                Shrink::Remove(leaving) => {
+                    let staying = hosts
+                        .iter()
+                        .take(wanted.into())
+                        .map(|host| format!("{host}:{}", self.client_port));
+                    let servers = Vec::from_iter(staying).join(",");
+                    // The quorum may need one of these until another, which is down, has left.
+                    for id in leaving {
+                        if !succeeds(self.tool()?.args([
+                            "ensemble",
+                            "remove",
+                            &id.to_string(),
+                            "--server",
+                            &servers,
+                        ])) {
+                            log(format!("server {id} has not left yet"));
+                        }
+                    }
+                }
+            }
+            thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// Requests a recovery at the next start, and restarts the container. A recovery needs a stopped server, and the
+    /// container ends with the server.
+    fn request_recovery(&self, confirm: fn() -> Result<()>) -> Result<()> {
+        ensure!(
+            succeeds(self.recovery()?.arg("--dry-run")),
+            "no recovery was requested"
+        );
+        confirm()?;
+        write(Path::new(RECOVERY_REQUEST), "")?;
+        log("restarting the container: its log has the result");
+        kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")
+    }
+
+    fn recovery(&self) -> Result<Command> {
+        let mut command = self.tool()?;
+        command
+            .args(["ensemble", "recover"])
+            .arg(self.container.zoo_cfg_file());
+        command.arg(format!("--voters={}", self.pod()?.id()));
+        Ok(command)
+    }
+}
+
+fn password_from(seed: &str) -> String {
+    let hash = Sha256::digest(format!("{seed}\n"));
+    Vec::from_iter(hash[..16].iter().map(|byte| format!("{byte:02x}"))).concat()
+}
+
+fn confirm() -> Result<()> {
+    log("Type yes to go on:");
+    let line = io::stdin().lines().next().transpose()?;
+    ensure!(
+        line.unwrap_or_default().trim() == "yes",
+        "not confirmed: nothing was changed"
+    );
+    Ok(())
+}
+
+/// Runs a tool, which prints its own errors.
+fn succeeds(command: &mut Command) -> bool {
+    let status = command
+        .status()
+        .inspect_err(|error| log(format!("cannot run ferrokeeper: {error}")));
+    status.is_ok_and(|status| status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    /// During an upgrade, pods and jobs of two releases log in to each other.
+    #[test]
+    fn password_is_that_of_earlier_releases() {
+        assert_eq!(
+            super::password_from("seed"),
+            "4a6689419b00b11700c9b6246bcfa893"
+        );
+    }
+}
