@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use crate::ensemble::is_loopback;
 use crate::ensemble::survey::{Member, NoReport, Survey};
 use crate::other_members::{QueryMethod, ask};
-use crate::report::{Mode, Report, Role, ServerState};
+use crate::report::{Mode, Report, ServerState};
 use crate::self_check::PAUSE_FOR_MEMBERS;
 use crate::status::Status;
 
