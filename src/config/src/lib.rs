@@ -464,20 +464,6 @@ impl Config {
         listed.or(self.unlisted.as_ref())
     }
 
-    /// Whether a client port is given by its number alone, without an address and not in a `server.N` line.
-    pub fn is_bare_client_port(&self, is_secure: bool) -> bool {
-        let own = self.own_line();
-        let (address_key, in_line) = if is_secure {
-            (
-                "secureClientPortAddress",
-                own.and_then(|own| own.secure_client.as_ref()),
-            )
-        } else {
-            ("clientPortAddress", own.and_then(|own| own.client.as_ref()))
-        };
-        in_line.is_none() && !self.source.settings.contains(address_key)
-    }
-
     /// Whether clients can connect only with TLS.
     pub fn has_only_tls_port(&self) -> bool {
         self.client_address.is_none() && self.secure_client_address.is_some()

@@ -55,10 +55,6 @@ pub(crate) struct RawSetting {
 }
 
 impl Settings {
-    pub(crate) fn contains(&self, key: &str) -> bool {
-        self.values.contains_key(key)
-    }
-
     pub(crate) fn resolve(
         given: Vec<RawSetting>,
         properties: &SystemProperties,

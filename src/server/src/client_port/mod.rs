@@ -41,8 +41,6 @@ pub(crate) struct ClientPort {
     backlog: u32,
     keepalive: bool,
     family: PreferredFamily,
-    /// See [`Config::is_bare_client_port`].
-    is_bare: bool,
     security: Security,
     counts: Counts,
     loops: Arc<Loops>,
@@ -127,7 +125,6 @@ impl ClientPort {
             backlog: config.listen_backlog.unwrap_or(BACKLOG),
             keepalive: config.client_tcp_keepalive,
             family: config.preferred_family,
-            is_bare: config.is_bare_client_port(matches!(security, Security::Tls(_))),
             security,
             counts: Counts::default(),
             loops: loops.clone(),
@@ -222,12 +219,12 @@ impl ClientPort {
     }
 
     /// Formats a host like Java's `InetSocketAddress`: the name if there is one, a slash, and the IP address.
+    /// Java omits the wildcard's name if the port comes from a `server.N` line. Set-ups wait for the longer form.
     fn java_host(&self, name: &ListenAddress, bound: SocketAddr) -> String {
         let is_literal = |host: &str| host.parse::<Ipv4Addr>().is_ok() || with_zone(host).is_some();
         match name.host.as_deref() {
             Some(host) if is_literal(host) => format!("/{}", HostText(host)),
             Some(host) => format!("{host}/{}", HostText(&java_text::ip(bound.ip()))),
-            None if !self.is_bare => "/0.0.0.0".to_owned(),
             None if self.family == PreferredFamily::Ipv6 && bound.is_ipv6() => {
                 "::/[0:0:0:0:0:0:0:0]".to_owned()
             }
