@@ -14,7 +14,7 @@ use base::atomic_file;
 use config::properties;
 use nix::unistd::{AccessFlags, access};
 
-use crate::directories::{self, Directories, OFFICIAL_DATA, Refusal, Request};
+use crate::directories::{self, Directories, OFFICIAL_DATA, Refusal, RequestedDirs};
 use crate::log;
 use crate::mounts::Mounts;
 use crate::variables::{Image, Variables};
@@ -81,13 +81,13 @@ pub(crate) fn print_zoo_cfg(variables: &Variables) -> Result<()> {
 }
 
 /// The directories that a zoo.cfg names. The server reports what is wrong with a file that names none.
-fn request_in(zoo_cfg: &Path) -> Option<Request> {
+fn request_in(zoo_cfg: &Path) -> Option<RequestedDirs> {
     let entries = properties::parse(&fs::read(zoo_cfg).ok()?).ok()?;
     let last =
         |key| std::path::absolute(&entries.iter().rfind(|entry| entry.key == key)?.value).ok();
     let data = last("dataDir")?;
     let log = last("dataLogDir").unwrap_or_else(|| data.clone());
-    Some(Request::ZooCfg { data, log })
+    Some(RequestedDirs::ZooCfg { data, log })
 }
 
 /// The steps of a start, which the entry point and the chart's pods share.
@@ -166,17 +166,21 @@ impl Container {
     }
 
     /// The directories that the variables name.
-    pub(crate) fn request(&self) -> Request {
+    pub(crate) fn request(&self) -> RequestedDirs {
         let named = |name| std::path::absolute(self.variables.get(name)?).ok();
-        Request::Variables {
+        RequestedDirs::Variables {
             // The image itself sets this default.
             data: named("ZOO_DATA_DIR").filter(|dir| dir != Path::new(OFFICIAL_DATA)),
             log: named("ZOO_DATA_LOG_DIR"),
         }
     }
 
-    pub(crate) fn choose(&self, request: &Request) -> Result<Directories, Refusal> {
-        directories::choose(self.image, request, &volumes::look(&self.mounts, request))
+    pub(crate) fn choose(&self, request: &RequestedDirs) -> Result<Directories, Refusal> {
+        directories::choose(
+            self.image,
+            request,
+            &volumes::inspect(&self.mounts, request),
+        )
     }
 
     /// Creates the directories, and names them to the container's command.

@@ -1,5 +1,5 @@
 //! What the container image and the Helm chart do before the server starts. The scripts in `docker/bin` call
-//! `ferrokeeper image`, which is no interface of its own.
+//! `ferrokeeper image`, which is internal and may change.
 //!
 //! Each command first looks (at variables, mounts, files and the other pods), then decides in a function without I/O,
 //! and then acts.
@@ -33,9 +33,9 @@ use variables::Variables;
 /// The server's exit code for an invalid configuration.
 const INVALID: u8 = 2;
 
-/// Runs a script: `words` are its name and its arguments. Most scripts end by executing another program.
-pub fn run(words: &[OsString]) -> ExitCode {
-    match dispatch(words) {
+/// Runs a script: the first argument is its name. Most scripts end by executing another program.
+pub fn run(arguments: &[OsString]) -> ExitCode {
+    match dispatch(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             log(format!("{error:#}"));
@@ -44,8 +44,8 @@ pub fn run(words: &[OsString]) -> ExitCode {
     }
 }
 
-fn dispatch(words: &[OsString]) -> Result<()> {
-    match words {
+fn dispatch(arguments: &[OsString]) -> Result<()> {
+    match arguments {
         [script, command @ ..] if script == "entry-point" => {
             entry_point::enter(Variables::with_files()?, command)
         }
@@ -53,7 +53,9 @@ fn dispatch(words: &[OsString]) -> Result<()> {
             entry_point::check_volumes(&Variables::of_process(), file.as_ref())
         }
         [script] if script == "zoo-cfg" => entry_point::print_zoo_cfg(&Variables::with_files()?),
-        [script, words @ ..] if script == "ensemble" => pod::run(Variables::with_files()?, words),
+        [script, arguments @ ..] if script == "ensemble" => {
+            pod::run(Variables::with_files()?, arguments)
+        }
         _ => bail!(
             "this command is for the scripts of the container image: see `ferrokeeper help containers`"
         ),

@@ -11,14 +11,14 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use storage::Contents;
 use storage::java::VERSION_DIR;
 
-use crate::directories::{DATA_DIRS, Existing, LOG_DIRS, Request, Volumes};
+use crate::directories::{DATA_DIRS, ExistingDir, LOG_DIRS, RequestedDirs, Volumes};
 use crate::log;
 use crate::mounts::Mounts;
 
-pub(crate) fn look(mounts: &Mounts, request: &Request) -> Volumes {
+pub(crate) fn inspect(mounts: &Mounts, request: &RequestedDirs) -> Volumes {
     let requested = match request.clone() {
-        Request::ZooCfg { data, log } => [Some(data), Some(log)],
-        Request::Variables { data, log } => [data, log],
+        RequestedDirs::ZooCfg { data, log } => [Some(data), Some(log)],
+        RequestedDirs::Variables { data, log } => [data, log],
     };
     let versioned = in_versioned_homes("data");
     let known = DATA_DIRS.iter().chain(&LOG_DIRS).map(PathBuf::from);
@@ -34,9 +34,9 @@ pub(crate) fn look(mounts: &Mounts, request: &Request) -> Volumes {
     }
 }
 
-fn existing(dir: &Path) -> Option<Existing> {
+fn existing(dir: &Path) -> Option<ExistingDir> {
     let metadata = dir.metadata().ok()?;
-    Some(Existing {
+    Some(ExistingDir {
         identity: (metadata.dev(), metadata.ino()),
         contents: Contents::of(dir),
         has_other_files: entries(dir).iter().any(|path| is_other_file(path)),

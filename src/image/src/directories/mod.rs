@@ -6,6 +6,8 @@
 //! 2. New data goes to a volume that the user has mounted.
 //! 3. Otherwise the variables decide, and then the default of the image that they belong to.
 
+#![deny(clippy::disallowed_methods)]
+
 #[cfg(test)]
 mod tests;
 
@@ -39,7 +41,7 @@ pub(crate) const LOG_DIRS: [&str; 4] = [OFFICIAL_LOG, CONFLUENT_LOG, ALTINITY_LO
 
 /// The directories that the user has asked for.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum RequestedDirs {
     /// A zoo.cfg exists, and is never overruled.
     ZooCfg { data: PathBuf, log: PathBuf },
     Variables {
@@ -53,13 +55,13 @@ pub(crate) enum Request {
 pub(crate) struct Volumes {
     pub mounts: Mounts,
     /// Those of the known and the requested directories that exist.
-    pub existing: BTreeMap<PathBuf, Existing>,
+    pub existing: BTreeMap<PathBuf, ExistingDir>,
     /// The data directories of `wurstmeister/zookeeper`, whose paths contain a version.
     pub versioned: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Existing {
+pub(crate) struct ExistingDir {
     /// The device and the inode, because one volume may be mounted at two paths.
     pub identity: (u64, u64),
     pub contents: Contents,
@@ -107,13 +109,13 @@ pub(crate) enum Refusal {
 
 pub(crate) fn choose(
     image: Image,
-    request: &Request,
+    request: &RequestedDirs,
     volumes: &Volumes,
 ) -> Result<Directories, Refusal> {
     let chooser = Chooser { image, volumes };
     let directories = match request {
-        Request::ZooCfg { data, log } => chooser.accept(data, log)?,
-        Request::Variables { data, log } => {
+        RequestedDirs::ZooCfg { data, log } => chooser.accept(data, log)?,
+        RequestedDirs::Variables { data, log } => {
             let data = chooser.data_dir(data.as_deref(), log.as_deref())?;
             let log = chooser.log_dir(log.as_deref(), &data.path)?;
             Directories { data, log }
@@ -262,7 +264,7 @@ impl Chooser<'_> {
         DATA_DIRS.map(Path::new).into_iter().chain(versioned)
     }
 
-    fn existing(&self, dir: &Path) -> Existing {
+    fn existing(&self, dir: &Path) -> ExistingDir {
         self.volumes.existing.get(dir).copied().unwrap_or_default()
     }
 
@@ -297,8 +299,9 @@ impl Directories {
         ];
         if self.loses_only_the_log() {
             lines.push(format!(
-                "warning: you have mounted a volume for the snapshots, but none for the transaction log. If this \
-                 container is removed without a clean stop, its latest writes are lost. Stop it, and mount a volume at {}",
+                "warning: you have mounted a volume for the snapshots, but none for the transaction log. Removing \
+                 this container loses its latest writes, unless the server has logged a final snapshot when it stopped. \
+                 Mount a volume at {}: see `ferrokeeper help recovery a-log-without-a-volume`",
                 self.log.path.display()
             ));
         } else if !self.data.is_on_user_volume {

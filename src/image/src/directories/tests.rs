@@ -32,7 +32,7 @@ const LAYOUTS: [(&str, &str); 7] = [
 #[derive(Clone, Debug)]
 struct Container {
     image: Image,
-    request: Request,
+    request: RequestedDirs,
     user_points: Vec<&'static str>,
     volumes: Volumes,
 }
@@ -40,7 +40,7 @@ struct Container {
 impl Container {
     fn new(
         image: Image,
-        request: Request,
+        request: RequestedDirs,
         user_points: &[&'static str],
         is_plain: bool,
     ) -> Container {
@@ -67,12 +67,15 @@ impl Container {
         choose(self.image, &self.request, &self.volumes)
     }
 
-    fn directory(&mut self, dir: impl Into<PathBuf>) -> &mut Existing {
+    fn directory(&mut self, dir: impl Into<PathBuf>) -> &mut ExistingDir {
         let identity = (1, self.volumes.existing.len() as u64);
-        self.volumes.existing.entry(dir.into()).or_insert(Existing {
-            identity,
-            ..Existing::default()
-        })
+        self.volumes
+            .existing
+            .entry(dir.into())
+            .or_insert(ExistingDir {
+                identity,
+                ..ExistingDir::default()
+            })
     }
 
     /// Leaves the files of a server that has run.
@@ -101,8 +104,8 @@ impl Container {
     }
 }
 
-fn variables(data: Option<&str>, log: Option<&str>) -> Request {
-    Request::Variables {
+fn variables(data: Option<&str>, log: Option<&str>) -> RequestedDirs {
+    RequestedDirs::Variables {
         data: data.map(PathBuf::from),
         log: log.map(PathBuf::from),
     }
@@ -173,7 +176,7 @@ fn second_start_finds_what_the_first_wrote() {
         let [data, log] = first.clone();
         container.write(&data, &log);
         let restarted = Container {
-            request: Request::ZooCfg { data, log },
+            request: RequestedDirs::ZooCfg { data, log },
             ..container.clone()
         };
         // Somebody has added or removed a variable of another image.
@@ -205,7 +208,7 @@ fn nothing_starts_empty_beside_data() {
                 "{container:?}"
             );
 
-            container.request = Request::ZooCfg {
+            container.request = RequestedDirs::ZooCfg {
                 data: OWN_DATA.into(),
                 log: log.into(),
             };

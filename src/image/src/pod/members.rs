@@ -2,6 +2,8 @@
 //!
 //! The first pod founds the ensemble alone, and only if every pod says that it is new. A pod with data is never new.
 
+#![deny(clippy::disallowed_methods)]
+
 use base::ids::ServerId;
 use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 
@@ -39,7 +41,7 @@ pub(super) enum PodState {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Start {
     /// Declares its empty tree valid, as the only member.
-    Found(Membership),
+    Bootstrap(Membership),
     Join(Membership),
     Wait,
 }
@@ -124,7 +126,7 @@ impl Pod {
             // The volume comes from another chart, in which all pods were voters. They elect the newest history.
             Start::Join(self.membership((0..size).chain([self.ordinal])))
         } else if self.ordinal == 0 && others.iter().all(|other| *other == PodState::New) {
-            Start::Found(self.membership([self.ordinal]))
+            Start::Bootstrap(self.membership([self.ordinal]))
         } else {
             Start::Wait
         }
@@ -249,7 +251,7 @@ mod tests {
                 if ordinal > 0 || may_have_data.iter().any(|state| others.contains(state)) {
                     assert_eq!(empty, Start::Wait);
                 } else {
-                    assert_eq!(empty, Start::Found(own.membership([0])));
+                    assert_eq!(empty, Start::Bootstrap(own.membership([0])));
                 }
             }
         }

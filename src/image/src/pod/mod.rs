@@ -49,30 +49,34 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start. It is not on the volume, so the request ends with the pod.
 const RECOVERY_REQUEST: &str = "/tmp/recover";
 
-pub(crate) fn run(variables: Variables, words: &[OsString]) -> Result<()> {
-    let chart = Chart::new(variables)?;
-    let texts = Vec::from_iter(words.iter().map(|word| word.to_str().unwrap_or_default()));
+pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
+    let chart = ChartContainer::new(variables)?;
+    let texts = Vec::from_iter(
+        arguments
+            .iter()
+            .map(|word| word.to_str().unwrap_or_default()),
+    );
     match texts[..] {
         ["start"] => start::start(chart),
         ["background"] => chart.join_and_renew(),
         ["shrink", count] => chart.shrink(count.parse().context(USAGE)?),
-        ["recover"] => chart.request_recovery(confirm),
-        ["recover", "--yes"] => chart.request_recovery(|| Ok(())),
-        ["admin", ..] => execute(chart.tool()?.args(&words[1..])),
+        ["recover"] => chart.request_recovery(false),
+        ["recover", "--yes"] => chart.request_recovery(true),
+        ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
         _ => bail!(USAGE),
     }
 }
 
 /// A container of the chart: a member's, or a job's.
-struct Chart {
+struct ChartContainer {
     container: Container,
     naming: Naming,
     client_port: u16,
 }
 
-impl Chart {
-    fn new(variables: Variables) -> Result<Chart> {
-        Ok(Chart {
+impl ChartContainer {
+    fn new(variables: Variables) -> Result<ChartContainer> {
+        Ok(ChartContainer {
             naming: Naming {
                 stateful_set: variables.parse("ENSEMBLE_NAME")?,
                 domain: variables.parse("ENSEMBLE_DOMAIN")?,
@@ -205,7 +209,7 @@ impl Chart {
             match self.naming.shrink(size, wanted, &pods) {
                 Shrink::Done => return Ok(()),
                 Shrink::NoEnsemble => {
-                    log("there is no ensemble that anybody could leave");
+                    log("no server has a quorum, so no member was removed");
                     return Ok(());
                 }
                 Shrink::WaitForQuorum => {
@@ -237,12 +241,14 @@ impl Chart {
 
     /// Requests a recovery at the next start, and restarts the container. A recovery needs a stopped server, and the
     /// container ends with the server.
-    fn request_recovery(&self, confirm: fn() -> Result<()>) -> Result<()> {
+    fn request_recovery(&self, is_confirmed: bool) -> Result<()> {
         ensure!(
             succeeds(self.recovery()?.arg("--dry-run")),
             "no recovery was requested"
         );
-        confirm()?;
+        if !is_confirmed {
+            confirm()?;
+        }
         write(Path::new(RECOVERY_REQUEST), "")?;
         log("restarting the container: its log has the result");
         kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")

@@ -1,5 +1,7 @@
 //! Filters the chart's value `configuration`, whose lines are appended to the generated zoo.cfg and so override it.
 
+#![deny(clippy::disallowed_methods)]
+
 use std::path::Path;
 
 use anyhow::{Result, ensure};

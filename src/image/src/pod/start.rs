@@ -13,7 +13,9 @@ use proto::membership::Membership;
 use storage::{Contents, INITIALIZE};
 
 use super::members::{Pod, PodState, Start};
-use super::{Chart, RECOVERY_REQUEST, RETRY_INTERVAL, certificates, discovery, settings, succeeds};
+use super::{
+    ChartContainer, RECOVERY_REQUEST, RETRY_INTERVAL, certificates, discovery, settings, succeeds,
+};
 use crate::directories::Directories;
 use crate::entry_point::{SERVER_COMMAND, create_dir, execute, write};
 use crate::log;
@@ -22,7 +24,7 @@ use crate::volumes::{entries, file_name};
 /// Where 0.2.0 keeps zoo.cfg while it generates the next one.
 const PREVIOUS_ZOO_CFG: &str = "zoo.cfg.before";
 
-pub(super) fn start(mut chart: Chart) -> Result<()> {
+pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
     let pod = chart.pod()?;
     let container = &mut chart.container;
     let directories = container.choose(&container.request())?;
@@ -30,6 +32,7 @@ pub(super) fn start(mut chart: Chart) -> Result<()> {
     create_dir(&conf_dir)?;
     container.create(&directories)?;
     container.prepare_server(&directories)?;
+    container.variables.set("ZOO_SERVER_ID", pod.id());
     certificates::prepare(&mut container.variables)?;
 
     rename_stored_members(&pod, &conf_dir, &directories.data.path)?;
@@ -37,7 +40,7 @@ pub(super) fn start(mut chart: Chart) -> Result<()> {
     if member_lines.is_empty() {
         member_lines = find_members(&chart, &pod, &directories)?.file_lines();
     }
-    write_zoo_cfg(&mut chart, &pod, &directories, &member_lines)?;
+    write_zoo_cfg(&chart, &directories, member_lines)?;
     atomic_file::remove(&conf_dir.join(PREVIOUS_ZOO_CFG))?;
     chart.container.write_my_id(&directories)?;
 
@@ -103,7 +106,11 @@ fn stored_member_lines(conf_dir: &Path) -> Result<Vec<String>> {
 }
 
 /// Asks the other pods until [`Pod::first_start`] has a decision.
-fn find_members(chart: &Chart, pod: &Pod, directories: &Directories) -> Result<Membership> {
+fn find_members(
+    chart: &ChartContainer,
+    pod: &Pod,
+    directories: &Directories,
+) -> Result<Membership> {
     let admin_port = chart.variables().parse("ZOO_ADMIN_SERVER_PORT_NUMBER")?;
     let has_data = Contents::of(&directories.data.path).has_tree
         || Contents::of(&directories.log.path).has_log;
@@ -121,7 +128,7 @@ fn find_members(chart: &Chart, pod: &Pod, directories: &Directories) -> Result<M
         );
         match pod.first_start(has_data, size, &others) {
             Start::Join(members) => return Ok(members),
-            Start::Found(members) => {
+            Start::Bootstrap(members) => {
                 log("founding a new ensemble, because no pod has data");
                 write(&directories.log.path.join(INITIALIZE), "")?;
                 return Ok(members);
@@ -145,32 +152,26 @@ fn describe_wait(others: &[PodState]) -> String {
 }
 
 fn write_zoo_cfg(
-    chart: &mut Chart,
-    pod: &Pod,
+    chart: &ChartContainer,
     directories: &Directories,
-    member_lines: &[String],
+    member_lines: Vec<String>,
 ) -> Result<()> {
-    const WHITELIST: &str = "ZOO_4LW_COMMANDS_WHITELIST";
-    let super_digest = digest::id_of(Algorithm::Sha1, &chart.credentials()?);
-    let variables = &mut chart.container.variables;
-    variables.set("ZOO_SERVERS", member_lines.join("\n"));
-    variables.set("ZOO_SERVER_ID", pod.id());
-    variables.set("ZOO_RECONFIG_ENABLED", true);
-    variables.set("ZOO_STANDALONE_ENABLED", false);
-    // An empty member does not vote until a leader has sent it the data.
-    variables.set("ZOO_CFG_db_autocreate", false);
-    variables.set(
-        "ZOO_CFG_DigestAuthenticationProvider_superDigest",
-        super_digest,
-    );
-    variables.set(
-        WHITELIST,
-        settings::with_conf(variables.get(WHITELIST).unwrap_or("srvr, mntr, ruok")),
-    );
-
-    let generated = chart
+    const WHITELIST: &str = "4lw.commands.whitelist";
+    let mut generated = chart
         .container
         .generate(&directories.data.path, &directories.log.path)?;
+    generated.member_lines = member_lines;
+    generated.set("reconfigEnabled", true);
+    generated.set("standaloneEnabled", false);
+    // An empty member does not vote until a leader has sent it the data.
+    generated.set("db.autocreate", false);
+    let super_digest = digest::id_of(Algorithm::Sha1, &chart.credentials()?);
+    generated.set("DigestAuthenticationProvider.superDigest", super_digest);
+    generated.set(
+        WHITELIST,
+        settings::with_conf(generated.get(WHITELIST).unwrap_or("srvr")),
+    );
+
     let configuration = match chart.variables().get("ENSEMBLE_SETTINGS") {
         Some(file) => fs::read(file).with_context(|| format!("cannot read {file}"))?,
         None => Vec::new(),

@@ -3,6 +3,8 @@
 //! The variables of all images work together, and the image only selects the defaults. An unknown variable causes a
 //! warning, or stops the start if its name suggests authentication, ACLs or TLS.
 
+#![deny(clippy::disallowed_methods)]
+
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -24,7 +26,7 @@ use crate::variables::{Image, Variables};
 #[derive(Default)]
 pub(crate) struct ZooCfg {
     settings: BTreeMap<String, String>,
-    member_lines: Vec<String>,
+    pub member_lines: Vec<String>,
     /// The variables that have no effect.
     pub ignored: Vec<String>,
 }
@@ -79,7 +81,7 @@ impl ZooCfg {
             .filter(|value| !value.is_empty())
     }
 
-    fn set(&mut self, key: &str, value: impl fmt::Display) {
+    pub(crate) fn set(&mut self, key: &str, value: impl fmt::Display) {
         self.settings.insert(key.to_owned(), value.to_string());
     }
 
