@@ -4,11 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.server import EXIT_DISK_FAILED
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.strace, pytest.mark.root]
-
-EXIT_DISK_FAILED = 10
 
 
 def are_all_threads_traced(pid):

@@ -27,6 +27,7 @@ KINDS = ("ferrokeeper", *java.VERSIONS, "debian")
 MAIN_CLASS = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 SUPER_PASSWORD = "super:test"
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
+EXIT_DISK_FAILED = 10
 
 COMMON_SETTINGS = {
     "admin.enableServer": "false",
@@ -453,6 +454,8 @@ def ferrokeeper(*arguments, **options):
     """Runs a command of the binary, which must succeed and print only progress to stderr. Returns its output."""
     command = [FERROKEEPER, *map(str, arguments)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
+    if is_fatal(done.returncode):
+        crash_log().record(f"{' '.join(command)} exited with status {done.returncode}: {done.stderr}")
     errors = without_progress(done.stderr)
     assert (done.returncode, errors) == (0, ""), f"{' '.join(command)}: {done.stdout}{done.stderr}"
     return done.stdout

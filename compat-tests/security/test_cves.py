@@ -125,6 +125,7 @@ def test_cve_2016_5017(sandbox, server):
     """A long command overflows a buffer in the C client's shell. Here the target is `ferrokeeper cli`."""
 
     def must_not_crash(*command, input=None):
+        """A crash fails the test when the sandbox closes."""
         sandbox.run([FERROKEEPER, "cli", "-server", server.connect_string, *command], input=input, check=False)
 
     for length in (1024, 4096, 100_000):

@@ -12,11 +12,10 @@ import pytest
 from ensemble.endurance.members import Clock
 from harness.needs import UNSHARE_MOUNTS
 from harness.project import FERROKEEPER
-from harness.server import Server
+from harness.server import EXIT_DISK_FAILED, Server
 from harness.waiting import eventually
 
 THREE = ["ferrokeeper"] * 3
-EXIT_DISK_FAILED = 10
 CHECK_FAILED = "cannot check or write the files"
 NOBODY = 65534
 

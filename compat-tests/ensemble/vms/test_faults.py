@@ -14,6 +14,7 @@ from ensemble.vms.members import GuestEnsemble
 from ensemble.workload import NEMESIS, Workload
 from harness import trees
 from harness.project import SEED
+from harness.server import EXIT_DISK_FAILED
 from harness.session import NoServer, Unknown, Violation
 from harness.waiting import PATIENCE, eventually
 
@@ -29,7 +30,6 @@ PROFILE = NEMESIS._replace(
     expiry_s=PATIENCE,
 )
 THREE_MEMBERS = ("ext4", "xfs", "ext4")
-EXIT_DISK_FAILED = 10
 REJECTED = b"rejected by the disk"
 
 

@@ -5,12 +5,11 @@ import subprocess
 import pytest
 
 from harness.needs import UNSHARE_MOUNTS
-from harness.server import Server
+from harness.server import EXIT_DISK_FAILED, Server
 from harness.wire import Lost
 
 pytestmark = [pytest.mark.extended, pytest.mark.file_systems]
 
-EXIT_DISK_FAILED = 10
 # A loop device fails its writes while its image is immutable, if that image is on ext4.
 # The volume has no journal, so that only the log meets the error.
 FORMAT = """

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.server import EXIT_DISK_FAILED
 from harness.waiting import eventually
 from harness.wire import Lost
 
@@ -13,7 +14,6 @@ pytestmark = [pytest.mark.release, pytest.mark.strace, pytest.mark.root]
 
 SNAPSHOT_TXNS = 300
 STEP_BYTES = 2 << 20
-EXIT_DISK_FAILED = 10
 SEQUENTIAL = 2
 
 
