@@ -23,11 +23,11 @@ use tokio::time::timeout;
 use crate::pools::ENSEMBLE_THREADS;
 use crate::report::{RelayedReport, Report, Role};
 
-const WORD_LIMIT: Duration = Duration::from_millis(500);
+const SRVR_TIMEOUT: Duration = Duration::from_millis(500);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
-const QUESTION_AGAIN: Duration = Duration::from_secs(600);
+const QUERY_BACK_OFF: Duration = Duration::from_secs(600);
 /// The pause between two rounds for `mbrs`.
 const RELAY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -112,17 +112,20 @@ pub(crate) async fn ask(
     before: Option<QueryMethod>,
 ) -> io::Result<(QueryMethod, Report)> {
     if before != Some(QueryMethod::ElectionPort) {
-        let word = match &view.client {
-            Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
+        let from_srvr = match &view.client {
+            Some((host, port)) => timeout(SRVR_TIMEOUT, ask_srvr(host, *port))
+                .await
+                .ok()
+                .flatten(),
             None => None,
         };
-        if let Some(report) = word
+        if let Some(report) = from_srvr
             && (before.is_some() || report.is_java)
         {
             return Ok((QueryMethod::Srvr, report));
         }
         if let Some(QueryMethod::Neither(since)) = before
-            && since.elapsed() < QUESTION_AGAIN
+            && since.elapsed() < QUERY_BACK_OFF
             && own.election_net().is_connected(view.id)
         {
             return Ok((QueryMethod::Neither(since), Report::default()));
@@ -135,7 +138,7 @@ pub(crate) async fn ask(
     })
 }
 
-async fn word(host: &str, port: u16) -> Option<Report> {
+async fn ask_srvr(host: &str, port: u16) -> Option<Report> {
     let mut stream = TcpStream::connect((host, port)).await.ok()?;
     stream.write_all(Command::Srvr.encode()).await.ok()?;
     let mut text = Vec::new();

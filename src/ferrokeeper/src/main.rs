@@ -25,6 +25,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a large tree is
 /// accessed randomly and with small pages address translation dominates. The first arena uses small pages and is
 /// committed on demand, because it exists before the server knows whether its memory limit can afford huge pages.
+/// They would take 9 MB of that limit at once.
 ///
 /// mimalloc reads its options and creates the first arena at the first allocation, which happens before `main`.
 #[used]

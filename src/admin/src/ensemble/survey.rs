@@ -369,7 +369,8 @@ impl Survey {
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
-            // Servers count the probe's own commands too: `srvr`, `rprt` and `mbrs`.
+            // Servers count the probe's own commands too. Java gets `srvr`, Ferrokeeper also `rprt`, and the member that
+            // relays also `mbrs`. A member whose report was relayed gets none.
             let own_requests = match relay {
                 _ if now.is_java => 1,
                 Some(_) if member.relayed_by.is_some() => 0,

@@ -11,9 +11,9 @@
 use std::cell::Cell;
 use std::fs::File;
 
-// Always link mimalloc, even when the global allocator is the system's, as in tests.
 use base::atomics::{AtomicU64, Ordering};
 use base::hooks;
+// Always link mimalloc, even when the global allocator is the system's, as in tests.
 use mimalloc as _;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
