@@ -13,8 +13,9 @@
 //!
 //! Those snapshots may have the same name and tree as the final one, but their header differs, and so their checksum.
 //!
-//! A copy of the mark stays with the log. If a start finds only that copy, then a server has run with another dataLogDir in
-//! between, and this log lacks that server's writes. So the copy is written last, and removed first.
+//! A copy of the mark stays with the log. If a start finds only that copy, although dataDir has the final snapshot or a
+//! later one, then a server has run with another dataLogDir in between, and this log lacks that server's writes. So the
+//! copy is written last, and removed first.
 //!
 //! The other marks cannot do this job: the ack mark is lost with the log, and those in dataDir lag behind the log.
 //! Java has no counterpart, and starts without the missing writes.
@@ -39,6 +40,8 @@ pub(crate) struct LogEvidence {
     pub has_java_run: bool,
     /// dataLogDir is new or not mounted, although dataDir has data.
     pub is_log_gone: bool,
+    /// The log reaches beyond the newest snapshot. If it ended with a final snapshot, dataDir is an older copy.
+    pub is_log_ahead: bool,
 }
 
 /// The state of the stop mark.
@@ -57,7 +60,7 @@ impl LogEvidence {
     pub(crate) fn objection(self) -> Option<&'static str> {
         match self.mark {
             StopMark::NamesNewestSnapshot if !self.has_java_run => None,
-            StopMark::OnlyWithLog => Some(
+            StopMark::OnlyWithLog if !self.is_log_ahead => Some(
                 "its newest files are missing, because the server has run with another dataLogDir",
             ),
             _ => self.is_log_gone.then_some("its files are missing"),

@@ -171,7 +171,7 @@ impl View {
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
         let would_start_empty =
             self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO;
-        let evidence = snapshots.last().map(|(_, newest)| LogEvidence {
+        let evidence = snapshots.last().map(|(zxid, newest)| LogEvidence {
             mark: StopMark::read(&layout, newest),
             has_java_run: self.epochs.has_java_run(),
             // A restore leaves the ack mark, and a volume that is not mounted does not.
@@ -179,6 +179,7 @@ impl View {
                 && acknowledged.is_none()
                 && self.config.data_dir != self.config.data_log_dir
                 && (layout.was_used() || !layout.log.files.is_dir()),
+            is_log_ahead: self.log.last_zxid() > *zxid,
         });
         let objection = evidence.and_then(LogEvidence::objection);
         if let Some(why) = objection.or(would_start_empty.then_some("its files are missing")) {

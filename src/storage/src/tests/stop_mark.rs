@@ -147,6 +147,16 @@ fn self_repair_makes_an_outdated_log_directory_usable() {
 }
 
 #[test]
+fn older_copy_of_the_data_directory_continues_with_the_log() {
+    let server = Server::stopped();
+    server.run(Run::Stopped, 2, 1);
+    for name in ["next-start-needs-no-log.tmp", "snapshot.3"] {
+        fs::remove_file(server.file(name)).unwrap();
+    }
+    assert_eq!(server.history(), [1, 2, 3]);
+}
+
+#[test]
 fn hard_linked_backup_keeps_its_mark() {
     let server = Server::stopped();
     let backup = Server::with_log_dir();
