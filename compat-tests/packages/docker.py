@@ -89,7 +89,7 @@ class Docker:
     def watch_exits(self):
         """Fails the test if a container of our image, or a command in one, crashes: see harness/crashes.py."""
         events = ["docker", "events", f"--since={time.time():.9f}", "--format={{json .}}"]
-        events += [f"--filter=event={action}" for action in ("kill", "die", "exec_die")]
+        events += [f"--filter=event={action}" for action in ("kill", "die", "exec_die", "oom")]
         stream = self.sandbox.spawn(events, log="docker-events", env=self.environment)
 
         def judge():
@@ -149,11 +149,13 @@ def undeclared_exits(events, declared):
     for event in events:
         id, attributes = event["Actor"]["ID"], event["Actor"]["Attributes"]
         status = int(attributes.get("exitCode", 0))
-        if status == 0 or "ferrokeeper" not in attributes["image"]:
+        if "ferrokeeper" not in attributes["image"]:
             continue
+        if event["Action"] == "oom":
+            yield f"container {id[:12]} ran out of memory"
         is_killed = any(each["ID"] == id and may_follow(status, int(each["Attributes"]["signal"])) for each in signals)
         is_command = event["Action"] == "exec_die"
-        if is_fatal(status) or not (is_command or is_killed or id in declared):
+        if is_fatal(status) or not (status == 0 or is_command or is_killed or id in declared):
             yield f"{'a command in ' * is_command}container {id[:12]} exited with status {status}"
 
 
