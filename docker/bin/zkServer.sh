@@ -88,7 +88,7 @@ stop() {
 [ "$verb" = version ] || echo "Using config: $file" >&2
 # check-volumes.sh exists only in the image.
 if [ "${verb%-foreground}" = start ] && [ -x "$bin/check-volumes.sh" ]; then
-  "$bin/check-volumes.sh" "$file" || exit
+  SERVER_JVMFLAGS="$("$bin/check-volumes.sh" "$file") ${SERVER_JVMFLAGS:-}" || exit
 fi
 case $verb in
   start) start ;;

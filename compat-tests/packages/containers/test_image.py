@@ -18,6 +18,7 @@ from harness.project import ROOT
 from harness.python import packages
 from harness.server import SUPER_DIGEST
 from harness.waiting import PATIENCE, eventually
+from operations.handbook.pages import HANDBOOK, blocks
 from packages.docker import LONG_FAILURE_TIMEOUT, POLL_INTERVAL, Compose, wait_modes
 
 pytestmark = [pytest.mark.release, pytest.mark.docker, pytest.mark.slow, pytest.mark.xdist_group("docker")]
@@ -380,8 +381,26 @@ def test_only_the_data_volume(sandbox, docker, image, data_dir, variable):
     refusing = docker.start(image, *options)
     assert refusing.wait_exit() != 0
     assert "ferrokeeper recover" in refusing.log()
-    docker("run", "--rm", *options, image, "ferrokeeper", "recover", "/conf/zoo.cfg", "--yes")
-    assert "first" in write_and_remove(docker.start(image, *options), "/third")
+    [advice] = (block.code for block in blocks(HANDBOOK / "containers.md") if "--volumes-from" in block.code)
+    docker.run(["bash", "-ec", advice.replace("NAME", refusing.id).replace("IMAGE", image)], input="yes\n")
+    assert "first" in write_and_remove(refusing, "/third")
+    assert "third" in write_and_remove(docker.start(image, *options), "/fourth")
+
+
+@pytest.mark.root
+def test_only_the_data_volume_with_flags_from_java_env(sandbox, docker, image):
+    java_env = sandbox.path / "java.env"
+    java_env.write_text("export SERVER_JVMFLAGS=-Xmx1g\n")
+    options = [f"--volume={java_env}:/conf/java.env", f"--volume={sandbox.directory('data')}:/data"]
+    write_and_remove(docker.start(image, *options), "/first")
+    assert write_and_remove(docker.start(image, *options), "/second") == {"first"}
+
+
+def test_volume_for_another_purpose_gets_no_data(sandbox, docker, image):
+    volume = sandbox.directory("volume")
+    (volume / "jaas.conf").touch()
+    docker.start(image, f"--volume={volume}:/zookeeper").wait_serving()
+    assert [path.name for path in volume.iterdir()] == ["jaas.conf"]
 
 
 def test_new_server_on_the_volume_of_3_4_leaves_its_data_to_java(sandbox, docker, image):

@@ -24,6 +24,7 @@ use crate::zoo_cfg::{self, ZooCfg};
 pub(crate) const SERVER_COMMAND: [&str; 2] = ["zkServer.sh", "start-foreground"];
 /// The variable that tells `check-volumes.sh` that the log already names the directories.
 const IS_DESCRIBED: &str = "FERROKEEPER_DIRECTORIES_LOGGED";
+const FINAL_SNAPSHOT_FLAG: &str = "-Dzookeeper.snapshot.atStop=true";
 
 pub(crate) fn enter(variables: Variables, command: &[OsString]) -> Result<()> {
     // Bitnami's command and Confluent's are links to the entry point.
@@ -59,12 +60,16 @@ pub(crate) fn enter(variables: Variables, command: &[OsString]) -> Result<()> {
     execute(container.variables.command(&command[0]).args(&command[1..]))
 }
 
-/// Checks the directories of a zoo.cfg. `zkServer.sh` calls this, because a pod's `command` bypasses the entry point.
+/// Checks the directories of a zoo.cfg, and prints the flags that the server needs for them. `zkServer.sh` calls this,
+/// because a pod's `command` bypasses the entry point, and a java.env may replace the entry point's flags.
 pub(crate) fn check_volumes(variables: &Variables, zoo_cfg: &Path) -> Result<()> {
     if let Some(request) = request_in(zoo_cfg) {
         let directories = Container::new(variables.clone()).choose(&request)?;
         if !variables.is_on(IS_DESCRIBED) {
             directories.describe().iter().for_each(log);
+        }
+        if directories.loses_only_the_log() {
+            writeln!(io::stdout(), "{FINAL_SNAPSHOT_FLAG}")?;
         }
     }
     Ok(())
@@ -194,7 +199,7 @@ impl Container {
         }
         if directories.loses_only_the_log() {
             self.variables
-                .add_flags("SERVER_JVMFLAGS", "-Dzookeeper.snapshot.atStop=true");
+                .add_flags("SERVER_JVMFLAGS", FINAL_SNAPSHOT_FLAG);
         }
         Ok(())
     }

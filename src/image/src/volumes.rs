@@ -11,7 +11,7 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use storage::Contents;
 use storage::java::VERSION_DIR;
 
-use crate::directories::{DATA_DIRS, ExistingDir, LOG_DIRS, RequestedDirs, Volumes};
+use crate::directories::{DATA_DIRS, DirState, LOG_DIRS, RequestedDirs, Volumes};
 use crate::log;
 use crate::mounts::Mounts;
 
@@ -27,19 +27,21 @@ pub(crate) fn inspect(mounts: &Mounts, request: &RequestedDirs) -> Volumes {
         .chain(requested.into_iter().flatten());
     Volumes {
         mounts: mounts.clone(),
-        existing: all
-            .filter_map(|dir| existing(&dir).map(|found| (dir, found)))
+        states: all
+            .filter_map(|dir| state_of(&dir).map(|found| (dir, found)))
             .collect(),
         versioned,
     }
 }
 
-fn existing(dir: &Path) -> Option<ExistingDir> {
-    let metadata = dir.metadata().ok()?;
-    Some(ExistingDir {
+fn state_of(dir: &Path) -> Option<DirState> {
+    // A directory that is yet to be created is judged by the files that would be beside it.
+    let nearest = dir.ancestors().find(|above| above.exists())?;
+    let metadata = nearest.metadata().ok()?;
+    Some(DirState {
         identity: (metadata.dev(), metadata.ino()),
         contents: Contents::of(dir),
-        has_other_files: entries(dir).iter().any(|path| is_other_file(path)),
+        has_other_files: entries(nearest).iter().any(|path| is_other_file(path)),
     })
 }
 

@@ -54,14 +54,14 @@ pub(crate) enum RequestedDirs {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Volumes {
     pub mounts: Mounts,
-    /// Those of the known and the requested directories that exist.
-    pub existing: BTreeMap<PathBuf, ExistingDir>,
+    /// The known and the requested directories.
+    pub states: BTreeMap<PathBuf, DirState>,
     /// The data directories of `wurstmeister/zookeeper`, whose paths contain a version.
     pub versioned: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ExistingDir {
+pub(crate) struct DirState {
     /// The device and the inode, because one volume may be mounted at two paths.
     pub identity: (u64, u64),
     pub contents: Contents,
@@ -175,7 +175,7 @@ impl Chooser<'_> {
     fn log_dir(&self, named: Option<&Path>, data: &Path) -> Result<Choice, Refusal> {
         let default = self.default_log_dir(data);
         let known = LOG_DIRS.map(Path::new);
-        let has_log = |dir: &&Path| self.existing(dir).contents.has_log;
+        let has_log = |dir: &&Path| self.state_of(dir).contents.has_log;
         let found = match Some(named.unwrap_or(default)).filter(has_log) {
             Some(preferred) => Some(preferred),
             None => self.only([data].into_iter().chain(known).filter(has_log))?,
@@ -215,27 +215,27 @@ impl Chooser<'_> {
             return preferred;
         }
         let mounted =
-            others.find(|dir| self.is_on_user_volume(dir) && !self.existing(dir).has_other_files);
+            others.find(|dir| self.is_on_user_volume(dir) && !self.state_of(dir).has_other_files);
         mounted.map_or(preferred, |dir| self.choice(dir, Reason::Mounted))
     }
 
     /// Whether the directory is a used dataDir. ZooKeeper 3.4 can run for a long time before its first snapshot, so
     /// `version-2` alone counts too, unless the directory is known to be for the log.
     fn has_data(&self, dir: &Path, log_dir: Option<&Path>) -> bool {
-        let contents = self.existing(dir).contents;
+        let contents = self.state_of(dir).contents;
         contents.has_tree || (contents.has_version_dir && Some(dir) != log_dir)
     }
 
     /// Whether the directory is a new anonymous volume on top of the user's volume. A container cannot look beneath a
     /// mount.
     fn may_hide_data(&self, dir: &Path) -> bool {
-        let is_used = |dir: &Path| self.existing(dir).contents != Contents::default();
+        let is_used = |dir: &Path| self.state_of(dir).contents != Contents::default();
         let is_below = |dir: &Path| dir.parent() == Some(Path::new(VAR_LIB));
         // Confluent's image hides the same directories, so only another image can have written beneath them.
         let is_from_other_image = self.image != Image::Confluent
             || self
                 .volumes
-                .existing
+                .states
                 .keys()
                 .any(|dir| is_below(dir) && self.is_on_user_volume(dir) && is_used(dir));
         is_below(dir)
@@ -253,7 +253,7 @@ impl Chooser<'_> {
         let Some(first) = dirs.next() else {
             return Ok(None);
         };
-        match dirs.find(|dir| self.existing(dir).identity != self.existing(first).identity) {
+        match dirs.find(|dir| self.state_of(dir).identity != self.state_of(first).identity) {
             Some(second) => Err(Refusal::Ambiguous(first.into(), second.into())),
             None => Ok(Some(first)),
         }
@@ -264,8 +264,8 @@ impl Chooser<'_> {
         DATA_DIRS.map(Path::new).into_iter().chain(versioned)
     }
 
-    fn existing(&self, dir: &Path) -> ExistingDir {
-        self.volumes.existing.get(dir).copied().unwrap_or_default()
+    fn state_of(&self, dir: &Path) -> DirState {
+        self.volumes.states.get(dir).copied().unwrap_or_default()
     }
 
     /// Some compose files mount only `version-2`, which has all data.

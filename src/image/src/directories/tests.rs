@@ -67,15 +67,12 @@ impl Container {
         choose(self.image, &self.request, &self.volumes)
     }
 
-    fn directory(&mut self, dir: impl Into<PathBuf>) -> &mut ExistingDir {
-        let identity = (1, self.volumes.existing.len() as u64);
-        self.volumes
-            .existing
-            .entry(dir.into())
-            .or_insert(ExistingDir {
-                identity,
-                ..ExistingDir::default()
-            })
+    fn directory(&mut self, dir: impl Into<PathBuf>) -> &mut DirState {
+        let identity = (1, self.volumes.states.len() as u64);
+        self.volumes.states.entry(dir.into()).or_insert(DirState {
+            identity,
+            ..DirState::default()
+        })
     }
 
     /// Leaves the files of a server that has run.
@@ -95,7 +92,7 @@ impl Container {
     /// The next container, after `down` and `up`.
     fn replaced(&self) -> Container {
         let mut next = self.clone();
-        next.volumes.existing.retain(|dir, _| self.outlives(dir));
+        next.volumes.states.retain(|dir, _| self.outlives(dir));
         next
     }
 

@@ -21,6 +21,7 @@ mod settings;
 mod start;
 
 use std::ffi::OsString;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
     match texts[..] {
         ["start"] => start::start(chart),
         ["background"] => chart.join_and_renew(),
-        ["shrink", count] => chart.shrink(count.parse().context(USAGE)?),
+        ["shrink", count] => chart.shrink(count.parse::<NonZero<Ordinal>>().context(USAGE)?.get()),
         ["recover"] => chart.request_recovery(false),
         ["recover", "--yes"] => chart.request_recovery(true),
         ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
