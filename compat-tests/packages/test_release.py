@@ -133,7 +133,7 @@ class TestRelease:
         assert done.returncode == -signal.SIGABRT, done.stderr
         frames = re.findall(r"^ +at (?:\./)*(src/\S+\.rs):(\d+)", done.stderr, re.M)
         lines = [(ROOT / file).read_text().splitlines()[int(number) - 1] for file, number in frames]
-        for call in ("::now()", "tools::run("):
+        for call in ("tools::run(", "close_sessions_at("):
             assert any(call in line for line in lines), done.stderr
 
     @pytest.mark.root
