@@ -9,7 +9,6 @@ from harness.ensemble import Ensemble, Member
 from harness.ports import free_port
 from harness.preload import preload_library
 from harness.project import FERROKEEPER, ROOT
-from harness.relay import Relay
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from operations.admin.helpers import HOUR_MS, under_load
@@ -139,8 +138,10 @@ def test_exit_code_follows_the_quorum(sandbox):
 @pytest.mark.parametrize("leader", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
 def test_member_behind_a_forwarded_port_asks_the_others(sandbox, leader):
     ensemble = sandbox.ensemble([leader, *OURS[1:]], settings={"4lw.commands.whitelist": None})
-    given = f"127.0.0.1:{Relay(sandbox, ensemble[1].port).port}"
+    forwarded = free_port()
+    given = f"127.0.0.1:{forwarded}"
     outside = out_of_reach(ensemble)
+    outside["REDIRECTS"] += f" {forwarded}:{ensemble[1].port}"
     result = shown(sandbox, given, "healthy", ["serving"] * 3, env=outside)
     assert [member["relayed_by"] for member in result["members"]] == [None, 1, 1]
     assert result["members"][2]["version"].startswith("Java") == (leader == "java")
