@@ -170,7 +170,7 @@ def test_leader_stopped_while_follower_flushes(start_mix):
         lambda: f"waiting for server {slow.sid}" in leader.log() or slow.mode() != "follower",
     )
     slow.set_disk_faults()
-    leader.stop()
+    leader.wait_exit()
     leader.spawn()
     ensemble.wait_serving()
     reader.ensure("/after")

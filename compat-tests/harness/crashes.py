@@ -1,7 +1,7 @@
 """Detects that a Ferrokeeper process has panicked, or has ended in a way that its test did not declare.
 
-A test declares an end by causing it (`stop`, `kill`) or by asking for the status (`wait_exit`, `check=False`). No test
-can declare a panic or a fatal signal. There are three sources of evidence:
+A test declares an end by causing it (`stop`, `kill`), by asking for the status (`wait_exit`, `check=False`), or with
+`may_exit`. No test can declare a panic or a fatal signal. There are three sources of evidence:
 
 - The owner of a process judges its exit status: `Server`, `Sandbox`, and `Docker` for containers.
 - A process that the harness did not start itself, such as a tool in a script or the server of a suite in Java, reports

@@ -144,6 +144,7 @@ class Server:
         self.process = None
         self.paused = False
         self.runs = 0
+        self.may_exit = False  # A test sets this to declare that the server may exit with an error, at any time.
 
     def __str__(self):
         return f"{self.directory.name} ({self.kind}, client port {self.port})"
@@ -325,8 +326,9 @@ class Server:
             process.kill()
             process.wait()
             raise AssertionError(f"{self} did not exit within {PATIENCE} s") from None
+        is_allowed = is_declared(status) or (self.may_exit and 0 < status < 128)
         # A kill may have come between a panic and its abort, and the log may be gone before the sandbox closes.
-        if self.kind == "ferrokeeper" and (not is_declared(status) or first_panic(self.log_path)):
+        if self.kind == "ferrokeeper" and (not is_allowed or first_panic(self.log_path)):
             crash_log().record(f"{self} exited with status {status}: see {self.log_path}")
         return status
 

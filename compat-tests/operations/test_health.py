@@ -256,6 +256,7 @@ def test_wait_is_the_only_step_between_restarts(sandbox):
     leader = ensemble.leader()
     leader.process.send_signal(signal.SIGTERM)
     assert run(sandbox, "--server", leader.connect_string, "--wait", "2s").returncode in (1, 3)
+    assert leader.wait_exit() == 0
 
 
 def test_frozen_members_neither_hang_the_tool_nor_pass_for_a_quorum(sandbox):

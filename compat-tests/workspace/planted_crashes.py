@@ -42,6 +42,12 @@ def test_server_aborts_where_an_error_was_declared(start_server):
     server.wait_exit()
 
 
+def test_server_aborts_where_it_may_exit(start_server):
+    server = start_server()
+    server.may_exit = True
+    send_and_wait(server, signal.SIGABRT)
+
+
 def test_earlier_run_of_a_member_aborts(start_ensemble):
     member = start_ensemble()[1]
     send_and_wait(member, signal.SIGABRT)

@@ -29,8 +29,6 @@ class Nemesis:
         self.random = random.Random(f"{seed}/nemesis")
         self.created_at = time.monotonic()
         self.counts = collections.Counter()
-        self.had_disk_fault = set()
-        self.exits = []  # (server, status, had a disk fault) of the servers that exited by themselves
 
     def log(self, text):
         """The first column is the clock of the history."""
@@ -68,12 +66,11 @@ class Nemesis:
             time.sleep(max(0.0, min(0.1, until - time.monotonic())))
 
     def reap(self):
-        """Records the servers that have exited by themselves."""
+        """Logs the servers that have exited by themselves. Ferrokeeper may do that only after a disk fault."""
         for server in self.ensemble.running():
             if not server.running():
-                status = server.wait_exit()
+                status = server.reap_undeclared_exit()
                 self.log(f"{server} exited with status {status}")
-                self.exits.append((server, status, server in self.had_disk_fault))
 
     def heal(self):
         self.network.heal()
@@ -249,7 +246,7 @@ def slow_disk(nemesis):
 def failing_disk(nemesis):
     server = nemesis.victim()
     nemesis.log(f"failing every fsync of {server}")
-    nemesis.had_disk_fault.add(server)
+    server.may_exit = True
     server.set_disk_faults(error=errno.EIO)
     yield 1.0
     server.set_disk_faults()
@@ -263,7 +260,7 @@ def failing_disk(nemesis):
 def full_disk(nemesis):
     server, seconds = nemesis.victim(), nemesis.duration()
     nemesis.log(f"filling the disk of {server} for {seconds:.1f} s")
-    nemesis.had_disk_fault.add(server)
+    server.may_exit = True
     server.fill_disk()
     yield seconds
     nemesis.reap()

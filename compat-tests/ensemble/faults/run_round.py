@@ -43,7 +43,6 @@ class Round:
             self.workload.start()
             self.nemesis.run(seconds, self.weights)
             self.wait_recovered()
-            self.check_processes()
             print(f"{self.nemesis.counts.total()} faults: {dict(self.nemesis.counts)}")
             self.workload.finish()
             print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
@@ -71,11 +70,6 @@ class Round:
         self.nemesis.log(f"all clients recovered after {time.monotonic() - healed_at:.2f} s")
         self.ensemble.wait_serving()
         self.workload.stop(30)
-
-    def check_processes(self):
-        """Ferrokeeper may exit only after a disk fault."""
-        for server, status, had_disk_fault in self.nemesis.exits:
-            assert server.kind != "ferrokeeper" or had_disk_fault, f"{server} exited with status {status}"
 
 
 if __name__ == "__main__":

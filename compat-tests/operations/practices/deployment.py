@@ -52,6 +52,8 @@ class Machine(Member):
             return found and found[1]
 
         eventually(f"{self} to serve or to say why not", lambda: not self.running() or self.mode() or named_command())
+        if not self.running():
+            self.wait_exit()
         return None if self.mode() else named_command()
 
 

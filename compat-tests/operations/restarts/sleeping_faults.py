@@ -140,6 +140,7 @@ def carry_out(sandbox, fault):
         return
     assert not verdict(sandbox, ensemble, "--may-stop", fault.fails_at)[0]
     ensemble[fault.fails_at].stop()
+    ensemble[fault.fails_at].may_exit = True
     ensemble[fault.fails_at].spawn()
     eventually("the fault to strike", lambda: any(map(is_out, ensemble)), interval=0.2)
 

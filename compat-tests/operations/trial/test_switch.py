@@ -102,7 +102,10 @@ class Site:
 
         for server in servers:
             server.spawn()
-        return eventually("the servers to serve, or to fail", outcome, interval=0.2)
+        result = eventually("the servers to serve, or to fail", outcome, interval=0.2)
+        for server in servers:
+            server.may_exit = result == EXITS
+        return result
 
     def replace(self, servers):
         for server in servers:
