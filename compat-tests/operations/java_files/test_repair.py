@@ -2,6 +2,7 @@
 
 import datetime
 import shutil
+import socket
 import time
 
 import pytest
@@ -218,6 +219,60 @@ def test_recover_leaves_intact_files_and_running_servers_alone(server, recover):
     assert recover("--empty", "--yes", check=False).returncode != 0
     assert quarantined(server) == []
     assert served(server) == {"saved"}
+
+
+def test_recover_empties_nothing_in_a_dry_run_or_while_the_port_is_taken(server, recover):
+    """A Java server that has not written yet shows only by its port."""
+    files = checksums(server.data / "version-2")
+    assert "nothing was changed" in recover("--empty", "--dry-run").stdout
+    with socket.create_server(("127.0.0.1", server.port)):
+        assert "is in use" in recover("--empty", "--yes", check=False).stderr
+    assert checksums(server.data / "version-2") == files
+
+
+def test_recover_leaves_the_files_of_a_writing_process_alone(server, recover):
+    with open(logs(server)[-1], "ab"):
+        assert "Stop the Java server" in recover("--empty", "--yes", check=False).stderr
+    assert served(server.start()) == {"saved"}
+
+
+def test_each_emptying_keeps_its_own_copy(server, recover):
+    names = ["saved", "second", "third"]
+    recover("--empty", "--yes")
+    for name in names[1:]:
+        create(server.start(), name)
+        server.stop()
+        recover("--empty", "--yes")
+    copies = [log.read_bytes() for log in server.data.glob("ferrokeeper/quarantine/*/version-2/log.*")]
+    assert [sum(f"/{name}".encode() in copy for copy in copies) for name in names] == [1, 1, 1]
+
+
+def test_emptying_keeps_logs_that_are_in_the_wrong_directory(sandbox, server, recover):
+    files = checksums(server.data / "version-2")
+    server.edit({"dataLogDir": sandbox.directory("logs")})
+    recover("--empty", "--yes")
+    assert set(files.values()) <= set(checksums(server.data / "ferrokeeper/quarantine").values())
+    assert served(server.start()) == set()
+
+
+def test_recover_leaves_older_files_that_were_put_back_alone(sandbox, server, recover):
+    older = shutil.copytree(server.data / "version-2", sandbox.path / "older")
+    create(server.start(), "newer")
+    server.stop()
+    delete(server, "version-2")
+    shutil.copytree(older, server.data / "version-2")
+    files = checksums(server.data / "version-2")
+    assert "put the newer files back" in recover("--yes").stdout
+    assert checksums(server.data / "version-2") == files
+
+
+def test_purge_without_a_snapshot_deletes_no_log(sandbox, server):
+    start_and_write_two_logs(server)
+    server.stop()
+    delete(server, "version-2/snapshot.*")
+    before = logs(server)
+    sandbox.run([sandbox.stand_in(), "org.apache.zookeeper.server.PurgeTxnLog", server.data, "-n", 3])
+    assert logs(server) == before
 
 
 @pytest.mark.standard

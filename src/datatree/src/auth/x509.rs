@@ -204,6 +204,15 @@ mod tests {
     }
 
     #[test]
+    fn long_encoded_values_need_the_right_length() {
+        for (header, length) in [("0c8180", 128), ("0c820100", 256)] {
+            let name = |length| format!("CN=#{header}{}", "61".repeat(length));
+            assert!(is_valid_name(&name(length)));
+            assert!(!is_valid_name(&name(length - 1)));
+        }
+    }
+
+    #[test]
     fn invalid_names() {
         for name in [
             " ",

@@ -116,6 +116,21 @@ fn without_the_ack_mark_a_zeroed_sector_ends_the_log_and_the_file_is_kept() {
 }
 
 #[test]
+fn each_cut_of_a_corrupt_entry_after_the_ack_mark_keeps_its_own_copy() {
+    let server = with_unsynced_group(500, 400);
+    let log = server.file("log.1");
+    flip_entry(&log, 2);
+    let whole = fs::read(&log).unwrap();
+    for copy in ["logs", "logs-1", "logs-2"] {
+        fs::write(&log, &whole).unwrap();
+        assert!(server.open().opened.may_have_cut_writes);
+        assert_eq!(server.history(), [1]);
+        let kept = server.own(&format!("quarantine/{copy}/version-2/log.1"));
+        assert_eq!(fs::read(kept).unwrap(), whole);
+    }
+}
+
+#[test]
 fn unreadable_entry_before_the_ack_mark_is_damage() {
     let server = Server::new();
     server.open().append_sized(1..=4, 400).unwrap();
