@@ -23,6 +23,7 @@ from security.calls import (
     BOB,
     CREATE,
     DELETE,
+    INVALID_ACL,
     NO_AUTH,
     NOBODY,
     OP,
@@ -338,3 +339,11 @@ def test_enforce_auth_refuses_every_request_without_the_scheme(sandbox):
         assert (zxid, error) == (0, calls.AUTH_REQUIRED), name
         assert caller.is_closed(), name
     Caller(server.port, ALICE).do("getData", calls.watched("/"))
+
+
+def test_auth_scheme_does_not_expand_without_a_bound(start_server):
+    """Each entry of the scheme `auth` becomes one entry for each identity of the caller."""
+    caller = Caller(start_server(kind="ferrokeeper").port, *(f"{number:01000}:password" for number in range(10)))
+    entries = [(ALL, "auth", str(number)) for number in range(1000)]
+    assert caller.request("create", calls.create("/few", calls.acl(*entries[:2])))[0] == 0
+    assert caller.request("create", calls.create("/many", calls.acl(*entries)))[0] == INVALID_ACL

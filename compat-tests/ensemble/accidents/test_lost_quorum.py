@@ -255,6 +255,18 @@ def test_observers_at_a_second_site_become_the_ensemble(sandbox, settings):
     assert {first.mode(), second.mode()} == {"leader", "follower"}
 
 
+def test_voters_go_to_the_data_directory_if_zoo_cfg_cannot_be_replaced(sandbox):
+    ensemble = start(sandbox, settings=RECONFIG)
+    survivor = ensemble[1]
+    ensemble.kill()
+    before = survivor.config.read_text()
+    # Unlike a permission, this also stops root.
+    survivor.config.with_name("zoo.cfg.tmp").mkdir()
+    recover(survivor, "--voters", "1")
+    wait_znodes([survivor.spawn()], "kept")
+    assert survivor.config.read_text() == before
+
+
 def test_sole_survivor_grows_again_by_reconfiguration(sandbox):
     ensemble = start(sandbox, settings={"reconfigEnabled": "true"})
     survivor, empty = ensemble[1], ensemble[2]

@@ -1,14 +1,12 @@
 """`snapshot` and `restore` when the tree or the disk changes after their first check."""
 
 import socket
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import pytest
 
 from harness.waiting import PATIENCE, eventually
-from operations.admin.helpers import BY_IP, get, open_session, restrict
-
-SECRET = b"only for the owner"
+from operations.admin.helpers import BY_IP, HOUR_MS, get, open_session, restrict
 
 
 @pytest.fixture
@@ -31,26 +29,22 @@ def test_znode_that_is_protected_during_the_upload_is_not_replaced(server):
     assert "protected" in server.connect().children("/")
 
 
-@pytest.mark.extended
-def test_znode_that_is_protected_only_during_the_snapshot_is_not_downloaded(server):
-    session = open_session(server, auth="root:secret")
-    for number in range(20):
-        session.create(f"/filler-{number}", bytes(500_000))
-
-    def is_refused_afterwards():
-        download = pool.submit(get, server, "/commands/snapshot", BY_IP)
-        while not download.done():
-            session.create("/brief")
-            restrict(session, "/brief")
-            session.set("/brief", SECRET)
-            session.delete("/brief")
-        response = download.result()
-        assert SECRET not in response.body
-        # Only the second check asks for the right to read what was deleted.
-        return response.status == 403 and b"all earlier values" in response.body
-
+def test_znode_that_is_protected_only_during_the_snapshot_is_not_downloaded(start_server):
+    # Without forceSync, a stalled disk holds up the snapshot but no write.
+    server = start_server({"forceSync": "no"}, "ferrokeeper", admin=True, start=False)
+    server.set_disk_faults()
+    session = open_session(server.start())
+    session.create("/brief")
+    server.set_disk_faults(slow_ms=HOUR_MS)
+    session.set("/brief", b"in no checkpoint")
     with ThreadPoolExecutor() as pool:
-        eventually("the second check to refuse a download", is_refused_afterwards)
+        downloads = as_completed([pool.submit(get, server, "/commands/snapshot", BY_IP) for _ in range(2)])
+        assert next(downloads).result().status in (429, 500), "the other download has passed the first check"
+        restrict(session, "/brief")
+        session.delete("/brief")
+        server.set_disk_faults()
+        assert next(downloads).result().status == 403
+    eventually("a later download", lambda: get(server, "/commands/snapshot", BY_IP).status == 200)
 
 
 def test_restore_that_cannot_write_its_snapshot_changes_nothing(sandbox, server):

@@ -622,6 +622,19 @@ mod tests {
     }
 
     #[test]
+    fn crl_may_be_in_pem() {
+        use base64::prelude::{BASE64_STANDARD, Engine};
+        let encoded = BASE64_STANDARD.encode(std::fs::read(data("chains/none.crl")).unwrap());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let place = format!("file:{}", file.path().display());
+        for (label, error) in [("X509 CRL", None), ("CERTIFICATE", Some(NO_LIST))] {
+            let text = format!("-----BEGIN {label}-----\n{encoded}\n-----END {label}-----\n");
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(fetch(&place, Instant::now()).err().as_deref(), error);
+        }
+    }
+
+    #[test]
     fn fetch_is_attempted_after_an_earlier_timeout() {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let place = format!("http://{}/", host.local_addr().unwrap());
