@@ -85,7 +85,7 @@ spec:
             - {name: ZOO_SYNC_LIMIT, value: {{ .Values.syncLimit | quote }}}
             - {name: ZOO_MAX_CLIENT_CNXNS, value: {{ .Values.maxClientCnxns | int | quote }}}
             - {name: ZOO_MAX_SESSION_TIMEOUT, value: {{ .Values.maxSessionTimeout | int | quote }}}
-            - {name: ZOO_4LW_COMMANDS_WHITELIST, value: {{ .Values.fourlwCommandsWhitelist | quote }}}
+            - {name: ZOO_4LW_COMMANDS_WHITELIST, value: {{ .Values.fourlwCommandsWhitelist | default "srvr, mntr, ruok" | quote }}}
             - {name: ZOO_LISTEN_ALLIPS_ENABLED, value: {{ ternary "yes" "no" .Values.listenOnAllIPs | quote }}}
             - {name: ZOO_AUTOPURGE_INTERVAL, value: {{ .Values.autopurge.purgeInterval | quote }}}
             - {name: ZOO_AUTOPURGE_RETAIN_COUNT, value: {{ .Values.autopurge.snapRetainCount | quote }}}
