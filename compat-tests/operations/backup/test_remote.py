@@ -117,6 +117,16 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
     assert "does not match this server" in refusal(sandbox, other)
 
 
+def test_rotate_keeps_each_history(sandbox, start_server):
+    for path in ("/a", "/b", "/c"):
+        server = start_server(WITH_SUPER_USER | KEEPS_LOG, "ferrokeeper")
+        back_up(server, sandbox.path / "backup", "--rotate")
+        server.connect(SESSION_MS).create(path, b"")
+        assert back_up(server, sandbox.path / "backup", "--rotate")["snapshot"] is None
+    trees = {each.name: list(restored_tree(sandbox, each)) for each in list(sandbox.path.glob("backup*"))}
+    assert trees == {"backup.1": ["/a"], "backup.2": ["/b"], "backup": ["/c"]}
+
+
 def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
     # A server that starts on an export has no log before the snapshot.

@@ -18,6 +18,11 @@ pub enum Error {
     /// The text is empty if the tool's output has told everything.
     #[error("{text}")]
     Exit { text: String, exit_code: u8 },
+    /// The server's history does not continue the backup's. The text says where they differ.
+    #[error(
+        "{0}: the backup does not match this server's data. Use another directory, or --rotate"
+    )]
+    OtherHistory(String),
     #[error(transparent)]
     ConfigFile(#[from] config::Invalid),
     #[error("invalid configuration: {0}")]

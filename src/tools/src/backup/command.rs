@@ -15,6 +15,7 @@ use super::local::LocalServer;
 use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
+use super::source::Source;
 use crate::arguments::Environment;
 use crate::data::QuarantineArgs;
 use crate::error::{Error, Result};
@@ -45,6 +46,9 @@ pub struct BackupArgs {
     /// Save the whole tree again, so that a restore has less of the log to replay
     #[arg(long)]
     full: bool,
+    /// If the server has another history, as after a recovery, rename the backup to DIR.1 (or .2, ...) and start a new one
+    #[arg(long)]
+    rotate: bool,
     #[command(flatten)]
     quarantine: QuarantineArgs,
     #[command(flatten)]
@@ -76,17 +80,27 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     };
     let manifest = Manifest::read(dir)?.unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
+    let rotate = |source: &dyn Source| {
+        if arguments.rotate {
+            super::rotate_other_history(source, dir)
+        } else {
+            Ok(())
+        }
+    };
     let summary = match file {
         Some(file) => {
             let config = arguments.quarantine.redirect(&environment.load(file)?);
             let tls = client_tls(&config, &arguments.remote, environment);
-            super::take_local(&LocalServer::open(&config, tls.as_deref())?, dir, whole)?
+            let server = LocalServer::open(&config, tls.as_deref())?;
+            rotate(&server)?;
+            super::take_local(&server, dir, whole)?
         }
         None if arguments.quarantine.name.is_some() => {
             return Err(Error::wrong("--quarantine needs a configuration file"));
         }
         None => {
             let server = RemoteServer::connect(&arguments.remote.open(environment)?)?;
+            rotate(&server)?;
             super::take_from(&server, dir, whole)?
         }
     };

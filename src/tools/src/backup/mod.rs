@@ -15,6 +15,7 @@ mod retention;
 mod source;
 
 use std::fs::{self, File, TryLockError};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -155,6 +156,56 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
         gap,
         left_out: 0,
     })
+}
+
+/// Renames a backup that the server's history does not continue, so that a new backup can start in `dir`.
+fn rotate_other_history(source: &dyn Source, dir: &Path) -> Result<()> {
+    if Manifest::read(dir)?.is_none() {
+        return Ok(());
+    }
+    let _lock = lock_directory(dir)?;
+    let manifest = Manifest::read(dir)?.unwrap_or_default();
+    let why = match check_same_history(
+        source,
+        source.extent()?,
+        dir,
+        &manifest,
+        manifest.last_zxid(),
+    ) {
+        Err(Error::OtherHistory(why)) => why,
+        checked => return checked,
+    };
+    let renamed = rename_to_next_number(dir).map_err(|error| {
+        format!(
+            "{why}, and {} cannot be renamed: {error}. Use another directory",
+            dir.display()
+        )
+    })?;
+    note(format!(
+        "note: this server has another history, because {why}. The old backup is now {}",
+        renamed.display()
+    ));
+    Ok(())
+}
+
+/// Renames `DIR` to `DIR.N`, with a higher number than any beside it, and creates `DIR` again, to which a link may point.
+fn rename_to_next_number(dir: &Path) -> io::Result<PathBuf> {
+    let dir = dir.canonicalize()?;
+    let mut highest = 0;
+    for entry in fs::read_dir(dir.join(".."))? {
+        let path = entry?.path();
+        if path.file_stem() == dir.file_name() {
+            let number = path
+                .extension()
+                .and_then(|text| text.to_str()?.parse::<u32>().ok());
+            highest = highest.max(number.map_or(0, u64::from));
+        }
+    }
+    let renamed = dir.with_added_extension((highest + 1).to_string());
+    fs::rename(&dir, &renamed)?;
+    fs::DirBuilder::new().mode(0o700).create(&dir)?;
+    atomic_file::sync_parent(&dir)?;
+    Ok(renamed)
 }
 
 /// One run of `backup`, which holds the directory's lock.
@@ -300,29 +351,30 @@ fn check_same_history(
     manifest: &Manifest,
     had: Zxid,
 ) -> Result<()> {
-    const OTHER: &str = "the backup does not match this server's data. Use another directory";
     let ends = extent.logged;
     if had > ends {
         let why = format!("the backup ends at zxid {had}, this server at {ends}");
-        if extent.is_member {
+        if extent.is_member && !source.is_synced() {
             bail!(
                 "{why}. Back up again when this server has caught up with its leader; if it was given older data, use \
                  another directory"
             );
         }
-        bail!("{why}: {OTHER}");
+        return Err(Error::OtherHistory(why));
     }
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
     // instead.
     if had > Zxid::ZERO && had == extent.purged && leads_to_another_tree(source, extent, dir, had)?
     {
-        bail!("the tree at zxid {had} is not the one in the backup: {OTHER}");
+        return Err(Error::OtherHistory(format!(
+            "the tree at zxid {had} is not the one in the backup"
+        )));
     }
     // For when only the identity is left to compare. A history may continue under a new identity.
     let check_identity = || match read_identity(dir)?.zip(extent.identity) {
-        Some((ours, theirs)) if ours != theirs => {
-            bail!("the backup is of ensemble {ours}, and this server belongs to {theirs}: {OTHER}")
-        }
+        Some((ours, theirs)) if ours != theirs => Err(Error::OtherHistory(format!(
+            "the backup is of ensemble {ours}, and this server belongs to {theirs}"
+        ))),
         _ => Ok(()),
     };
     if had < extent.purged {
@@ -347,7 +399,9 @@ fn check_same_history(
         return check_identity();
     }
     if !is_same {
-        bail!("transaction {had} is not the one in the backup: {OTHER}");
+        return Err(Error::OtherHistory(format!(
+            "transaction {had} is not the one in the backup"
+        )));
     }
     Ok(())
 }

@@ -156,6 +156,10 @@ impl Source for RemoteServer {
         })
     }
 
+    fn is_synced(&self) -> bool {
+        true
+    }
+
     fn has_log_after(&self, zxid: Zxid) -> Result<bool> {
         Ok(self.position()?.purged <= zxid)
     }

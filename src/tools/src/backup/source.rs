@@ -16,6 +16,11 @@ pub(super) trait Source {
     /// What the server has now. A remote server moves on between two calls.
     fn extent(&self) -> Result<Extent>;
 
+    /// Whether an extent includes all that the ensemble had committed. A member's files may lag behind.
+    fn is_synced(&self) -> bool {
+        false
+    }
+
     /// Whether the log reaches back to `zxid`.
     fn has_log_after(&self, zxid: Zxid) -> Result<bool>;
 
