@@ -238,7 +238,10 @@ impl Container {
         write_secret(&self.jaas_file(), jaas.as_bytes())?;
         let line = format!("JVMFLAGS=\"${{JVMFLAGS:-}} {}\"\n", self.jaas_flag());
         let file = self.conf_dir().join("java.env");
-        fs::write(&file, line).with_context(|| cannot_write(&file))
+        let created = File::create(&file);
+        created
+            .and_then(|file| write_and_sync(file, line.as_bytes()))
+            .with_context(|| cannot_write(&file))
     }
 
     pub(crate) fn write_my_id(&self, directories: &Directories) -> Result<()> {
@@ -275,10 +278,16 @@ pub(crate) fn write_secret(file: &Path, bytes: &[u8]) -> Result<()> {
         .truncate(true)
         .mode(0o600)
         .open(&staged);
-    let written = created.and_then(|mut staged| staged.write_all(bytes));
+    let written = created.and_then(|staged| write_and_sync(staged, bytes));
     written
         .and_then(|()| fs::rename(&staged, file))
         .with_context(|| cannot_write(file))
+}
+
+/// A start that finds zoo.cfg relies on the files that were written before it, also after a power cut.
+fn write_and_sync(mut file: File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all(bytes)?;
+    file.sync_all()
 }
 
 fn cannot_write(file: &Path) -> String {
