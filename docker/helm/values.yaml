@@ -141,6 +141,8 @@ customReadinessProbe: {}
 lifecycleHooks: {}
 
 updateStrategy: {type: RollingUpdate}
+# The pause after each pod of a rollout. It must be longer than the DNS cache keeps the old address of a pod.
+minReadySeconds: 35
 revisionHistoryLimit: 10
 terminationGracePeriodSeconds: 30
 pdb: {create: true, minAvailable: "", maxUnavailable: ""}

@@ -1,12 +1,11 @@
 """The image as a replacement for the official ZooKeeper image, Bitnami's and Confluent's.
 
-Covers their variables, volumes and users, docker/compose.yaml and docker/kubernetes.yaml.
+Covers their variables, volumes and users, and docker/compose.yaml.
 """
 
 import contextlib
 import json
 import re
-import sys
 
 import pytest
 from kazoo.client import KazooClient
@@ -15,7 +14,6 @@ from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
 from harness.project import ROOT
-from harness.python import packages
 from harness.server import SUPER_DIGEST
 from harness.waiting import PATIENCE, eventually
 from operations.handbook.pages import HANDBOOK, blocks
@@ -590,42 +588,3 @@ def test_compose_file(docker, image):
     compose("down")  # The volumes stay.
     _, zk = up()
     assert zk.retry(zk.get, "/counter")[0] == b"50"
-
-
-def test_pods_of_the_kubernetes_manifest(sandbox, docker, image):
-    """Runs the pod's command with its variables, user, restrictions and probes, without Kubernetes."""
-    to_json = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(open(sys.argv[1]))), sys.stdout)"
-    manifest = ROOT / "docker/kubernetes.yaml"
-    converted = sandbox.run([sys.executable, "-c", to_json, manifest], env={"PYTHONPATH": packages("yaml")})
-    [stateful_set] = [each["spec"] for each in json.loads(converted.stdout) if each["kind"] == "StatefulSet"]
-    pod = stateful_set["template"]["spec"]
-    server = pod["containers"][0]
-    assert server["securityContext"] == {
-        "allowPrivilegeEscalation": False,
-        "readOnlyRootFilesystem": True,
-        "capabilities": {"drop": ["ALL"]},
-    }
-    options = [
-        f"--network={docker.network()}",
-        "--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
-        "--read-only",
-        "--cap-drop=ALL",
-        "--security-opt=no-new-privileges",
-        "--tmpfs=/conf:uid=1000",
-        f"--entrypoint={server['command'][0]}",
-    ]
-    variables = {each["name"]: each["value"] for each in server["env"]} | LONG_FAILURE_TIMEOUT
-    members = []
-    for i in range(stateful_set["replicas"]):
-        names = [f"--hostname=ferrokeeper-{i}", f"--network-alias=ferrokeeper-{i}.{stateful_set['serviceName']}"]
-        members.append(docker.start(image, *options, *names, env=variables, command=server["command"][1:]))
-
-    is_alive = lambda member: member.succeeds(*server["livenessProbe"]["exec"]["command"])
-    is_ready = lambda member: member.succeeds(*server["readinessProbe"]["exec"]["command"])
-    eventually("liveness", lambda: is_alive(members[0]), interval=POLL_INTERVAL)
-    eventually("readiness", lambda: all(map(is_ready, members)), interval=POLL_INTERVAL)
-    wait_modes(members)
-
-    docker("kill", members[1], members[2])
-    eventually("no readiness without a quorum", lambda: not is_ready(members[0]), interval=POLL_INTERVAL)
-    assert is_alive(members[0])

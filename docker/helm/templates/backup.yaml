@@ -26,7 +26,7 @@ spec:
           containers:
             - name: backup
               # Not the top of the volume, which may have a lost+found.
-              command: [ensemble.sh, admin, backup, /backup/data{{ with .keep }}, --keep, {{ quote . }}{{ end }}]
+              command: [ensemble.sh, admin, backup, /backup/data, --rotate{{ with .keep }}, --keep, {{ quote . }}{{ end }}]
               resources: {{- toYaml .resources | nindent 16 }}
               {{- include "jobContainer" $ | nindent 14 }}
                 - {name: backup, mountPath: /backup}

@@ -14,6 +14,8 @@ metadata:
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ .Values.replicaCount }}
+  {{- /* `--reuse-values` leaves out the defaults that an older chart lacked. */}}
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 }}
   revisionHistoryLimit: {{ .Values.revisionHistoryLimit }}
   # Without each other they never serve.
   podManagementPolicy: Parallel
