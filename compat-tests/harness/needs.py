@@ -39,6 +39,8 @@ if os.getuid() != 0:
     UNSHARE.append("--map-root-user")
     UNSHARE_MOUNTS.append("--map-root-user")
 
+CGROUP_CONTROLLERS = ("cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids", "systemd")
+
 ROOT = Requirement("root", lambda: os.getuid() == 0)
 X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
@@ -113,6 +115,15 @@ NEEDS = {
         succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
         succeeds("MIT's GSSAPI library", "/sbin/ldconfig -p | grep -q libgssapi_krb5.so.2", "libgssapi-krb5-2"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
+    ],
+    "kubelet": [
+        ROOT,
+        program("containerd", "containerd"),
+        file("/usr/lib/cni/bridge", "containernetworking-plugins"),
+        succeeds(
+            "cgroup v1, with each controller mounted separately",
+            " && ".join(f"grep -q '[:=]{name}:' /proc/self/cgroup" for name in CGROUP_CONTROLLERS),
+        ),
     ],
     "debootstrap": [ROOT, program("debootstrap", "debootstrap")],
     "dist": [

@@ -9,7 +9,7 @@ import pytest
 
 from harness.ports import free_port
 from harness.waiting import PATIENCE, eventually
-from packages.chart.cluster import CHART, documents, render
+from packages.chart.helm import CHART, documents, render
 
 pytestmark = pytest.mark.prometheus
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from harness.server import ferrokeeper
-from packages.chart.cluster import CHART, documents, render, tool
+from packages.chart.helm import CHART, documents, render, tool
 from packages.chart.values import VALUES
 
 pytestmark = pytest.mark.micromamba

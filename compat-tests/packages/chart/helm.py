@@ -1,0 +1,30 @@
+"""The programs of Helm and Kubernetes, and the chart's rendering without a cluster."""
+
+import functools
+import json
+import subprocess
+
+from harness.project import ROOT, cached
+
+CHART = ROOT / "docker/helm"
+# Debian has neither Helm nor Kubernetes. Later kubelets no longer support Debian 12's containerd.
+CONDA_PACKAGES = ("kubernetes-helm", "kubernetes-server=1.34", "kubernetes-client", "etcd", "coredns")
+
+
+@functools.cache
+def tool(name):
+    def install(directory):
+        options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
+        subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
+
+    return cached("kubernetes", CONDA_PACKAGES, install) / "env/bin" / name
+
+
+def render(sandbox, values, *options):
+    command = [tool("helm"), "template", "my", CHART, "--values=-", *options]
+    return sandbox.run(command, input=json.dumps(values)).stdout
+
+
+def documents(rendered, text):
+    """The objects in Helm's output that contain this text."""
+    return [document for document in rendered.split("\n---\n") if text in document]

@@ -1,0 +1,225 @@
+"""An installation of the chart in the cluster, and a client that holds a lock and writes meanwhile."""
+
+import contextlib
+import itertools
+import json
+import os
+import re
+import signal
+import threading
+
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException
+from kazoo.protocol.states import KazooState
+
+from harness.crashes import crash_log, is_fatal, may_follow
+from harness.project import ROOT
+from harness.waiting import PATIENCE, eventually
+from packages.chart.helm import CHART, documents, render
+
+REGISTRY = "test.invalid"
+# Several names in a row may have to expire from the DNS cache.
+CLUSTER_PATIENCE = 5 * PATIENCE
+TIMEOUT = f"--timeout={CLUSTER_PATIENCE}s"
+CLAIMS = ("zk-backup", *(f"{volume}-zk-{i}" for volume in ("data", "data-log") for i in range(5)))
+# One line for each change of a pod: its name, and the ends of its container and of that container's predecessor.
+EXITS = (
+    "{.metadata.name} {.status.containerStatuses[*].state.terminated} "
+    '{.status.containerStatuses[*].lastState.terminated}{"\\n"}'
+)
+
+
+def wait_until(what, condition):
+    return eventually(what, condition, CLUSTER_PATIENCE, interval=2)
+
+
+class Release:
+    """Has the name zk, and a namespace of its own under the policy `restricted`. It ends with the sandbox."""
+
+    namespaces = (f"test-{number}" for number in itertools.count(1))
+
+    def __init__(self, sandbox, cluster):
+        self.sandbox, self.cluster, self.namespace = sandbox, cluster, next(self.namespaces)
+        self.environment = cluster.environment(self.namespace)
+        self.values = {"fullnameOverride": "zk", "image": {"registry": REGISTRY}}
+        self.volumes, self.logs = sandbox.directory("volumes"), sandbox.directory("pods")
+        self.kubectl("create", "namespace", self.namespace)
+        self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
+        self.kubectl("create", "--filename=-", input="".join(json.dumps(self.volume(claim)) for claim in CLAIMS))
+        self.watch_exits()
+        self.keep_logs()
+        sandbox.on_close(self.remove_pods)
+
+    def volume(self, claim):
+        """A volume that only this claim can bind. Like a new file system, it belongs to root and has a lost+found."""
+        (self.volumes / claim / "lost+found").mkdir(0o700, parents=True)
+        any_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+        spec = {
+            "capacity": {"storage": "20Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "claimRef": {"namespace": self.namespace, "name": claim},
+            "local": {"path": str(self.volumes / claim)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [any_node]}},
+        }
+        metadata = {"name": f"{self.namespace}-{claim}"}
+        return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec}
+
+    def watch_exits(self):
+        """Fails the test if a container crashes, or is killed for its memory or its slow stop: see harness/crashes.py."""
+        # The API server ends a watch after half an hour. The next one begins with the present state.
+        watch = ["sh", "-c", 'while kubectl get pods --watch --output="jsonpath=$0"; do :; done', EXITS]
+        log = f"exits-{self.namespace}"
+        stream = self.sandbox.spawn([*self.cluster.enter, *watch], log=log, env=self.environment)
+
+        def judge():
+            assert stream.poll() is None, "the watch of the pods has ended"
+            for text in set(failed_containers((self.sandbox.path / f"{log}.log").read_text())):
+                crash_log().record(text)
+
+        self.sandbox.on_close(judge)
+
+    def keep_logs(self):
+        """Links each container's log into the sandbox, because the kubelet deletes it with the pod."""
+        stopped = threading.Event()
+
+        def link():
+            while not stopped.wait(0.5):
+                with contextlib.suppress(FileNotFoundError):
+                    for log in self.cluster.pod_logs.glob(f"{self.namespace}_*/*/*.log"):
+                        with contextlib.suppress(FileExistsError):
+                            os.link(log, self.logs / f"{log.parts[-3]}_{log.name}")
+
+        thread = threading.Thread(target=link, daemon=True)
+        thread.start()
+        self.sandbox.on_close(thread.join)
+        self.sandbox.on_close(stopped.set)
+
+    def remove_pods(self):
+        self.kubectl("get", "pods,events", "--output=wide")  # for commands.log
+        self.kubectl("delete", "statefulsets,cronjobs,jobs", "--all")
+        wait_until("the pods to end", lambda: not self.kubectl("get", "pods", "--output=name"))
+
+    def run(self, *command, **options):
+        done = self.sandbox.run([*self.cluster.enter, *command], env=self.environment, cwd=ROOT, **options)
+        if is_fatal(done.returncode):
+            crash_log().record(f"{command} exited with status {done.returncode}")
+        return done
+
+    def shell(self, script, **options):
+        return self.run("bash", "-eo", "pipefail", "-c", script, **options)
+
+    def kubectl(self, *arguments, **options):
+        return self.run("kubectl", *arguments, **options).stdout.strip()
+
+    def get(self, name, path):
+        return self.kubectl("get", name, f"--output=jsonpath={path}")
+
+    def exec(self, pod, *command, **options):
+        return self.kubectl("exec", pod, "--", *command, **options)
+
+    def admin(self, pod, *arguments, **options):
+        return self.exec(pod, "ensemble.sh", "admin", *arguments, **options)
+
+    def children(self, pod, path):
+        self.exec(pod, "zkCli.sh", "sync", "/")
+        return self.exec(pod, "zkCli.sh", "ls", path).splitlines()[-1].strip("[]").split(", ")
+
+    def install(self, size, chart=CHART, **values):
+        """Installs or upgrades. The values add to those of earlier calls."""
+        self.values |= values | {"replicaCount": size}
+        self.run("helm", "upgrade", "--install", "zk", chart, "--values=-", input=json.dumps(self.values))
+        self.wait_size(size)
+
+    def sync(self, size):
+        """As Argo CD: renders the chart without the cluster, runs the pre-upgrade hook, and then applies the rest."""
+        rendered = render(self.sandbox, self.values | {"replicaCount": size}, f"--namespace={self.namespace}")
+        [hook] = documents(rendered, "helm.sh/hook: pre-upgrade")
+        self.kubectl("create", "--filename=-", input=hook)
+        self.finish_job("zk-shrink")
+        self.kubectl("apply", "--filename=-", input=rendered.replace(hook, ""))
+        self.wait_size(size)
+
+    def finish_job(self, name):
+        """Waits for the job's success, deletes the job, and returns its output."""
+        outcome = lambda: re.findall("Complete|Failed", self.get(f"job/{name}", "{.status.conditions[*].type}"))
+        ended, output = wait_until(f"the job {name} to end", outcome), self.kubectl("logs", f"job/{name}")
+        assert ended == ["Complete"], output
+        self.kubectl("delete", "job", name)
+        return output
+
+    def back_up(self):
+        self.kubectl("create", "job", "by-hand", "--from=cronjob/zk-backup")
+        return self.finish_job("by-hand")
+
+    def wait_rollout(self):
+        self.kubectl("rollout", "status", "statefulset/zk", TIMEOUT)
+
+    def wait_size(self, size):
+        self.wait_rollout()
+        wait_until(
+            lambda: f"{size} pods and voters, not {self.containers()} and {self.voters()}",
+            lambda: len(self.voters()) == size == len(self.containers()),
+        )
+        self.admin("zk-0", "ensemble", f"--wait={CLUSTER_PATIENCE}s")
+
+    def containers(self):
+        """The id of each member's container, by the pod's name."""
+        listed = self.get("pods", "{range .items[*]}{.metadata.name}={.status.containerStatuses[*].containerID} {end}")
+        return dict(re.findall(r"(zk-\d+)=(\S*)", listed))
+
+    def conf(self, pod):
+        return self.exec(pod, "sh", "-c", "echo conf | nc localhost 2181", check=False)
+
+    def voters(self):
+        """According to the first server."""
+        return re.findall(r"(?m)^server\..*:participant", self.conf("zk-0"))
+
+    def lose_volumes(self, *claims):
+        """The next pod of each claim gets an empty volume. A running container keeps the old one."""
+        for claim in claims:
+            (self.volumes / claim).rename(self.volumes / f"lost-{claim}")
+            (self.volumes / claim).mkdir()
+
+
+def failed_containers(lines):
+    for line in lines.splitlines():
+        for end in map(json.loads, re.findall(r"{.*?}", line)):
+            # The kubelet also reports an end for a container that it never started.
+            if end.get("containerID") and not may_follow(end["exitCode"], signal.SIGTERM):
+                yield f"a container of {line.split()[0]} exited with status {end['exitCode']}: {end['reason']}"
+
+
+class Witness:
+    """A client of the service that holds a lock, and creates one znode after another."""
+
+    def __init__(self, release):
+        self.release = release
+        address = release.get("service/zk", "{.spec.clusterIP}")
+        self.zk = KazooClient(address, timeout=10, connection_retry={"max_tries": -1, "max_delay": 0.5})
+        self.states, self.acknowledged = [], set()
+        self.stopped = threading.Event()
+        for end in (self.zk.close, self.zk.stop, self.stopped.set):
+            release.sandbox.on_close(end)
+        release.cluster.in_network(lambda: self.zk.start(PATIENCE))
+        self.zk.add_listener(self.states.append)
+        self.zk.create("/witness")
+        self.lock = self.zk.Lock("/lock", "witness")
+        self.lock.acquire()
+        threading.Thread(target=self.write, daemon=True).start()
+
+    def write(self):
+        names = map(str, itertools.count())
+        while not self.stopped.wait(0.1):
+            with contextlib.suppress(KazooException):  # After a connection loss the outcome is unknown.
+                self.zk.create(f"/witness/{(name := next(names))}")
+                self.acknowledged.add(name)
+
+    def check(self):
+        """Writes succeed, the lock was never lost, and every member has every acknowledged write."""
+        before = len(self.acknowledged)
+        eventually("more writes", lambda: len(self.acknowledged) > before + 5)
+        assert KazooState.LOST not in self.states
+        assert self.lock.contenders() == ["witness"]
+        acknowledged = self.acknowledged.copy()
+        for pod in self.release.containers():
+            assert acknowledged - set(self.release.children(pod, "/witness")) == set()
