@@ -203,6 +203,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     ];
     let requests = [
         create("/a/s", 2),
+        request!(RAISE, "/", 0i64, 0, 0, 0, 1000i64),
         request!(CREATE2, "/c", &data, &acl, 0),
         request!(CREATE_CONTAINER, "/c", &data, &open, 4),
         request!(CREATE_TTL, "/c", &data, &open, 5, 1000i64),

@@ -150,7 +150,7 @@ fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Resul
 }
 
 /// Writes the fields that follow the ACL, in which the create transactions differ.
-fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
+pub(super) fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
     match kind {
         Kind::Container => put(out, &parent_cversion),
         Kind::Ttl(ttl) => put(out, &(parent_cversion, ttl.millis_i64())),

@@ -58,6 +58,7 @@ pub fn refusal(
         | Write::RemoveRecursive
         | Write::CheckStat
         | Write::TryRemove
+        | Write::Raise
         | Write::CreateSession
         | Write::CloseSession
         | Write::Unknown => None,

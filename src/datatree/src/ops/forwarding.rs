@@ -36,7 +36,8 @@ impl Forwarding {
                 let weights = parts.iter().map(|part| of_part(part, ids));
                 weights.sum::<usize>() + parts.len().min(PARTS_MAX) * PART_WEIGHT
             }
-            Write::RemoveRecursive => REMOVAL_WEIGHT,
+            // A raise copies the data or the ACL, which may fill a transaction too.
+            Write::RemoveRecursive | Write::Raise => REMOVAL_WEIGHT,
             // The only identity is the IP address, which `auth` does not expand to.
             _ if ids.len() < 2 => 0,
             Write::Create

@@ -29,6 +29,7 @@ pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
         | Write::RemoveRecursive
         | Write::CheckStat
         | Write::TryRemove
+        | Write::Raise
         | Write::CreateSession
         | Write::CloseSession
         | Write::Unknown => false,

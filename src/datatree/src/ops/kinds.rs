@@ -46,6 +46,7 @@ operations! {
         RemoveRecursive = REMOVE_RECURSIVE,
         CheckStat = CHECK_STAT,
         TryRemove = TRY_REMOVE,
+        Raise = RAISE,
         CreateSession = CREATE_SESSION,
         CloseSession = CLOSE_SESSION,
         /// An operation that clients may not request, forwarded by a learner. The learner still waits for a
@@ -104,10 +105,12 @@ pub fn route(code: OpCode) -> Route {
 }
 
 impl Route {
-    /// Whether the request may touch thousands of znodes.
+    /// Whether the request may touch thousands of znodes, or copy far more than its own size.
     pub fn may_take_long(self) -> bool {
         match self {
-            Route::Write(write) => matches!(write, Write::Multi | Write::RemoveRecursive),
+            Route::Write(write) => {
+                matches!(write, Write::Multi | Write::RemoveRecursive | Write::Raise)
+            }
             Route::Read(read) => matches!(
                 read,
                 Read::MultiRead

@@ -24,6 +24,7 @@ pub mod members;
 mod multi;
 pub mod outstanding;
 mod quota;
+mod raise;
 pub mod read;
 mod read_context;
 mod reconfig;

@@ -7,7 +7,7 @@ use super::create::NO_TTL;
 use super::write_context::{DIGEST_BYTES, Refusal, WriteContext};
 use super::{
     LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
-    reconfig, set_acl, set_data, tree_limit,
+    raise, reconfig, set_acl, set_data, tree_limit,
 };
 use crate::tree::digest;
 
@@ -109,6 +109,7 @@ fn check(
         Write::DeleteContainer => delete::check_container(ctx, body, out),
         Write::SetData => set_data::check(ctx, &jute::from_slice(body)?, out),
         Write::SetAcl => set_acl::check(ctx, &jute::from_slice(body)?, out),
+        Write::Raise => raise::check(ctx, &jute::from_slice(body)?, out),
         Write::Multi => {
             let request = multi::decode(body, ctx.rules.extensions.are_served())?;
             *is_extended = multi::is_extended(&request);

@@ -34,6 +34,7 @@ fn covers(op: Write) -> bool {
         | Write::Delete
         | Write::DeleteContainer
         | Write::TryRemove
+        | Write::Raise
         | Write::RemoveRecursive
         | Write::SetData
         | Write::SetAcl
@@ -160,6 +161,10 @@ fn completed(
         _ => Outcome::Success,
     };
     match applied {
+        _ if op == OpCode::RAISE => {
+            let path = ops::leading_path(body);
+            records.push(common.record("raise", Some(path), None, None, outcome));
+        }
         Applied::Multi(results) if !results.iter().any(has_failed) => {
             if ops::keeper::is_extended(op, body) {
                 extended(&common, op, body, txn, records);

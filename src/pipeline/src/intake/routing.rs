@@ -154,6 +154,12 @@ impl<'a, 'b> Router<'a, 'b> {
                 self.read_now(op, &request);
             }
             Route::Read(op) => self.queue_read(op, request)?,
+            // A Java leader would never respond, and only a Ferrokeeper leader logs fences.
+            Route::Write(Write::Raise)
+                if role == Role::Learner && !self.batch.stages.forwarder.fences() =>
+            {
+                self.refuse(request.xid, ErrorCode::UNIMPLEMENTED);
+            }
             Route::Write(op) => self.submit(op, request),
             _ if matches!(op, OpCode::HAND_OVER | OpCode::ADMIN)
                 && !self.state.queue.is_empty() =>

@@ -8,7 +8,7 @@
 //! | the end of a notification, the authinfo of a packet | [`identity::Trailer`] | ignores the bytes |
 //! | greetings, UPTODATE, PING, REVALIDATE, SNAP | [`piggyback`] | ignores the bytes |
 //! | the zxid of REQUEST | [`ForwardedRequest::put`](crate::quorum::ForwardedRequest::put) | ignores the bytes |
-//! | clients' requests | [`reads`], [`hand_over`], [`admin`], [`drain`] | rejects the opcodes |
+//! | clients' requests | [`reads`], [`hand_over`], [`admin`], [`drain`], [`raise`] | rejects the opcodes |
 //!
 //! Members skip unknown packets, tags, keys and trailing bytes, so a later release may append to a record. Our numbers
 //! are far above Java's, so that a later Java release does not collide.
@@ -19,6 +19,7 @@ pub mod hand_over;
 pub mod identity;
 pub mod lease;
 pub mod piggyback;
+pub mod raise;
 pub mod reads;
 #[cfg(test)]
 mod tests;
@@ -42,4 +43,6 @@ impl OpCode {
     /// Requests a hand-over, or asks for the result.
     pub const HAND_OVER: OpCode = OpCode(9002);
     pub const ADMIN: OpCode = OpCode(9003);
+    /// Raises a sequence counter or a version.
+    pub const RAISE: OpCode = OpCode(9004);
 }

@@ -240,4 +240,15 @@ fn requests_of_tools() {
         (OpCode::ADMIN, AdminCommand::DRAIN, drain),
         "232b/4 3/4 01 2/4",
     );
+    let raise = super::raise::RaiseRequest {
+        path: Text::from("/"),
+        expected: super::raise::Versions {
+            czxid: Zxid(3),
+            version: 4,
+            aversion: 5,
+        },
+        number: super::raise::Number::AclVersion,
+        target: 6,
+    };
+    assert_record((OpCode::RAISE, raise), "232c/4 1/4 2f 3/8 4/4 5/4 2/4 6/8");
 }

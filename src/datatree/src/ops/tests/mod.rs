@@ -7,6 +7,7 @@ mod drift;
 mod extensions;
 mod limits;
 mod memory;
+mod raise;
 
 use std::collections::VecDeque;
 
