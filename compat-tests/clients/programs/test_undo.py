@@ -8,6 +8,7 @@ from harness import jaas
 from harness.project import FERROKEEPER
 from harness.server import SUPER_DIGEST, SUPER_PASSWORD
 from harness.waiting import eventually
+from operations.tree.raises import COUNTER, LARGE, numbers, raise_number
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # The first run downloads the products.
 
@@ -152,6 +153,23 @@ def test_clickhouse_keeps_its_rows_and_takes_new_ones(table):
     table.server.query("alter table one add column later String", alter_sync=2)
     table.server.query("alter table one delete where n = 0", mutations_sync=2)
     assert table.rows() == list(range(1, 10))
+
+
+def test_clickhouse_goes_on_from_counters_of_a_hundred_million(table):
+    keeper = table.subtree.server
+    names = ("block_numbers/all", "log", "mutations", "replicas/one/queue", "replicas/other/queue")
+    paths = [f"/clickhouse/t/{name}" for name in names]
+    for path in paths:
+        assert raise_number(keeper.connect(), path, COUNTER, LARGE) == 0
+    table.insert([8, 9])
+    table.merge()
+    moment = table.subtree.delete()
+    table.restore(moment)
+    assert all(numbers(keeper, path)[COUNTER] >= LARGE for path in paths)
+    table.insert([10, 11])
+    table.server.query("alter table one delete where n = 0", mutations_sync=2)
+    assert table.rows() == list(range(1, 12))
+    table.subtree.tool("tree", "dump", table.subtree.top, "--from", keeper.config, "--zxid", hex(moment))
 
 
 def test_clickhouse_detaches_the_rows_that_are_newer_than_the_dump(table):

@@ -12,9 +12,11 @@ from ensemble.upgrade.packets import DATA_OFFSET, Kind, kind_of
 from ensemble.upgrade.previous import previous_release
 from ensemble.upgrade.rollout import Fallback, Rollout
 from ensemble.upgrade.tls_rollout import TlsRollout
+from harness import trees
 from harness.project import FERROKEEPER
 from operations.one_volume import assert_only_its_log_serves, stopped_server
 from operations.test_health import out_of_reach, shown
+from operations.tree.raises import assert_raises, assert_steps
 
 # The timeout includes the build of the previous release, beside other tests.
 pytestmark = [
@@ -73,6 +75,20 @@ def test_reports_of_the_previous_release_are_relayed(sandbox, previous):
         member.binary = previous.binary
     ensemble.start()
     shown(sandbox, new.connect_string, "healthy", ["serving"] * 3, env=out_of_reach(old))
+
+
+@pytest.mark.parametrize("old_id", [1, 3], ids=["follows", "leads"])
+def test_load_restores_numbers_beside_the_previous_release(sandbox, previous, old_id):
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, start=False)
+    old = ensemble[old_id]
+    old.binary = previous.binary
+    ensemble.start()
+    assert ensemble.leader().sid == 3
+    lacks_raise = " 0.2." in sandbox.run([previous.binary, "--version"]).stdout
+    for member in ensemble:
+        check = assert_steps if lacks_raise and old in (member, ensemble.leader()) else assert_raises
+        check(sandbox, member, f"/through{member.sid}")
+    trees.compare(ensemble)
 
 
 def invert_lease_flag(packet):

@@ -333,15 +333,17 @@ def test_data_versions_are_restored_or_named_before_the_first_write(sandbox, kin
     site.zk.set_acls("/a/bob", [BOB])
     dump = site.tree("dump", "/a", *SUPER).stdout
     versions = lambda: {name: site.zk.exists(f"/b{name}").version for name in dumped}
+    # Only an administrator may raise a version in one step.
+    site.zk.set_acls("/", [make_acl("world", "anyone", read=True, create=True)])
 
     for options in ([], ["--dry-run"]):
         _, errors = site.load(dump, "--to", "/b", *options, status=FAILED)
-        assert "data version of /b/busy" in errors and "--max-version 1001, which takes 2505 writes" in errors
+        assert "data version of /b/busy" in errors and "--max-version 1001" in errors and "2505 steps" in errors
         assert not site.zk.exists("/b")
 
-    totals, errors = site.load(dump, "--to", "/b", "--allow-reset")
+    totals, _ = site.load(dump, "--to", "/b", "--allow-reset")
     assert versions() == dumped | {"/busy": 0}
-    assert totals["reset_versions"] == 1 and "takes 1504 writes" in errors
+    assert totals["reset_versions"] == 1
 
     site.load(dump, "--to", "/b", "--max-version", 1001)
     assert versions() == dumped
@@ -442,11 +444,12 @@ def test_new_sequential_children_sort_after_the_loaded_ones(sandbox, kind):
 
 def test_counter_that_stays_behind_is_reported_and_the_next_load_advances_it(site):
     dump = dump_of_a_queue(site, consumed=10)
-    assert "sequence counter of /copy" in site.load(dump, "--to", "/copy", "--max-sequence-gap", 9, status=FAILED)[1]
+    _, errors = site.load(dump, "--to", "/copy", "--max-sequence-gap", 9, status=FAILED)
+    assert "--max-sequence-gap 10" in errors
     assert not site.zk.exists("/copy")
     totals, errors = site.load(dump, "--to", "/copy", "--max-sequence-gap", 9, "--allow-reset", status=INCOMPLETE)
     assert totals["stale_sequence_counters"] == 1
-    assert "--max-sequence-gap 10" in errors
+    assert "sequence counter of /copy" in errors
     assert "add --auth" in site.load(dump, "--to", "/copy", status=FAILED)[1]
     before = site.zk.exists("/copy")
     site.load(dump, "--to", "/copy", "--dry-run", *SUPER)

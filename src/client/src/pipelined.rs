@@ -2,17 +2,18 @@
 //! outstanding requests, and has validated the paths.
 
 use base::time::AsMillis;
+use proto::additions::raise::{Number, RaiseRequest, Versions};
 use proto::additions::reads::SHOW_KIND;
 use proto::client::*;
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 
-use crate::calls::{acl_and_stat, data_and_stat, names, nothing, record};
+use crate::calls::{acl_and_stat, data_and_stat, names, record};
 use crate::{Client, CreateKind, Decode, Encoded, Response};
 
 pub const ANY_VERSION: i32 = -1;
 
-/// An operation that can be sent alone or in a multi.
+/// An operation that can be sent alone or, unless it says otherwise, in a multi.
 pub struct Write {
     op: OpCode,
     body: Encoded,
@@ -64,6 +65,30 @@ impl Write {
         Write::new(OpCode::SET_DATA, request)
     }
 
+    /// Cannot be part of a multi.
+    pub fn set_acl(client: &Client, path: &str, acl: &[Acl<'_>], version: i32) -> Write {
+        let path = client.prepend_chroot(path).into();
+        let acl = Some(acl.to_vec());
+        Write::new(OpCode::SET_ACL, SetAclRequest { path, acl, version })
+    }
+
+    /// Cannot be part of a multi.
+    pub fn raise(
+        client: &Client,
+        path: &str,
+        expected: Versions,
+        number: Number,
+        target: i64,
+    ) -> Write {
+        let request = RaiseRequest {
+            path: client.prepend_chroot(path).into(),
+            expected,
+            number,
+            target,
+        };
+        Write::new(OpCode::RAISE, request)
+    }
+
     fn new(op: OpCode, request: impl Serialize) -> Write {
         let body = jute::to_vec(&request);
         Write { op, body }
@@ -96,10 +121,7 @@ impl Client {
     }
 
     pub fn begin_set_acl(&self, path: &str, acl: &[Acl<'_>], version: i32) -> Response<Stat> {
-        let path = self.prepend_chroot(path).into();
-        let acl = Some(acl.to_vec());
-        let request = SetAclRequest { path, acl, version };
-        self.call(OpCode::SET_ACL, request, record)
+        self.write(Write::set_acl(self, path, acl, version), record)
     }
 
     pub(super) fn write<T>(&self, write: Write, decode: Decode<T>) -> Response<T> {
@@ -111,15 +133,40 @@ impl Client {
         self.send(OpCode::MULTI, encode_multi(writes), None, first_error)
     }
 
-    /// Executes the writes atomically, and waits for the response. A single write is not wrapped in a multi, whose
-    /// headers could take a large znode over `jute.maxbuffer`.
-    pub fn write_all(&self, mut writes: Vec<Write>) -> Result<(), WriteError> {
-        let failed = |index| move |code| WriteError { code, index };
-        if writes.len() == 1 {
-            let response = self.write(writes.remove(0), nothing);
-            return response.wait().map_err(failed(Some(0)));
+    /// Sends writes that take effect atomically. A single write is not wrapped in a multi, whose headers could take a
+    /// large znode over `jute.maxbuffer`.
+    pub fn begin_write_all(&self, mut writes: Vec<Write>) -> PendingWrites {
+        let is_single = writes.len() == 1;
+        let response = if is_single {
+            self.write(writes.remove(0), |_| Ok(None))
+        } else {
+            self.begin_multi(writes)
+        };
+        PendingWrites {
+            response,
+            is_single,
         }
-        let error = self.begin_multi(writes).wait().map_err(failed(None))?;
+    }
+
+    /// As [`Client::begin_write_all`], and waits for the response.
+    pub fn write_all(&self, writes: Vec<Write>) -> Result<(), WriteError> {
+        self.begin_write_all(writes).wait()
+    }
+}
+
+/// The outstanding response to [`Client::begin_write_all`].
+pub struct PendingWrites {
+    response: Response<Option<WriteError>>,
+    is_single: bool,
+}
+
+impl PendingWrites {
+    pub fn wait(self) -> Result<(), WriteError> {
+        let index = self.is_single.then_some(0);
+        let error = self
+            .response
+            .wait()
+            .map_err(|code| WriteError { code, index })?;
         error.map_or(Ok(()), Err)
     }
 }

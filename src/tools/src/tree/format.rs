@@ -92,8 +92,6 @@ pub(super) struct DumpRecord {
     /// The data version when the znode was dumped.
     pub version: u32,
     pub acl_version: u32,
-    /// How many writes follow the create in its multi, to restore the data version. The load sets this.
-    pub updates: u32,
     /// An ancestor that the dump lacks. Created if missing, and never changed.
     pub is_implied: bool,
 }
@@ -257,7 +255,6 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
         counter: counter.max(fields.later_counter.map(i64::from)),
         version: changes(fields.stat.version),
         acl_version: changes(fields.stat.aversion),
-        updates: 0,
         is_implied: false,
     }))
 }
@@ -326,7 +323,6 @@ mod tests {
                 counter: Some(0),
                 version: 0,
                 acl_version: 0,
-                updates: 0,
                 is_implied: false,
             };
             assert_eq!(read_all(dump.as_bytes()).unwrap(), [Line::Znode(record)]);

@@ -1,4 +1,4 @@
-//! `ferrokeeper tree`: measures, searches, dumps and loads subtrees. Only ordinary requests are used, so a Java server
+//! `ferrokeeper tree`: measures, searches, dumps and loads subtrees. Only ordinary requests are needed, so a Java server
 //! works too, and ACLs hold.
 //!
 //! `du`, `find` and `dump` consume one stream of znodes ([`source`]), which comes from a server or from a backup.
@@ -11,7 +11,6 @@ mod input;
 mod live;
 mod load;
 mod numbers;
-mod plan;
 mod source;
 
 use std::fmt::Display;

@@ -14,8 +14,9 @@ use datatree::auth::{digest, perm};
 use datatree::tree::Kind;
 use proto::{Acl, Stat};
 
-use super::format::{self, DumpRecord};
-use super::numbers::{self, Number};
+use super::budget::{Gap, WRITE_BYTES};
+use crate::tree::format::{self, DumpRecord};
+use crate::tree::numbers::{self, Number};
 
 /// The digest user that a load adds to its session, with a random password. This user lets a load work without
 /// credentials, and marks the ACLs that an interrupted load has not finished.
@@ -23,6 +24,21 @@ pub(super) const LOAD_USER: &str = "ferrokeeper-load";
 
 /// What a load needs on a parent, to create the children and to advance the sequence counter.
 const PARENT_PERMS: i32 = perm::READ | perm::CREATE | perm::DELETE;
+
+/// The approximate size of the fixed fields of a create, or of an ACL entry.
+const FIELD_BYTES: usize = 32;
+
+/// The approximate size of the znode's part of a multi.
+pub(super) fn request_bytes(record: &DumpRecord) -> usize {
+    FIELD_BYTES + record.path.len() + record.data.as_ref().map_or(0, Vec::len) + acl_bytes(record)
+}
+
+fn acl_bytes(record: &DumpRecord) -> usize {
+    let entries = record.acl.iter();
+    entries
+        .map(|entry| FIELD_BYTES + entry.id.id.or_empty().len())
+        .sum()
+}
 
 /// The record of an ancestor that the dump lacks.
 pub(super) fn implied(path: &str) -> DumpRecord {
@@ -35,7 +51,6 @@ pub(super) fn implied(path: &str) -> DumpRecord {
         counter: None,
         version: 0,
         acl_version: 0,
-        updates: 0,
         is_implied: true,
     }
 }
@@ -127,6 +142,21 @@ impl Step {
         }
     }
 
+    /// The approximate size of the step's transactions.
+    pub(crate) fn log_bytes(&self, record: &DumpRecord) -> u64 {
+        let data_bytes = usize::from(self.writes_data()) * request_bytes(record);
+        let acl_write_bytes = WRITE_BYTES + record.path.len() + acl_bytes(record);
+        (data_bytes + self.acl_writes() * acl_write_bytes) as u64
+    }
+
+    pub(crate) fn writes_data(&self) -> bool {
+        self.action == Action::Create || self.sets_data
+    }
+
+    pub(crate) fn acl_writes(&self) -> usize {
+        usize::from(self.sets_acl) + 2 * usize::from(self.replaces_data_and_acl())
+    }
+
     pub(crate) fn replaces_data_and_acl(&self) -> bool {
         self.sets_data && self.sets_acl
     }
@@ -177,8 +207,25 @@ pub(super) struct Parent {
 }
 
 impl Parent {
+    /// The znode's numbers that the load must advance.
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = Gap<'_>> {
+        Number::ALL.into_iter().filter_map(|number| {
+            let reached = self.reached(number);
+            Some(Gap {
+                path: &self.record.path,
+                number,
+                reached,
+                target: self.target(number).filter(|target| *target > reached)?,
+                content_bytes: match number {
+                    Number::DataVersion => self.record.data.as_ref().map_or(0, Vec::len),
+                    Number::Counter | Number::AclVersion => acl_bytes(&self.record),
+                },
+            })
+        })
+    }
+
     /// The value that a number must reach before the final ACL is set, or `None` if the load leaves that number alone.
-    pub(crate) fn target(&self, number: Number) -> Option<i64> {
+    fn target(&self, number: Number) -> Option<i64> {
         let Parent { record, step, .. } = self;
         match number {
             _ if step.found.is_some_and(|stat| stat.ephemeral_owner != 0) => None,
@@ -193,12 +240,11 @@ impl Parent {
     }
 
     /// The value that a number has at least, now that the znode and its children are loaded.
-    pub(crate) fn reached(&self, number: Number) -> i64 {
-        let Parent { record, step, .. } = self;
+    fn reached(&self, number: Number) -> i64 {
+        let step = &self.step;
         let found = step.found.map_or(0, |stat| number.of(&stat));
         match number {
             Number::Counter => self.children.max(found + self.created_children),
-            Number::DataVersion if step.action == Action::Create => record.updates.into(),
             Number::DataVersion => found + i64::from(step.sets_data),
             Number::AclVersion => found,
         }
