@@ -245,7 +245,8 @@ def test_rolling_restart_after_a_replaced_disk_keeps_the_history(sandbox, start_
 
 
 @pytest.mark.java
-def test_java_finds_no_gap_in_the_log_before_a_snapshot(start_ensemble):
+@pytest.mark.parametrize("interrupted", [False, True])
+def test_java_finds_no_gap_in_the_log_before_a_snapshot(start_ensemble, interrupted):
     """Java 3.8 sends a log that is small beside the tree to a learner, without looking for gaps."""
     ensemble = start_ensemble(THREE, ["ferrokeeper"])
     other, lagging, leader, observer = ensemble
@@ -258,7 +259,14 @@ def test_java_finds_no_gap_in_the_log_before_a_snapshot(start_ensemble):
         session.create(f"/missed-{number}", bytes(1_000_000))
     for _ in range(68):
         session.set("/missed-0", bytes(1_000_000))
-    lagging.start().wait_log("the leader sends SNAP")
+    if interrupted:
+        # The install stops the server at an old file that it cannot remove, just after the new snapshot has its name.
+        obstacle = lagging.data / "version-2/log.0"
+        obstacle.mkdir()
+        assert lagging.spawn().wait_exit() != 0
+        assert "installing a snapshot" in lagging.log()
+        obstacle.rmdir()
+    lagging.start().wait_log("the leader sends " + ("DIFF" if interrupted else "SNAP"))
     session.close()
     ensemble.wait_equal_zxid()
 

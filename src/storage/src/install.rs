@@ -7,6 +7,10 @@
 //! - Otherwise the old files are removed first, from the newest on, so a crash leaves a prefix of the old history. Only a
 //!   member takes this way, after it has recorded that it may have lost data.
 //!
+//! Old logs that do not reach the snapshot must not stay, because Java 3.8 would send a DIFF across the gap. The **install
+//! mark** names the snapshot until they are gone, so that the start after a crash removes the rest ([`resume`]). The files
+//! alone cannot tell such leftovers from a history that was kept on purpose, by this server or by Java.
+//!
 //! The log starts anew, so no old file is sent as if it led to the snapshot (ZOOKEEPER-2846). A later checkpoint writes
 //! the state. Corresponds to how Java's `Learner` and `ZKDatabase` handle a snapshot from the leader.
 
@@ -16,13 +20,16 @@ use base::atomic_file;
 use base::ids::Zxid;
 use datatree::tree::Tree;
 
-use crate::disk::mark::AckMark;
+use crate::disk::layout::Directory;
+use crate::disk::mark::{self, AckMark};
 use crate::disk::stop_mark::StopMark;
 use crate::disk::{layout, quarantine};
 use crate::files::{Files, SharedFiles, StagedSnapshot};
 use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
-use crate::{Epochs, Log, StateStore, StorageError, epochs, java, os};
+use crate::{Epochs, Log, StateStore, StorageConfig, StorageError, epochs, java, os, warn_or_exit};
+
+const INSTALL_MARK: &str = "ferrokeeper.install-mark";
 
 /// A complete snapshot that has not taken effect yet.
 pub struct Install {
@@ -149,11 +156,14 @@ impl Install {
             if zxid < reached {
                 AckMark::create(&layout.log, Zxid::ZERO).map_err(failed)?;
                 old.iter().rev().try_for_each(|(_, path)| remove(path))?;
+            } else if !keeps_history {
+                write_mark(&layout.data, zxid);
             }
             epochs::announce(&layout.data, zxid.epoch()).map_err(failed)?;
             let new = staged.publish(zxid)?;
             let mut obsolete = old.iter().filter(|(_, path)| *path != new);
-            obsolete.try_for_each(|(_, path)| remove(path))
+            obsolete.try_for_each(|(_, path)| remove(path))?;
+            remove(&layout.data.files.join(INSTALL_MARK))
         })?;
         files.0.log.budget().clear_out_of_space();
         *newest = Some(zxid);
@@ -166,4 +176,38 @@ impl Install {
         }
         os::remove(&layout::interim_dir(config)).map_err(failed)
     }
+}
+
+/// Writes the install mark. The install goes on without one, because that may be what frees a full disk.
+fn write_mark(dir: &Directory, zxid: Zxid) {
+    if let Err(e) = dir.replace(INSTALL_MARK, &mark::encode([zxid.0])) {
+        let error = StorageError::io("writing", &dir.files, e);
+        warn_or_exit("write the install mark", &error);
+    }
+}
+
+/// Removes the old files that an interrupted install has left. `loaded` is the zxid of the snapshot that the start has
+/// loaded, if no log follows. With any other data the install never took effect, or another server has run here since.
+pub(crate) fn resume(config: &StorageConfig, loaded: Option<Zxid>) -> Result<(), StorageError> {
+    let remove =
+        |path: &Path| atomic_file::remove(path).map_err(|e| StorageError::io("removing", path, e));
+    let path = Directory::for_data(&config.data_dir)
+        .files
+        .join(INSTALL_MARK);
+    let Some(zxid) = mark::read(&path).map(Zxid) else {
+        return Ok(());
+    };
+    let mut snapshots = java::all_snapshots(&config.data_dir)?;
+    // The start falls back to the old files if the snapshot is damaged, and they reach as far.
+    if loaded == Some(zxid)
+        && let Some((newest, installed)) = snapshots.last()
+        && *newest == zxid
+        && !java::has_broken_seal(installed, || true)?
+    {
+        tracing::info!("removing the files that the snapshot at zxid {zxid} has replaced");
+        snapshots.retain(|(begun, _)| *begun < zxid);
+        let old = [snapshots, java::logs(&config.data_log_dir)?].concat();
+        old.iter().try_for_each(|(_, path)| remove(path))?;
+    }
+    remove(&path)
 }

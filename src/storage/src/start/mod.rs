@@ -24,8 +24,8 @@ use crate::disk::mark;
 use crate::java::log_file::{HEADER_BYTES, Tail};
 use crate::quarantine::{self, Reason};
 use crate::{
-    Epochs, Files, INITIALIZE, Log, Replay, StateStore, StorageConfig, StorageError, is_any_there,
-    java, log, os, release_memory, replay, state,
+    Epochs, Files, INITIALIZE, Log, Replay, StateStore, StorageConfig, StorageError, install,
+    is_any_there, java, log, os, release_memory, replay, state,
 };
 
 /// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
@@ -104,6 +104,11 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         opened.took = began.elapsed();
     }
     update_record(&mut view)?;
+    // Until the record was durable, these ends were the only sign that writes may be missing.
+    for end in view.ends.iter().filter(|end| end.may_be_damage) {
+        log::cut(&layout.log, &end.path, end.offset).map_err(failed)?;
+    }
+    install::resume(config, (!is_stored && marker == last).then_some(marker))?;
     if !is_stored {
         state::remove(&layout.data)?;
         if let Some((_, snapshot)) = java::snapshots(&config.data_dir)?.pop() {
@@ -138,6 +143,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
 }
 
 /// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.
+/// An end that may have been acknowledged is only copied to the quarantine, and the caller cuts that end.
 fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     os::remove(&layout::interim_dir(&view.config))?;
     // The stop mark must be durably gone before the first write, and from the log's directory first.
@@ -170,8 +176,10 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
                     .budget()
                     .free_space_for_start(end.path.metadata()?.len());
                 quarantine::copy_file(&view.config.data_log_dir, &end.path)?;
+                File::open(&end.path)?.sync_all()?;
+            } else {
+                log::cut(&layout.log, &end.path, end.offset)?;
             }
-            log::cut(&layout.log, &end.path, end.offset)?;
         }
     }
     Ok(())

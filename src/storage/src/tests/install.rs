@@ -154,3 +154,15 @@ fn kept_history_never_stands_in_for_a_damaged_snapshot() {
     delete(&server.file("snapshot.100000009"));
     server.assert_damaged("transactions are missing");
 }
+
+/// Java and older releases ignore the mark.
+#[test]
+fn install_mark_removes_nothing_after_another_server_has_run() {
+    let server = Server::with_logs(&[&[1, 2, 3]]);
+    server.open().snapshot(2, 2);
+    let before = server.listing();
+    let mark = crate::disk::mark::encode([2]);
+    fs::write(server.file("ferrokeeper.install-mark"), mark).unwrap();
+    assert_eq!(server.history(), [1, 2, 3]);
+    assert_eq!(server.listing(), before);
+}

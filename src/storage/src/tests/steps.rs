@@ -227,3 +227,57 @@ fn store_reopens_after_failure_of_any_syscall() {
     let errors = [libc::EIO, libc::ENOSPC, libc::EACCES];
     every_step(|at| Fault::Error(errors[at % errors.len()]));
 }
+
+/// Kills `work` at each call in turn, on a new server from `prepare`, and lets `check` judge what is left.
+fn kill_at_every_call(prepare: fn() -> Server, work: fn(StorageConfig), check: fn(&Server)) {
+    if let Some(dir) = child_process::directory() {
+        return work(StorageConfig::new(dir));
+    }
+    for at in 0.. {
+        let server = prepare();
+        let (output, reached) = run(&server.config.data_dir, at, Fault::Kill);
+        println!("call {at}");
+        check(&server);
+        if !reached {
+            assert!(at > 10 && output.contains("1 passed"), "{output}");
+            break;
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs ptrace"]
+fn kill_during_a_start_never_hides_that_the_log_was_cut() {
+    let prepare = || {
+        let mut server = Server::with_logs(&[&[1, 2, 3]]);
+        server.config.replay = Replay::None;
+        server.open().join_epoch(1);
+        crate::disk::mark::AckMark::create(&Layout::of(&server.config).log, Zxid(1)).unwrap();
+        flip_entry(&server.file("log.1"), 2);
+        server
+    };
+    let start = |mut config: StorageConfig| {
+        config.replay = Replay::None;
+        assert!(open(&config).unwrap().0.opened.may_have_cut_writes);
+    };
+    kill_at_every_call(prepare, start, |server| {
+        let storage = server.open();
+        assert_eq!(storage.log.last_zxid(), Zxid(1));
+        assert!(storage.epochs.record().is_imported);
+    });
+}
+
+#[test]
+#[ignore = "needs ptrace"]
+fn kill_during_an_install_leaves_no_gap_after_the_next_start() {
+    let prepare = || Server::with_logs(&[&[1, 2], &[3]]);
+    let install = |config| open(&config).unwrap().0.install([9]);
+    kill_at_every_call(prepare, install, |server| {
+        match server.history()[..] {
+            [9] => assert_eq!(server.listing(), "snapshot.9"),
+            [1, 2, 3] => assert_eq!(server.listing(), "log.1 log.3 snapshot.0"),
+            ref other => panic!("{other:?}"),
+        }
+        assert!(!server.file("ferrokeeper.install-mark").exists());
+    });
+}
