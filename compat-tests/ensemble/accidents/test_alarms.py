@@ -283,6 +283,33 @@ def test_vanished_snapshot_raises_an_alarm(sandbox):
     assert_shown_everywhere(sandbox, server, "files_lost", "warning", "snapshot")
 
 
+@pytest.mark.extended
+def test_failing_snapshots_raise_an_alarm_and_share_one_log(sandbox):
+    server = sandbox.server(prometheus.settings() | {"snapCount": 20}, "ferrokeeper", admin=True)
+    health = lambda: sandbox.run([FERROKEEPER, "ensemble", "--server", server.connect_string], check=False).stdout
+    # A snapshot fails at its end if a directory has its name.
+    obstacles = [server.data / f"version-2/snapshot.{zxid:x}" for zxid in range(1, 300)]
+    for obstacle in obstacles:
+        obstacle.mkdir()
+    session = server.session()
+    for _ in range(20):
+        session.set("/", b"")
+
+    def write_and_look():
+        session.set("/", b"")
+        return "snapshots_failing" in server.alarms()
+
+    eventually("the alarm", write_and_look, interval=0.5)
+    assert_shown_everywhere(sandbox, server, "snapshots_failing", "critical", "Is a directory")
+    assert "DEGRADED" in health()
+    assert len(list(server.data.glob("version-2/log.*"))) == 2
+
+    for obstacle in obstacles:
+        obstacle.rmdir()
+    wait_cleared(server, "snapshots_failing")
+    assert "Snapshot taken" in server.log() and "HEALTHY" in health()
+
+
 def test_slow_disk_raises_an_alarm(sandbox):
     server = sandbox.server({"fsync.warningthresholdms": 20}, "ferrokeeper", start=False)
     server.set_disk_faults()

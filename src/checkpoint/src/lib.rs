@@ -12,7 +12,7 @@
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
 //! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the log or an I/O error in a
-//! write stops the server: see [`storage::warn_or_exit`].
+//! write stops the server: see [`storage::warn_or_exit`]. Snapshots that keep failing raise an alarm.
 
 #![forbid(unsafe_code)]
 

@@ -10,6 +10,7 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
+use telemetry::alarms::{Alarm, AlarmKind};
 
 use super::log_age::Ages;
 use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
@@ -27,6 +28,8 @@ const PURGE_PAUSE: Duration = Duration::from_millis(4);
 const PACED_PURGE_MAX: Duration = Duration::from_secs(5);
 /// How long transactions that were lost from the log may take to reach the tree.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Snapshots that fail for this long raise an alarm. A passing shortage does not.
+const FAILING_MAX: Duration = Duration::from_secs(20);
 const PURGE: &str = "purge old files";
 
 /// When snapshots are written, and how much history is retained while there is disk space.
@@ -60,6 +63,8 @@ pub(super) struct Snapshots<'a> {
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
     retry_at: Instant,
+    /// When the snapshot that is due first failed.
+    failing_since: Option<Instant>,
 }
 
 impl<'a> Snapshots<'a> {
@@ -77,6 +82,7 @@ impl<'a> Snapshots<'a> {
             daily_at: Instant::now() + AGE_MAX,
             rests_until: Instant::now(),
             retry_at: Instant::now(),
+            failing_since: None,
         }
     }
 
@@ -106,6 +112,10 @@ impl<'a> Snapshots<'a> {
         if is_due || self.is_first_due() {
             let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
+            match &written {
+                Ok(_) => self.clear_failures(),
+                Err(error) => self.note_failure(error),
+            }
             // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a hopeless attempt.
             if written.is_err() && !self.checkpointer.context.disk_space.is_low() {
                 self.retry_at = retry_time(began);
@@ -118,6 +128,8 @@ impl<'a> Snapshots<'a> {
             // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
             self.checkpointer.reserve_snapshot();
             self.free_space();
+        } else {
+            self.clear_failures();
         }
         if let Some(lost) = lost.filter(|_| self.files.newest_snapshot() >= needed) {
             attempt(
@@ -126,6 +138,26 @@ impl<'a> Snapshots<'a> {
             );
         }
         Ok(())
+    }
+
+    fn note_failure(&mut self, error: &StorageError) {
+        let since = self.failing_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= FAILING_MAX {
+            let text = format!(
+                "snapshots keep failing: {}. The log cannot be purged, and will fill the disk. Remove the cause: the \
+                 server tries again by itself",
+                error.cause()
+            );
+            let alarm = Alarm::new(AlarmKind::SnapshotsFailing, text);
+            self.checkpointer.context.alarms.raise(alarm);
+        }
+    }
+
+    fn clear_failures(&mut self) {
+        if self.failing_since.take().is_some() {
+            let alarms = &self.checkpointer.context.alarms;
+            alarms.clear(AlarmKind::SnapshotsFailing);
+        }
     }
 
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.

@@ -212,7 +212,7 @@ impl StorageError {
     }
 
     /// What has happened, without the advice for a server that has stopped.
-    fn cause(&self) -> String {
+    pub fn cause(&self) -> String {
         match self {
             Self::NoSpace { place, why } => format!("no space in {}: {why}", place.display()),
             _ => self.damage().unwrap_or_else(|| self.to_string()),

@@ -53,6 +53,8 @@ kinds! {
     DuplicateId: "duplicate_id", Critical;
     NoQuorum: "no_quorum", Critical;
     WritesRefused: "writes_refused", Critical;
+    /// No snapshot can be written, so the log grows until the disk is full.
+    SnapshotsFailing: "snapshots_failing", Critical;
     /// Another member holds the data of another ensemble.
     ForeignMember: "foreign_member", Warning;
     NotAMember: "not_a_member", Warning;

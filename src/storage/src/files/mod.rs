@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::atomic_file;
-use base::atomics::{AtomicU64, Ordering};
+use base::atomics::{AtomicBool, AtomicU64, Ordering};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
 pub use repairs::{LastRepair, Repairs};
@@ -52,6 +52,8 @@ pub(crate) struct SharedFiles {
     grown_bytes: AtomicU64,
     /// What the next snapshot has yet to write.
     reserved_bytes: AtomicU64,
+    /// The log has begun a file for a snapshot that is not complete yet.
+    has_rolled_log: AtomicBool,
     locks: Arc<Locks>,
 }
 
@@ -79,6 +81,7 @@ impl Files {
             tree_bytes: AtomicU64::new(0),
             grown_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
+            has_rolled_log: AtomicBool::new(false),
             layout,
             locks,
         })))
@@ -114,7 +117,7 @@ impl Files {
         Ok(found.into_iter().map(|(zxid, _)| zxid).collect())
     }
 
-    /// Begins a snapshot of the live tree, and a new file of the log.
+    /// Begins a snapshot of the live tree, and a new file of the log. Further attempts after a failure share that file.
     pub fn begin_snapshot(&self) -> Result<StagedSnapshot, StorageError> {
         if !self.data_disk().has_space_for(self.tree_bytes()) {
             return Err(StorageError::NoSpace {
@@ -124,7 +127,7 @@ impl Files {
         }
         let staged = StagedSnapshot::create(self, "next-snapshot.tmp")?;
         // An append that cannot create its file stops the server, so the log stays in the open file while that is likely.
-        if self.0.layout.log.is_writable() {
+        if self.0.layout.log.is_writable() && !self.0.has_rolled_log.swap(true, Ordering::Relaxed) {
             self.0.log.end_file()?;
         }
         Ok(staged)
@@ -378,6 +381,7 @@ impl StagedSnapshot {
             .and_then(|()| atomic_file::sync_parent(&path))
             .map_err(|e| self.failed(e))?;
         mark::note_snapshot(dir, &path);
+        self.files.0.has_rolled_log.store(false, Ordering::Relaxed);
         Ok(path)
     }
 

@@ -190,3 +190,21 @@ fn reader_never_skips_the_end_of_an_epoch() {
         assert!(server.open().read_from(1).unwrap_err().damage().is_some());
     }
 }
+
+#[test]
+fn attempts_at_one_snapshot_begin_one_log_file() {
+    let server = Server::new();
+    let mut storage = server.open();
+    for zxid in 1..=4 {
+        storage.append([zxid]);
+        drop(storage.files.begin_snapshot().unwrap());
+    }
+    for zxid in [4, 5] {
+        storage.snapshot(zxid, zxid);
+        storage.append([zxid + 1]);
+    }
+    assert_eq!(
+        server.listing(),
+        "log.1 log.2 log.6 snapshot.0 snapshot.4 snapshot.5"
+    );
+}
