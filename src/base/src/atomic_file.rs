@@ -5,10 +5,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
-use nix::libc::{EINVAL, ENOLCK, ENOSYS, EOPNOTSUPP};
+use nix::libc::{EINVAL, ENOLCK, ENOSYS, EOPNOTSUPP, O_NOFOLLOW};
 
 /// Replaces the content of `path`, durably.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -16,9 +16,17 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Like [`replace`]. The new file gets the permissions of `like`, because it may hold the same secrets.
+/// Root also passes on the owner, who could otherwise not read the file.
 pub fn replace_as(path: &Path, content: &[u8], like: &Path) -> io::Result<()> {
-    let permissions = fs::metadata(like)?.permissions();
-    write(path, content, |file| file.set_permissions(permissions))
+    let like = fs::metadata(like)?;
+    write(path, content, |file| {
+        file.set_permissions(like.permissions())?;
+        if nix::unistd::geteuid().is_root() {
+            // A root without capabilities keeps the file.
+            let _ = fchown(file, Some(like.uid()), Some(like.gid()));
+        }
+        Ok(())
+    })
 }
 
 fn write(
@@ -30,7 +38,13 @@ fn write(
     beside.push(".tmp");
     let beside = Path::new(&beside);
     remove_if_linked(beside)?;
-    let mut file = File::create(beside)?;
+    // The directory may be another user's.
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .custom_flags(O_NOFOLLOW)
+        .open(beside)?;
     prepare(&file)?;
     file.write_all(content)?;
     file.sync_all()?;

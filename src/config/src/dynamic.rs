@@ -157,9 +157,13 @@ impl DynamicFiles {
         earlier: Option<ServerLine>,
     ) -> io::Result<()> {
         let file = self.committed_file(members.version);
-        atomic_file::replace(&file, committed_text(members).as_bytes())?;
+        let text = committed_text(members);
         if self.is_static_file {
+            // Whoever reads zoo.cfg needs this file too.
+            atomic_file::replace_as(&file, text.as_bytes(), &self.base)?;
             self.refer_to(&file, members, earlier)?;
+        } else {
+            atomic_file::replace(&file, text.as_bytes())?;
         }
         if seen_version <= members.version {
             atomic_file::remove(&proposed_file(&self.base))?;

@@ -13,6 +13,7 @@ use storage::view::View;
 use storage::{Locks, java, quarantine};
 
 use crate::error::{Error, Result, bail};
+use crate::owner::as_root;
 use crate::progress::Progress;
 
 /// For another server's files, whose own limit is unknown.
@@ -65,7 +66,8 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
         return Ok(locks);
     }
     for dir in [&config.data_log_dir, &config.data_dir] {
-        if let Some(pid) = java::writer(dir) {
+        // Only root sees the descriptors of a process with another user or group.
+        if let Some(pid) = as_root(|| Ok(java::writer(dir)))? {
             let dir = dir.display();
             bail!("process {pid} is writing to {dir}. Stop the Java server, and try again");
         }

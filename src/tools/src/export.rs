@@ -10,7 +10,6 @@ use storage::java::{self, LogWriter};
 
 use crate::arguments::Environment;
 use crate::backup::replay::Summary;
-use crate::chown::{ChownGuard, chown_guards};
 use crate::data::{self, QuarantineArgs};
 use crate::error::{Result, bail};
 use crate::output::print_line;
@@ -35,11 +34,6 @@ pub(crate) fn run(arguments: &ExportArgs, environment: &Environment) -> Result<(
 }
 
 pub(crate) fn export(config: &Config, to: &Path) -> Result<Summary> {
-    // Locking may create files.
-    let _chown_guards = (
-        chown_guards(config),
-        ChownGuard::of(&to.join(java::VERSION_DIR)),
-    );
     let (view, _locks) = data::open_stopped(config)?;
     data::check_and_warn(config, &view)?;
     java::check_unused(to)?;
@@ -154,27 +148,5 @@ mod tests {
         let refused = export(&config, &to).unwrap_err().to_string();
         assert!(refused.contains("no data"), "{refused}");
         assert!(!to.exists() && !config.data_dir.join("ferrokeeper").exists());
-    }
-
-    /// Only root can chown files to another user.
-    #[test]
-    #[ignore = "needs root"]
-    fn an_export_by_root_leaves_the_server_its_files() {
-        use std::os::unix::fs::{MetadataExt, chown};
-        const USER: u32 = 1000;
-        fn owners(path: &Path, found: &mut Vec<(PathBuf, u32)>) {
-            found.push((path.to_owned(), path.symlink_metadata().unwrap().uid()));
-            if path.is_dir() {
-                let entries = fs::read_dir(path).unwrap();
-                entries.for_each(|entry| owners(&entry.unwrap().path(), found));
-            }
-        }
-        let (dir, config, to) = server();
-        chown(dir.path(), Some(USER), None).unwrap();
-        export(&config, &to).unwrap();
-        let mut found = Vec::new();
-        owners(dir.path(), &mut found);
-        found.retain(|(_, owner)| *owner != USER);
-        assert_eq!(found, [(dir.path().join("zoo.cfg"), 0)]);
     }
 }

@@ -26,6 +26,7 @@ use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
 use crate::error::{Error, Result, bail};
 use crate::output::Output;
+use crate::owner::{Owner, become_reader};
 use crate::progress::note;
 use crate::{arguments, text, time};
 
@@ -58,11 +59,14 @@ struct Filter {
 }
 
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
-    let source = &arguments.source;
+    let mut source = arguments.source.clone();
     let wanted = &arguments.filter;
     let json = arguments.output.is_json();
-    let config = (!source.is_dir()).then(|| environment.load(source));
+    let config = (!source.is_dir()).then(|| become_reader(environment.load(&source)?));
     let config = config.transpose()?;
+    if config.is_none() {
+        Owner::of(&mut [&mut source])?.assume()?;
+    }
     // Clients are unknown when reading another server's files.
     let clients = config.as_ref().map(|own| read_clients(&own.data_dir));
     let clients = clients.unwrap_or_default();
@@ -80,7 +84,7 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
         };
         writeln!(out, "{}", line(header, change, who, json))
     };
-    let dir = config.as_ref().map_or(source, |own| &own.data_log_dir);
+    let dir = config.as_ref().map_or(&source, |own| &own.data_log_dir);
     let after = match (of_files(dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {

@@ -17,7 +17,7 @@
 //!   `session kill`, `drain`, `rebalance`, the log level, and backups in chunks.
 //!
 //! `storage::view` opens the stores of another process, read-only and without a lock, so a local `backup` and `tree` need no
-//! cooperation from the server.
+//! cooperation from the server. Under root, the tools use those files as their owner (`owner`).
 //!
 //! `dev` runs members as child processes, behind a proxy for their client ports. Every fault is a signal, an act of that
 //! proxy or a `session kill`, so the server has no code for faults.
@@ -25,7 +25,6 @@
 mod arguments;
 pub mod backup;
 mod bench;
-mod chown;
 mod data;
 mod dev;
 mod diagnose;
@@ -40,6 +39,7 @@ mod kill;
 mod leader;
 mod log_level;
 pub mod output;
+pub mod owner;
 pub mod progress;
 pub mod recover;
 mod remote;

@@ -1,9 +1,10 @@
 //! Deletes all but the newest snapshots and their logs, for `zkCleanup.sh`. Corresponds to Java's `PurgeTxnLog`.
 
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::PathBuf;
 
 use storage::java;
+use tools::owner::Owner;
 
 const USAGE: &str = "Usage: PurgeTxnLog dataLogDir [snapDir] -n count";
 
@@ -18,21 +19,24 @@ pub(super) fn run(arguments: &[String]) -> Result<(), String> {
             "count should be greater than or equal to 3\n{USAGE}"
         ));
     };
-    let log_dir = existing(log_dir)?;
-    let data_dir = existing(data_dir)?;
+    let mut log_dir = existing(log_dir)?;
+    let mut data_dir = existing(data_dir)?;
+    Owner::of(&mut [&mut data_dir, &mut log_dir])
+        .and_then(|owner| owner.assume())
+        .map_err(|e| e.to_string())?;
     // As in Java, incomplete snapshots do not count.
-    let snapshots = java::snapshots(data_dir).map_err(|e| e.to_string())?;
+    let snapshots = java::snapshots(&data_dir).map_err(|e| e.to_string())?;
     let Some((oldest_kept, _)) = snapshots.get(snapshots.len().saturating_sub(count)) else {
         return Ok(());
     };
-    for path in java::purge(data_dir, log_dir, *oldest_kept).map_err(|e| e.to_string())? {
+    for path in java::purge(&data_dir, &log_dir, *oldest_kept).map_err(|e| e.to_string())? {
         let _ = writeln!(io::stdout(), "Removing file: {}", path.display());
     }
     Ok(())
 }
 
-fn existing(dir: &str) -> Result<&Path, String> {
-    let path = Some(Path::new(dir)).filter(|path| path.exists());
+fn existing(dir: &str) -> Result<PathBuf, String> {
+    let path = Some(PathBuf::from(dir)).filter(|path| path.exists());
     path.ok_or_else(|| format!("Path '{dir}' does not exist.\n{USAGE}"))
 }
 

@@ -19,6 +19,7 @@ use super::source::Source;
 use crate::arguments::Environment;
 use crate::data::QuarantineArgs;
 use crate::error::{Error, Result};
+use crate::owner::Owner;
 use crate::progress::note;
 use crate::remote::RemoteArgs;
 use crate::{text, time};
@@ -72,13 +73,18 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             "name either a configuration file or --server, not both",
         ));
     }
+    let mut dir = dir.clone();
+    let backup_owner = Owner::of(&mut [&mut dir])?;
+    let dir = &dir;
     let retention = || {
         arguments.keep.map(|period| Retention {
             period,
             now: WallTime::now(),
         })
     };
-    let manifest = Manifest::read(dir)?.unwrap_or_default();
+    let manifest = backup_owner
+        .run(|| Ok(Manifest::read(dir)?))?
+        .unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
     let rotate = |source: &dyn Source| {
         if arguments.rotate {
@@ -89,9 +95,12 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     };
     let summary = match file {
         Some(file) => {
-            let config = arguments.quarantine.redirect(&environment.load(file)?);
+            let mut config = environment.load(file)?;
+            let data_owner = Owner::of_server(&mut config)?;
+            let config = arguments.quarantine.redirect(&config);
             let tls = client_tls(&config, &arguments.remote, environment);
-            let server = LocalServer::open(&config, tls.as_deref())?;
+            let server = LocalServer::open(&config, tls.as_deref(), data_owner)?;
+            backup_owner.assume()?;
             rotate(&server)?;
             super::take_local(&server, dir, whole)?
         }
@@ -100,6 +109,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         }
         None => {
             let server = RemoteServer::connect(&arguments.remote.open(environment)?)?;
+            backup_owner.assume()?;
             rotate(&server)?;
             super::take_from(&server, dir, whole)?
         }

@@ -14,17 +14,20 @@ use config::Config;
 use proto::four_letter::Command;
 use server::storage_config;
 use storage::view::View;
-use storage::{StorageConfig, java};
+use storage::{LogReader, StorageConfig, StorageError, java};
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use super::{count_after, logged_at};
 use crate::data::{check_and_warn, first_tree};
 use crate::error::{Result, bail};
+use crate::owner::{Owner, as_root};
 use crate::progress::{Progress, note};
 use crate::remote::{Address, Remote};
 
 pub(super) struct LocalServer<'a> {
     config: &'a Config,
+    /// Reads the server's files. Another user may write the backup.
+    owner: Owner,
     view: View,
     served: Option<Report>,
     /// Just before and after the view was opened.
@@ -33,12 +36,17 @@ pub(super) struct LocalServer<'a> {
 }
 
 impl LocalServer<'_> {
-    pub(crate) fn open<'a>(config: &'a Config, tls: Option<&ClientTls>) -> Result<LocalServer<'a>> {
+    pub(crate) fn open<'a>(
+        config: &'a Config,
+        tls: Option<&ClientTls>,
+        owner: Owner,
+    ) -> Result<LocalServer<'a>> {
         let _progress = Progress::new("opening the stores", 0);
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let asked_at = WallTime::now();
         let served = served(config, tls);
-        let view = open_view(config, served.as_ref().and_then(|report| report.zxid))?;
+        let view =
+            owner.run(|| open_view(config, served.as_ref().and_then(|report| report.zxid)))?;
         check_and_warn(config, &view)?;
         if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
             bail!(
@@ -48,6 +56,7 @@ impl LocalServer<'_> {
         }
         Ok(LocalServer {
             config,
+            owner,
             view,
             served,
             asked_at,
@@ -64,7 +73,7 @@ impl LocalServer<'_> {
         if self.has_leader() {
             Ok(0)
         } else {
-            count_after(&self.view.log, last)
+            self.owner.run(|| count_after(&self.view.log, last))
         }
     }
 }
@@ -137,12 +146,17 @@ impl Source for LocalServer<'_> {
         };
         let mut last = after;
         while last < up_to {
-            match reader.next() {
-                Ok(Some((zxid, txn))) if zxid <= up_to => {
-                    each(zxid, txn)?;
-                    last = zxid;
-                }
-                Ok(_) => break,
+            let mut batch = Vec::new();
+            let has_more = self
+                .owner
+                .run(|| Ok(read_batch(&mut reader, up_to, &mut batch)))?;
+            for (zxid, txn) in batch {
+                each(zxid, &txn)?;
+                last = zxid;
+            }
+            match has_more {
+                Ok(true) => {}
+                Ok(false) => break,
                 // A view is only known to be intact after its marker. A new snapshot makes up for the rest.
                 Err(error) => {
                     let damage = error.damage().filter(|_| last < self.view.marker());
@@ -155,12 +169,12 @@ impl Source for LocalServer<'_> {
     }
 
     fn digest(&self) -> Result<Option<(Zxid, u64)>> {
-        let tree = first_tree(&self.view)?;
+        let tree = self.owner.run(|| first_tree(&self.view))?;
         Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
     }
 
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
-        let mut tree = first_tree(&self.view)?;
+        let mut tree = self.owner.run(|| first_tree(&self.view))?;
         if !self.config.tree_digest_enabled {
             tree = tree.without_digest();
         }
@@ -171,23 +185,43 @@ impl Source for LocalServer<'_> {
             self.check_space(&dir, tree.stored_bytes(), "another tree")?;
             java::write_snapshot(to, &tree)?;
         }
+        let last_time = self.owner.run(|| logged_at(&self.view.log, zxid))?;
         Ok(Snapshot {
             zxid,
             nodes: tree.node_count(),
             // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
-            taken_at: self
-                .opened_at
-                .max(logged_at(&self.view.log, zxid)?.unwrap_or_default()),
+            taken_at: self.opened_at.max(last_time.unwrap_or_default()),
         })
     }
 
     fn check_space(&self, dir: &Path, bytes: u64, what: &str) -> Result<()> {
-        if !self.view.has_spare_space(dir, bytes) {
+        if !as_root(|| Ok(self.view.has_spare_space(dir, bytes)))? {
             let dir = dir.display();
             bail!("{dir} is on the server's disk, which has no space for {what}");
         }
         Ok(())
     }
+}
+
+/// Adds the next transactions up to `up_to` to `batch`, and returns whether more may follow. Changing the user for each
+/// transaction would be slow.
+fn read_batch(
+    reader: &mut LogReader<'_>,
+    up_to: Zxid,
+    batch: &mut Vec<(Zxid, Vec<u8>)>,
+) -> Result<bool, StorageError> {
+    const BATCH_BYTES: usize = 1 << 20;
+    let mut bytes = 0;
+    while let Some((zxid, txn)) = reader.next()?
+        && zxid <= up_to
+    {
+        batch.push((zxid, txn.to_vec()));
+        bytes += txn.len();
+        if zxid == up_to || bytes >= BATCH_BYTES {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Queries the configured server with `srvr`. A failure of TLS is only a warning, because the files are still readable.

@@ -16,7 +16,7 @@ mod source;
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
@@ -35,6 +35,7 @@ use storage::LogHandle;
 use storage::java::LogWriter;
 
 use crate::error::{Error, Result, bail, in_file};
+use crate::owner::Owner;
 use crate::progress::{Progress, note};
 use crate::staging::Staging;
 use crate::text::count;
@@ -84,7 +85,11 @@ impl std::fmt::Display for BackupSummary {
 /// Adds the changes since the last run to the backup in `dir`, from the stores of a server on this machine. With
 /// `whole`, also writes a full snapshot.
 pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary> {
-    take_local(&LocalServer::open(config, None)?, dir, whole)
+    take_local(
+        &LocalServer::open(config, None, Owner::default())?,
+        dir,
+        whole,
+    )
 }
 
 fn take_local(server: &LocalServer<'_>, dir: &Path, whole: bool) -> Result<BackupSummary> {
@@ -333,7 +338,12 @@ impl Drop for BackupLock {
 /// process exits.
 fn lock_directory(dir: &Path) -> Result<BackupLock> {
     let path = dir.join("LOCK");
-    let lock = File::create(&path).map_err(in_file(&path))?;
+    let lock = File::options()
+        .append(true)
+        .create(true)
+        .custom_flags(libc::O_NOFOLLOW)
+        .open(&path)
+        .map_err(in_file(&path))?;
     match lock.try_lock() {
         Err(TryLockError::WouldBlock) => bail!("another backup is writing to {}", dir.display()),
         // Some network file systems do not support locks. In that case, continue unlocked.
@@ -852,7 +862,10 @@ mod tests {
         let txns = golden_txns();
         take(&server(old.path(), &txns[..3]), to, false).unwrap();
         let later = server(new.path(), &txns[..9]);
-        let purging = Purging(LocalServer::open(&later, None).unwrap(), txns[7].0);
+        let purging = Purging(
+            LocalServer::open(&later, None, Owner::default()).unwrap(),
+            txns[7].0,
+        );
         let taken = take_from(&purging, to, false).unwrap();
         assert!(taken.gap);
         assert_eq!(taken.base.unwrap().0, txns[8].0);

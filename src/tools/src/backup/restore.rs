@@ -18,10 +18,10 @@ use storage::{Storage, StorageConfig, StorageError};
 use super::manifest::{Base, Manifest, SealedFile, Segment};
 use super::replay::{Summary, replay};
 use crate::arguments::Environment;
-use crate::chown::chown_guards;
-use crate::data::FOREIGN_LIMITS;
+use crate::data::{self, FOREIGN_LIMITS};
 use crate::error::{Error, Result, bail};
 use crate::output::print_line;
+use crate::owner::{as_root, become_writer};
 use crate::progress::Progress;
 use crate::{arguments, install, time};
 
@@ -49,7 +49,9 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
         return print_line(verify(&arguments.from)?.join("\n"));
     };
     let target = Target::of(arguments.zxid, arguments.time);
-    match restore(&environment.load(file)?, &arguments.from, target) {
+    let config = become_writer(environment.load(file)?)?;
+    let stopped = data::lock(&config).map(drop);
+    match stopped.and_then(|()| restore(&config, &arguments.from, target)) {
         Err(Error::Storage(StorageError::InUse { holder, .. })) => bail!(
             "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
              into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
@@ -172,15 +174,14 @@ fn times(manifest: &Manifest) -> String {
 
 /// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
-    let manifest = read(dir)?;
+    let manifest = as_root(|| read(dir))?;
     let plan = plan(&manifest, target)?;
-    let _chown_guards = chown_guards(config);
     let store = open_empty(config)?;
     let mut bare = Tree::bare(config.extended_types_enabled);
     if !config.tree_digest_enabled {
         bare = bare.without_digest();
     }
-    let (tree, summary) = plan.load(dir, target, storage_config(config).limits, bare)?;
+    let (tree, summary) = as_root(|| plan.load(dir, target, storage_config(config).limits, bare))?;
     install::restored(config, store, tree, manifest.last_zxid())?;
     Ok(summary)
 }

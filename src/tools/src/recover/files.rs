@@ -13,11 +13,11 @@ use storage::view::View;
 use storage::{java, quarantine};
 
 use crate::arguments::Environment;
-use crate::chown::chown_guards;
 use crate::data::{self, QuarantineArgs};
 use crate::error::{Error, Result, bail};
 use crate::install;
 use crate::output::print_line;
+use crate::owner::{as_root, become_writer};
 use crate::progress::Progress;
 
 #[derive(Debug, PartialEq, Args)]
@@ -42,8 +42,7 @@ pub struct FilesArgs {
 }
 
 pub(crate) fn run(arguments: &FilesArgs, environment: &Environment) -> Result<()> {
-    let config = environment.load(&arguments.file)?;
-    let _chown_guards = chown_guards(&config);
+    let config = become_writer(environment.load(&arguments.file)?)?;
     if arguments.empty {
         empty(&config, arguments)
     } else {
@@ -91,7 +90,7 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
 fn empty(config: &Config, arguments: &FilesArgs) -> Result<()> {
     let storage = storage_config(config);
     let _locks = data::lock(config)?;
-    check_ports_are_free(config)?;
+    as_root(|| check_ports_are_free(config))?;
     let progress = Progress::new("checking the files", 0);
     let found = match View::salvage(&storage) {
         _ if !storage::is_any_there(&storage) => "There is no data.".to_owned(),

@@ -1,6 +1,6 @@
 //! `--voters`: the smaller membership, and the configuration files for it.
 
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
@@ -8,9 +8,11 @@ use base::atomic_file;
 use base::ids::{ServerId, Zxid};
 use config::dynamic::{self, DynamicFiles};
 use config::{Config, properties};
+use nix::unistd::{AccessFlags, access, geteuid};
 use proto::membership::{Membership, Role, ServerLine};
 
 use crate::error::{Error, Result};
+use crate::owner::as_root;
 
 /// These members as voters of equal weight, and no others.
 pub(super) fn shrink(config: &Config, voters: &[ServerId]) -> Result<Membership> {
@@ -33,7 +35,7 @@ pub(super) fn write(config: &Config, id: ServerId, members: &Membership) -> Resu
     let path = config.source.path.as_deref();
     let path = path.ok_or_else(|| Error::failed("--voters needs a configuration file"))?;
     let is_sole_voter = members.servers.len() == 1 && config.standalone_enabled;
-    keeping_the_owner(path, || replace(config, path, id, members, is_sole_voter)).map_err(|e| {
+    replace(config, path, id, members, is_sole_voter).map_err(|e| {
         let setting = if is_sole_voter {
             "\nstandaloneEnabled=false"
         } else {
@@ -54,36 +56,45 @@ fn replace(
     id: ServerId,
     members: &Membership,
     is_sole_voter: bool,
-) -> io::Result<()> {
+) -> Result<()> {
     let is_in_data_dir = dynamic::newest_in_data_dir(&config.data_dir).is_some();
     let is_dynamic = is_in_data_dir || members.version != Zxid::ZERO;
-    let mut text = fs::read(path)?;
-    let backup = path.with_added_extension("before-recovery");
-    let is_writable = atomic_file::replace_as(&backup, &text, path).is_ok()
-        && DynamicFiles::new(path, id).try_to_replace().is_ok();
-    if is_sole_voter {
-        // A standalone server would refuse the data, and could not grow by reconfiguration.
-        text.extend(b"\nstandaloneEnabled=false\n");
-        atomic_file::replace_as(path, &text, path)?;
+    let beside = DynamicFiles::new(path, id);
+    let has_members = with_rights_for(path, || {
+        let mut text = fs::read(path)?;
+        let backup = path.with_added_extension("before-recovery");
+        let is_writable = atomic_file::replace_as(&backup, &text, path).is_ok()
+            && beside.try_to_replace().is_ok();
+        if is_sole_voter {
+            // A standalone server would refuse the data, and could not grow by reconfiguration.
+            text.extend(b"\nstandaloneEnabled=false\n");
+            atomic_file::replace_as(path, &text, path)?;
+        }
+        if !is_dynamic {
+            let entries = properties::parse(&text).map_err(io::Error::other)?;
+            let text = dynamic::with_members(&entries, members);
+            atomic_file::replace_as(path, text.as_bytes(), path)?;
+        } else if is_writable && !is_in_data_dir {
+            beside.write_committed(members, members.version, None)?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    })?;
+    if !has_members {
+        let files = DynamicFiles::in_data_dir(&config.data_dir, id);
+        files.write_committed(members, members.version, None)?;
     }
-    if !is_dynamic {
-        let entries = properties::parse(&text).map_err(io::Error::other)?;
-        let text = dynamic::with_members(&entries, members);
-        return atomic_file::replace_as(path, text.as_bytes(), path);
-    }
-    let files = if is_writable && !is_in_data_dir {
-        DynamicFiles::new(path, id)
-    } else {
-        DynamicFiles::in_data_dir(&config.data_dir, id)
-    };
-    files.write_committed(members, members.version, None)
+    Ok(())
 }
 
-/// A file that root replaces belongs to root, and the server's user may then be unable to read the file.
-fn keeping_the_owner(path: &Path, replace: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    let before = fs::metadata(path)?;
-    let replaced = replace();
-    // Only root may do this, and only root needs to.
-    let _ = chown(path, Some(before.uid()), Some(before.gid()));
-    replaced
+/// Runs `edit` as the server's user if that user could put links beside zoo.cfg, and otherwise as root.
+fn with_rights_for<T>(zoo_cfg: &Path, edit: impl FnOnce() -> Result<T>) -> Result<T> {
+    let dir = zoo_cfg.with_file_name(".");
+    let owner = as_root(|| Ok(dir.metadata()?.uid()))?;
+    if owner == geteuid().as_raw() || access(&dir, AccessFlags::W_OK).is_ok() {
+        edit()
+    } else {
+        as_root(edit)
+    }
 }

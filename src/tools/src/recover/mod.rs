@@ -30,10 +30,10 @@ use zab::quorum::Quorum;
 
 use crate::arguments::Environment;
 use crate::backup::{count_after, logged_at};
-use crate::chown::{ChownGuard, chown_guards};
 use crate::data::{self, QuarantineArgs, no_data};
 use crate::error::{Error, Result, bail};
 use crate::install::{self, unseen_epoch};
+use crate::owner::{as_root, become_reader, become_writer};
 
 #[derive(Debug, PartialEq, Args)]
 pub(crate) struct RecoverArgs {
@@ -65,8 +65,10 @@ pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<
     let config = environment.load(&arguments.file)?;
     let mut out = io::stdout();
     if arguments.dry_run {
+        let config = become_reader(config)?;
         return Ok(write!(out, "{}", preview(&config, &arguments.options)?)?);
     }
+    let config = become_writer(config)?;
     let plan = match plan(&config, &arguments.options) {
         Err(Error::Storage(StorageError::InUse { holder, .. })) => {
             bail!("this server is running ({holder}): stop it first, or add --dry-run")
@@ -101,8 +103,6 @@ pub struct Plan<'a> {
     proposal: Proposal,
     view: View,
     locks: Locks,
-    /// Dropped after the stores, which create files until they are closed.
-    _chown_guards: Vec<ChownGuard>,
 }
 
 /// `Display` tells the operator what the recovery does.
@@ -121,14 +121,12 @@ struct Proposal {
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
     let source = options.quarantine.redirect(config);
     let id = check_member(&source)?;
-    let chown_guards = chown_guards(config);
     let (view, locks) = data::open_stopped(&source)?;
     Ok(Plan {
         config,
         proposal: propose(config, id, options, &view)?,
         view,
         locks,
-        _chown_guards: chown_guards,
     })
 }
 
@@ -204,7 +202,8 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         voters: config.membership.voter_ids().collect(),
         record: epochs.record().clone(),
     };
-    let others = server::members::ask_all(config, id).map_err(Error::failed)?;
+    // The key stores and the JAAS file may be root's.
+    let others = as_root(|| server::members::ask_all(config, id).map_err(Error::failed))?;
     let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
     let survey = Survey { id, own, others };
 

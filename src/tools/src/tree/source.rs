@@ -17,6 +17,7 @@ use crate::arguments::Environment;
 use crate::backup::restore::{self, Target};
 use crate::data::{self, QuarantineArgs};
 use crate::error::{Error, Result, bail};
+use crate::owner::become_reader;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
 use crate::{history, time};
@@ -47,7 +48,8 @@ impl SourceArgs {
         let target = Target::of(self.zxid, self.time);
         let (origin, logs) = match &self.from {
             Some(file) if file.is_file() => {
-                let config = self.quarantine.redirect(&environment.load(file)?);
+                let config = become_reader(environment.load(file)?)?;
+                let config = self.quarantine.redirect(&config);
                 let tree = read_files(&config, target)?;
                 (Origin::InMemory(Box::new(tree)), Some(config.data_log_dir))
             }

@@ -7,8 +7,7 @@ use std::{env, fs, io};
 use base::proc_file;
 use nix::unistd::Uid;
 use tools::java_command_line::CommandLine;
-
-use super::user::User;
+use tools::owner::User;
 
 pub(super) struct Jvm {
     pub main_class: String,

@@ -2,7 +2,6 @@
 
 mod jvm;
 mod members;
-mod user;
 
 use std::path::Path;
 

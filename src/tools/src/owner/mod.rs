@@ -1,0 +1,122 @@
+//! Makes a tool that root has started act as the owner of the files that it works on.
+//!
+//! The server's user controls every name in its directories, so a symbolic link there could lead root to any file. As that
+//! user, a tool can do no more than the server can, and its new files belong to the server whatever the umask is. Only
+//! `as_root` returns to root's rights: for backups, credentials and root's own configuration.
+//!
+//! Java's tools stay root.
+
+mod access;
+mod choice;
+mod user;
+
+use std::path::PathBuf;
+
+use access::Access;
+use choice::{Choice, Evidence};
+use config::Config;
+use nix::unistd::{geteuid, getresuid};
+pub use user::User;
+
+use crate::error::{Error, Result, bail};
+use crate::progress::note;
+
+/// The user as whom some directories are accessed. The default never changes the user.
+#[derive(Default)]
+pub struct Owner(Option<User>);
+
+/// Becomes the owner of a server's data for the rest of the process, in order to read the data.
+pub(crate) fn become_reader(mut config: Config) -> Result<Config> {
+    Owner::of_server(&mut config)?.assume()?;
+    Ok(config)
+}
+
+/// Like [`become_reader`], in order to change the data. Fails at once if that user could not finish the job.
+pub(crate) fn become_writer(mut config: Config) -> Result<Config> {
+    let dirs = &mut [&mut config.data_dir, &mut config.data_log_dir];
+    Owner::find(dirs, Access::Write)?.assume()?;
+    Ok(config)
+}
+
+/// Runs `work` as root, if root has started the tool.
+pub(crate) fn as_root<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let was_root = getresuid().is_ok_and(|ids| ids.saved.is_root());
+    Owner(was_root.then_some(User::ROOT)).run(work)
+}
+
+impl Owner {
+    /// Finds the owner of the existing files in data directories, or in a backup. A path that the owner cannot follow is
+    /// replaced by another path to the same directory.
+    pub fn of(dirs: &mut [&mut PathBuf]) -> Result<Owner> {
+        Owner::find(dirs, Access::Read)
+    }
+
+    pub(crate) fn of_server(config: &mut Config) -> Result<Owner> {
+        Owner::of(&mut [&mut config.data_dir, &mut config.data_log_dir])
+    }
+
+    /// Becomes the owner for the rest of the process.
+    pub fn assume(&self) -> Result<()> {
+        let assumed = self.0.as_ref().map_or(Ok(()), User::assume);
+        assumed.map_err(cannot_change_user)
+    }
+
+    /// Runs `work` as the owner.
+    pub(crate) fn run<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        match &self.0 {
+            Some(user) => user.run(work).map_err(cannot_change_user)?,
+            None => work(),
+        }
+    }
+
+    fn find(dirs: &mut [&mut PathBuf], access: Access) -> Result<Owner> {
+        if !geteuid().is_root() {
+            return Ok(Owner::default());
+        }
+        let evidence = dirs.iter().flat_map(|dir| Evidence::collect(dir));
+        let user = |found: &Evidence| User::owning(found.uid, found.gid);
+        match choice::choose(evidence, access, |found| user(found).run(|| ()).is_ok()) {
+            Choice::StayRoot => Ok(Owner(Some(User::ROOT))),
+            Choice::Refuse(Evidence { path, uid, .. }) => bail!(
+                "{} belongs to user {uid}, and this process may not change its user. Run the command as user {uid}",
+                path.display()
+            ),
+            Choice::Become(found) => {
+                let user = user(&found);
+                prepare(&user, dirs, access)?;
+                Ok(Owner(Some(user)))
+            }
+        }
+    }
+}
+
+/// Makes the directories reachable for `user`, and reports a file that is closed to that user, as after `sudo cp`.
+fn prepare(user: &User, dirs: &mut [&mut PathBuf], access: Access) -> Result<()> {
+    // Equal paths must stay equal.
+    for same in dirs.chunk_by_mut(|a, b| a == b) {
+        let reachable = access::reachable_path(user, same[0])?;
+        if let Some(closed) = user.run(|| access.first_denied(&reachable))? {
+            let uid = user.uid;
+            let text = format!(
+                "this command acts as user {uid}, the owner of the data, who lacks permissions for {}. Give the files \
+                 to that user: `chown -R {uid} {}`",
+                closed.display(),
+                same[0].display()
+            );
+            match access {
+                Access::Read => note(format!("warning: {text}")),
+                Access::Write => bail!("{text}. Nothing was changed"),
+            }
+        }
+        for dir in same {
+            (**dir).clone_from(&reachable);
+        }
+    }
+    Ok(())
+}
+
+fn cannot_change_user(error: std::io::Error) -> Error {
+    Error::failed(format!(
+        "cannot change the user: {error}. Run the command as the owner of the data"
+    ))
+}
