@@ -198,7 +198,7 @@ class Comparison(contextlib.AbstractContextManager):
                 yield {"clients": held, "rss_bytes": server.rss_bytes()} | usage.result() | heap(kind, 1)
 
     def tree(self, kind):
-        """The data directory of a large tree. Java gets an export: a snapshot without a log, which starts fastest."""
+        """The data directory of a large tree. Java gets a backup: a snapshot without a log, which starts fastest."""
         if not (self.trees / kind).exists():
             self.trees.mkdir(exist_ok=True)
             if kind == FERRO:
@@ -206,7 +206,7 @@ class Comparison(contextlib.AbstractContextManager):
             else:
                 config = self.trees / "zoo.cfg"
                 config.write_text(f"dataDir={self.tree(FERRO)}\nclientPort=2181\n")
-                subprocess.run([self.programs.ferrokeeper, "export", config, self.trees / kind], check=True)
+                subprocess.run([self.programs.ferrokeeper, "backup", config, self.trees / kind], check=True)
         return self.trees / kind
 
     def fill(self):

@@ -72,14 +72,13 @@ def tool(sandbox, *arguments, check=True):
 
 
 def assert_tools_read(sandbox, server, name, *options):
-    backup, export = sandbox.path / f"{name}-backup", sandbox.path / f"{name}-export"
+    backup = sandbox.path / f"{name}-backup"
     dump = tool(sandbox, "tree", "dump", "--from", server.config, *options)
     backed_up = tool(sandbox, "backup", server.config, backup, *options)
-    for done in (dump, backed_up, tool(sandbox, "export", server.config, export, *options)):
+    for done in (dump, backed_up):
         assert re.search(r"reaches up to zxid 0x\w+, last changed at 2.* are missing", done.stderr), done
     assert "/node-49" in dump.stdout
     assert "/node-49" in tool(sandbox, "tree", "dump", "--from", backup).stdout
-    assert any(b"/node-49" in file.read_bytes() for file in export.glob("version-2/*"))
 
 
 @pytest.mark.extended
@@ -195,7 +194,7 @@ def test_tools_write_no_empty_tree_for_unreadable_data(start_server, sandbox):
     for file in [*server.data.glob("ferrokeeper/state/db/0*"), *server.data.glob("version-2/log.*")]:
         file.write_bytes(b"damaged!")
     target = sandbox.path / "target"
-    for command, argument in (("backup", target), ("export", target), ("recover", "--yes")):
+    for command, argument in (("backup", target), ("recover", "--yes")):
         done = tool(sandbox, command, server.config, argument, check=False)
         assert (done.returncode, "has no data" in done.stderr) == (1, True), done
     assert not target.exists()

@@ -25,25 +25,26 @@ def with_value(ensemble):
     return ensemble
 
 
-def export(config, directory, value):
-    """Exports the data, and returns the files that contain the value."""
-    subprocess.run([FERROKEEPER, "export", config, directory], check=True)
+def back_up(member, data, directory, value):
+    """Backs up `data` as that of a standalone server, so with the whole log. Returns the files that contain the value."""
+    subprocess.run([FERROKEEPER, "backup", member.write("standalone.cfg", f"dataDir={data}\n"), directory], check=True)
     return [file for file in directory.rglob("*") if file.is_file() and value in file.read_bytes()]
 
 
 def falsify(member):
     """Stops the member, and changes /value in the member's data. The zxids stay."""
     member.stop()
-    exported = member.directory / f"exported{member.runs}"
-    files = export(member.config, exported, RIGHT)
+    backup = member.directory / f"backup{member.runs}"
+    files = back_up(member, member.data, backup, RIGHT)
     assert files
     for file in files:
         file.write_bytes(file.read_bytes().replace(RIGHT, ODD))
     # Without its identity, the member would take a snapshot at once.
     record, last_repair = member.data / "version-2/ferrokeeper.identity", member.data / "ferrokeeper/last-repair"
-    kept = {file: file.read_bytes() for file in (record, last_repair) if file.exists()}
+    epochs = member.data.glob("version-2/*Epoch")
+    kept = {file: file.read_bytes() for file in (record, last_repair, *epochs) if file.exists()}
     member.wipe()
-    shutil.copytree(exported, member.data, dirs_exist_ok=True)
+    shutil.copytree(backup / "version-2", member.data / "version-2", dirs_exist_ok=True)
     last_repair.parent.mkdir(exist_ok=True)
     for file, content in kept.items():
         file.write_bytes(content)
@@ -73,7 +74,7 @@ def test_follower_repairs_itself_once_an_hour(start_ensemble):
     falsify(odd)
     odd.spawn()
     check_only_repair(ensemble, odd)
-    assert export(odd.write("evidence.cfg", f"dataDir={trees.wrong_tree(odd)}\n"), odd.directory / "evidence", ODD)
+    assert back_up(odd, trees.wrong_tree(odd), odd.directory / "evidence", ODD)
 
     falsify(odd)
     odd.spawn()

@@ -100,6 +100,24 @@ def test_restored_and_recovered_member_leads_an_empty_one(sandbox, autocreate):
     wait_znodes([ensemble[3].spawn(), ensemble[1].spawn()], "kept")
 
 
+def test_survivor_that_joins_an_older_tree_keeps_its_data_each_time(sandbox):
+    ensemble = start(sandbox)
+    lagging, survivor, lost = ensemble
+    copies = {"before-join-1": "/first", "before-join": "/second"}
+    for path in copies.values():
+        lagging.stop()
+        ensemble.wait_serving(survivor, lost)
+        create(ensemble, path)
+        survivor.stop()
+        lose(lost)
+        recover(lagging)
+        wait_znodes([lagging.spawn(), lost.spawn()], "kept")
+        recover(survivor)
+        wait_znodes([survivor.spawn()], "kept")
+    for name, path in copies.items():
+        sandbox.run([FERROKEEPER, "tree", "dump", path, "--from", survivor.config, "--quarantine", name])
+
+
 def test_restored_ensemble_serves_without_autocreate_once_all_members_run(sandbox):
     ensemble = start(sandbox)
     ferrokeeper("backup", ensemble[1].config, sandbox.path / "backup")

@@ -6,6 +6,8 @@ import time
 
 import pytest
 
+from harness.project import FERROKEEPER
+from harness.waiting import eventually
 from operations.admin.helpers import (
     AS_ROOT,
     BY_IP,
@@ -114,6 +116,39 @@ def test_disabled_under_another_command_url(start_server, kind):
     assert get(server, "/other/snapshot", BY_IP).status == 503
     assert server.http("POST", "/other/restore", b"x", BY_IP).status == 503
     assert get(server, "/commands/ruok").status == 404
+
+
+def test_wrong_restores_and_recoveries_can_be_undone(sandbox, start_server):
+    server = start_server(kind="ferrokeeper", admin=True)
+    snapshot = get(server, "/commands/snapshot", BY_IP).body
+    session = open_session(server)
+    session.create("/deleted")
+    zxid = session.get("/deleted")[1].czxid
+    session.delete("/deleted")
+    session.close()
+    # The history before the newest snapshot is kept too.
+    assert get(server, "/commands/snapshot?streaming=false", BY_IP).status == 200
+    eventually("a second snapshot", lambda: len(list(server.data.glob("version-2/snapshot.*"))) > 1)
+    copies = {"before-restore-1": "/first", "before-restore-2": "/second", "before-restore": "/third"}
+    for path in copies.values():
+        create(server, path)
+        assert server.http("POST", "/commands/restore", snapshot, BY_IP).status == 200
+    create(server, "/fourth")
+    for name, path in (copies | {"damaged-1": "/fourth"}).items():
+        server.stop()
+        sandbox.run([FERROKEEPER, "recover", server.config, "--quarantine", name, "--yes"])
+        assert list(read_tree(server.start())) == [path]
+    source = ("--from", server.config, "--quarantine", "before-restore-1")
+    assert "/deleted" in sandbox.run([FERROKEEPER, "tree", "dump", *source, "--zxid", hex(zxid)]).stdout
+
+
+def test_restore_that_cannot_keep_the_old_files_changes_nothing(start_server):
+    server = start_server(kind="ferrokeeper", admin=True)
+    snapshot = get(server, "/commands/snapshot", BY_IP).body
+    create(server, "/later")
+    (server.data / "ferrokeeper/quarantine").touch()
+    assert server.http("POST", "/commands/restore", snapshot, BY_IP).status == 500
+    create(server, "/later/child")
 
 
 def test_chunked_restore_and_corrupt_snapshot(start_server):

@@ -14,15 +14,15 @@ def block_on(file):
 
 
 def test_slow_tools_report_progress(sandbox, start_server):
-    exported, frozen = start_server({}, "ferrokeeper"), start_server({}, "ferrokeeper")
-    exported.connect().create("/a")
-    exported.stop()
-    ferrokeeper("backup", exported.config, sandbox.path / "backup")
+    stopped, frozen = start_server({}, "ferrokeeper"), start_server({}, "ferrokeeper")
+    stopped.connect().create("/a")
+    stopped.stop()
+    ferrokeeper("backup", stopped.config, sandbox.path / "backup")
     block_on(*sandbox.path.glob("backup/version-2/snapshot.*"))
-    block_on(exported.data / "version-2/acceptedEpoch")
+    block_on(stopped.data / "version-2/acceptedEpoch")
     frozen.pause()
     commands = {
-        "export": [exported.config, "java"],
+        "recover": [stopped.config, "--dry-run"],
         "restore": ["backup", "--verify"],
         "backup": ["--server", frozen.connect_string, "remote"],
     }

@@ -82,6 +82,23 @@ def test_members_take_turns_under_load(sandbox, start_ensemble):
     assert f"zxid {acknowledged.zxid:#x} setData {acknowledged.path}" in succeeds(sandbox, "history", directory)
 
 
+def test_log_that_the_first_member_lacks_comes_from_another(sandbox, start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=ENSEMBLE_SETTINGS | KEEPS_LOG)
+    directory, replaced, leader = sandbox.path / "backup", ensemble.followers()[0], ensemble.leader()
+    back_up(replaced, directory)
+    session = leader.session(SESSION_MS)
+    session.create("/precious", b"data")
+    zxid = session.get("/precious")[1].czxid
+    session.delete("/precious")
+    replaced.kill()
+    replaced.wipe()
+    replaced.start().wait_log("the leader sends SNAP")
+    ensemble.wait_serving()
+    ferrokeeper("backup", "--server", f"{replaced.connect_string},{leader.connect_string}", directory, *AS_SUPER_USER)
+    assert restored_tree(sandbox, directory, "--zxid", hex(zxid)) == {"/precious": b"data"}
+    assert not back_up(replaced, directory)["gap"]
+
+
 def test_snapshot_and_log_of_several_chunks(sandbox, server):
     directory, connection, tree = sandbox.path / "backup", server.connect(SESSION_MS), {}
     for run in range(2):
@@ -120,7 +137,7 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
 def test_rotate_keeps_each_history(sandbox, start_server):
     for path in ("/a", "/b", "/c"):
         server = start_server(WITH_SUPER_USER | KEEPS_LOG, "ferrokeeper")
-        back_up(server, sandbox.path / "backup", "--rotate")
+        sandbox.run([FERROKEEPER, "backup", "--server", server.connect_string, "backup", "--rotate", *AS_SUPER_USER])
         server.connect(SESSION_MS).create(path, b"")
         assert back_up(server, sandbox.path / "backup", "--rotate")["snapshot"] is None
     trees = {each.name: list(restored_tree(sandbox, each)) for each in list(sandbox.path.glob("backup*"))}
@@ -129,14 +146,15 @@ def test_rotate_keeps_each_history(sandbox, start_server):
 
 def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
-    # A server that starts on an export has no log before the snapshot.
+    # A restored server has no log before the snapshot.
     busy, other = start_server(SETTINGS, "ferrokeeper"), start_server(WITH_SUPER_USER, "ferrokeeper", start=False)
     connection = busy.connect(SESSION_MS)
     for number in range(30):
         connection.create(f"/{number}")
     busy.stop()
     other.configure()
-    ferrokeeper("export", busy.config, other.data)
+    ferrokeeper("backup", busy.config, sandbox.path / "busy")
+    ferrokeeper("restore", sandbox.path / "busy", other.config)
     assert "the backup is of ensemble" in refusal(sandbox, other.start())
 
 

@@ -63,9 +63,9 @@ def test_every_kind_of_znode_there_and_back(sandbox, start_server):
         tree = client.dump(server)
         server.kill()
         if kind == "java":
-            exported = start_server(SETTINGS, "java", start=False)
-            ferrokeeper("export", server.config, exported.data)
-            assert client.dump(exported.start()) == tree
+            on_backup = start_server(SETTINGS, "java", start=False)
+            ferrokeeper("backup", server.config, on_backup.data)
+            assert client.dump(on_backup.start()) == tree
         assert client.dump(start_as(server, kind)) == tree
         assert server.mntr()["digest_mismatches_count"] == "0"
 

@@ -165,7 +165,7 @@ impl Backup {
         let state = self.state.clone();
         let put = move || {
             let (snapshot, zxid) = reader.finish_file().map_err(io::Error::other)?;
-            restore(&pipeline, snapshot.tree, state).map_err(io::Error::other)?;
+            restore(&pipeline, snapshot.tree, state).map_err(|e| io::Error::new(e.kind(), e))?;
             Ok(Ok(zxid))
         };
         tokio::task::spawn_blocking(put).await?

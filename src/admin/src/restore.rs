@@ -1,6 +1,7 @@
 //! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in memory. Corresponds
 //! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the in-memory tree.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
 use pipeline::{Clients, NewRole, Pipeline};
-use storage::{Log, StateStore, StorageError};
+use storage::quarantine::Reason;
+use storage::{Install, Log, StateStore, StorageError};
 
 /// Why the tree was not replaced.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +37,18 @@ pub enum RestoreError {
     InSwitch(String),
 }
 
-/// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
+impl RestoreError {
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Self::NoSpace | Self::BeforeSwitch(StorageError::NoSpace { .. }) => {
+                ErrorKind::StorageFull
+            }
+            _ => ErrorKind::Other,
+        }
+    }
+}
+
+/// Replaces the tree with `new`, and moves all history into the quarantine. Clients are disconnected and reconnect to
 /// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
 pub fn restore(
     pipeline: &Pipeline,
@@ -60,7 +73,7 @@ pub fn restore(
         if seen > new.applied_zxid() {
             begin_epoch(&mut new, &context.rules, seen.epoch().next());
         }
-        let install = match state.files().stage(&new) {
+        let install = match prepare(&state, &new, seen) {
             Ok(install) => install,
             Err(e) => {
                 let _ = done.send(Err(RestoreError::BeforeSwitch(e)));
@@ -77,6 +90,14 @@ pub fn restore(
         replica.set_role(NewRole::Standalone);
     }
     result
+}
+
+/// Stages the new tree, and keeps the present files, whose log ends at `last`.
+fn prepare(state: &StateStore, new: &Tree, last: Zxid) -> Result<Install, StorageError> {
+    let install = state.files().stage(new)?;
+    let why = format!("the AdminServer's `restore` has replaced the data at zxid {last}");
+    install.keep_old(Reason::BeforeRestore, &why)?;
+    Ok(install)
 }
 
 /// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse these zxids.
@@ -240,7 +261,9 @@ mod tests {
                 rig.pipeline.await_disk();
                 let peer = opened(&rig);
                 let refused = restore(&rig.pipeline, other, Arc::new(state));
-                assert!(refused.unwrap_err().to_string().contains("no space"));
+                let refused = refused.unwrap_err();
+                assert!(refused.to_string().contains("no space"));
+                assert_eq!(refused.kind(), ErrorKind::StorageFull);
                 rig.send(&peer, &create(1, "/a", 0));
                 wait_until(|| rig.answers(&peer) == [(1, OK)]);
             });

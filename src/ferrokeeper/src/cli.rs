@@ -447,7 +447,6 @@ mod tests {
             "ensemble recover z.cfg --voters 3,4 --yes",
             "recover z.cfg --empty --yes",
             "recover z.cfg --quarantine damaged --dry-run",
-            "export z.cfg to",
             "ensemble",
             "ensemble --wait 5m --server a:1 --cacert ca.pem --output json",
             "ensemble move-leader",
@@ -461,7 +460,6 @@ mod tests {
         }
         for line in [
             "backup",
-            "export z.cfg",
             "recover z.cfg --empty --quarantine damaged",
             "ensemble recover z.cfg --voters all",
             "ensemble --wait 5",

@@ -307,9 +307,7 @@ impl From<JavaError> for StorageError {
                 let why = format!("transactions are missing between {after} and {next}");
                 Self::damaged("the log", &path, why)
             }
-            JavaError::Nothing { ref dir } | JavaError::NotEmpty { ref dir, .. } => {
-                Self::damaged("the data", dir, error.to_string())
-            }
+            JavaError::Nothing { ref dir } => Self::damaged("the data", dir, error.to_string()),
         }
     }
 }

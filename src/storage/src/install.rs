@@ -102,6 +102,7 @@ impl Install {
 
     /// Keeps the old files in the quarantine. `why` follows the word "because".
     pub fn keep_old(&self, reason: Reason, why: &str) -> Result<(), StorageError> {
+        let _no_purge = self.files.0.snapshot.lock();
         quarantine::keep(&self.files.0.config, reason, why).map(drop)
     }
 
@@ -110,7 +111,7 @@ impl Install {
         let Some(damage) = self.files.damage() else {
             return Ok(());
         };
-        self.keep_old(Reason::Damaged, &damage)?;
+        quarantine::keep(&self.files.0.config, Reason::Damaged, &damage)?;
         epochs.end_interim()
     }
 

@@ -33,9 +33,8 @@ impl QuarantineArgs {
     pub fn redirect(&self, config: &Config) -> Config {
         let mut config = config.clone();
         if let Some(name) = &self.name {
-            for dir in [&mut config.data_dir, &mut config.data_log_dir] {
-                *dir = quarantine::dir(dir).join(name);
-            }
+            [config.data_dir, config.data_log_dir] =
+                quarantine::find(&config.data_dir, &config.data_log_dir, name);
         }
         config
     }

@@ -23,6 +23,8 @@ pub enum Error {
         "{0}: the backup does not match this server's data. Use another directory, or --rotate"
     )]
     OtherHistory(String),
+    #[error("the server has not kept the log since the last backup: back up another member")]
+    LogPurged,
     #[error(transparent)]
     ConfigFile(#[from] config::Invalid),
     #[error("invalid configuration: {0}")]

@@ -2,9 +2,8 @@
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::collections::HashMap;
-use std::fs::Metadata;
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use base::ids::{SessionId, Zxid, parse_hex};
@@ -24,7 +23,8 @@ use telemetry::client_log::{ClientEvent, SessionState};
 
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
-use crate::error::{Error, Result, bail};
+use crate::error::{Error, Result};
+use crate::moment::MomentSearch;
 use crate::output::Output;
 use crate::owner::{Owner, become_reader};
 use crate::progress::note;
@@ -230,7 +230,7 @@ impl Filter {
 fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<Zxid> {
     read_logs(dir, |entry| match entry {
         Logged::Txn(txn) => tell_of(txn, wanted, tell),
-        Logged::Gap => Ok(()),
+        Logged::Start { .. } | Logged::Gap => Ok(()),
     })
 }
 
@@ -258,59 +258,39 @@ pub(crate) fn sequence_numbers(
     }
 }
 
-/// The last transaction with a timestamp up to `time`, or else a snapshot from before then. Timestamps are not monotonic.
+/// The zxid of a server's tree at `time`. A snapshot counts where the log begins or resumes, and after the log's end.
 pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
-    let mut found = None;
-    let mut previous = None;
-    let mut is_before_log = true;
-    let mut is_after_gap = false;
-    // The zxids after which the log begins or resumes with only later transactions.
-    let mut bases = Vec::new();
     let snapshots = java::snapshots(&config.data_dir)?;
-    let base = read_logs(&config.data_log_dir, |entry| {
+    let add_snapshots = |search: &mut MomentSearch, zxids: RangeInclusive<Zxid>| {
+        for (zxid, path) in snapshots.iter().filter(|(zxid, _)| zxids.contains(zxid)) {
+            if let Ok(written_at) = path.metadata().and_then(|file| file.modified()) {
+                search.snapshot(*zxid, written_at.into());
+            }
+        }
+    };
+    let mut search = MomentSearch::new(time);
+    let mut last = Zxid::ZERO;
+    read_logs(&config.data_log_dir, |entry| {
         match entry {
+            Logged::Start { after } => add_snapshots(&mut search, after..=after),
             Logged::Txn(txn) => {
                 let header: TxnHeader = from_slice(txn)?;
-                previous = Some(header.zxid);
-                if std::mem::take(&mut is_after_gap) {
-                    bases.push(header.zxid.previous());
-                }
-                if header.time() <= time {
-                    found = previous;
-                    is_before_log = false;
-                    bases.clear();
-                }
+                last = header.zxid;
+                search.txn(&header);
             }
-            Logged::Gap => {
-                is_after_gap = true;
-                // The wanted transaction may be among the missing ones.
-                if found == previous {
-                    found = None;
-                }
-            }
+            Logged::Gap => search.gap(),
         }
         Ok(())
     })?;
-    let is_earlier = |file: Metadata| file.mtime() <= time.as_secs();
-    bases.extend(is_before_log.then_some(base));
-    // A leader's snapshot may be newer than the whole log.
-    let begun = snapshots.iter().map(|(zxid, _)| *zxid);
-    bases.extend(begun.filter(|zxid| Some(*zxid) > previous));
-    if let Some((zxid, _)) = snapshots
-        .iter()
-        .rfind(|(zxid, path)| bases.contains(zxid) && path.metadata().is_ok_and(is_earlier))
-    {
-        return Ok(*zxid);
-    }
-    let Some(zxid) = found else {
-        bail!(
-            "{time} is not in the retained logs, which `ferrokeeper history zoo.cfg` shows. Use another member, or a backup"
-        );
-    };
-    Ok(zxid)
+    add_snapshots(&mut search, last.next()..=Zxid::MAX);
+    search.finish()
 }
 
 enum Logged<'a> {
+    /// The log begins, or resumes after a gap.
+    Start {
+        after: Zxid,
+    },
     Txn(&'a [u8]),
     /// Transactions are missing or damaged.
     Gap,
@@ -320,6 +300,7 @@ enum Logged<'a> {
 fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Result<Zxid> {
     let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
     let mut resumed = first;
+    visit(Logged::Start { after: first })?;
     loop {
         let error = match log.next() {
             Ok(Some((_, txn))) => {
@@ -341,6 +322,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
             return Ok(first);
         };
         resumed = next.previous();
+        visit(Logged::Start { after: resumed })?;
         log = java::logs_after(dir, resumed, FOREIGN_LIMITS)?;
     }
 }

@@ -31,13 +31,13 @@ mod diagnose;
 mod digest;
 pub mod ensemble;
 mod error;
-mod export;
 mod history;
 mod install;
 pub mod java_command_line;
 mod kill;
 mod leader;
 mod log_level;
+mod moment;
 pub mod output;
 pub mod owner;
 pub mod progress;
@@ -82,8 +82,6 @@ pub enum Tool {
     Restore(restore::RestoreArgs),
     /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old files
     Recover(recover::files::FilesArgs),
-    /// Write the data of a stopped server into a new directory, from which Java or Ferrokeeper can start
-    Export(export::ExportArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     History(history::HistoryArgs),
     /// Make the digest of a password, for superDigest or an ACL
@@ -144,7 +142,6 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
     match tool {
         Tool::Dev(arguments) => dev::run(arguments, environment),
         Tool::Znode(tool) => znodes::run(tool, environment),
-        Tool::Export(arguments) => export::run(arguments, environment),
         Tool::Status(arguments) => status::run(arguments, environment),
         Tool::Bench(arguments) => bench::run(arguments, environment),
         Tool::Backup(arguments) => backup::command::run(arguments, environment),

@@ -10,8 +10,6 @@ use storage::java;
 use crate::error::{Result, in_file};
 
 pub(super) const STAGING: &str = "incoming";
-pub(super) const ACCEPTED_EPOCH: &str = "version-2/acceptedEpoch";
-const CURRENT_EPOCH: &str = "version-2/currentEpoch";
 
 /// The staging directory. Removed on drop, so that a failed run does not waste space.
 pub(super) struct Staging(PathBuf);
@@ -30,22 +28,16 @@ impl Staging {
     }
 
     /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java does not start from
-    /// a log alone. The current epoch moves last, because with that epoch a member with an empty tree could win an
-    /// election.
+    /// a log alone.
     pub(crate) fn move_to(self, dir: &Path) -> Result<()> {
         let mut names = java::files(&self.0);
         names.sort_unstable();
-        names.push(CURRENT_EPOCH.into());
         names.iter().try_for_each(|name| self.move_file(name, dir))
     }
 
-    /// Durably moves one file, if that file was staged.
-    pub(crate) fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
+    fn move_file(&self, name: &str, dir: &Path) -> Result<()> {
         let staged = self.0.join(name);
         let place = dir.join(name);
-        if !staged.exists() {
-            return Ok(());
-        }
         fs::rename(staged, &place)
             .and_then(|()| atomic_file::sync_parent(&place))
             .map_err(in_file(&place))

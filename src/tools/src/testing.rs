@@ -58,13 +58,6 @@ pub(crate) fn installed(dir: &Path, txns: &Txns, installed: usize) -> Config {
     config
 }
 
-pub(crate) fn renumbered(txn: &[u8], zxid: Zxid) -> (Zxid, Vec<u8>) {
-    (
-        zxid,
-        [&txn[..12], &zxid.0.to_be_bytes(), &txn[20..]].concat(),
-    )
-}
-
 /// Voters with the ids from 1 to `count`, on the hosts `zk1` and so on.
 pub(crate) fn voters(count: i64) -> Membership {
     let lines = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888\n"));

@@ -12,6 +12,7 @@ mod shed;
 #[cfg(test)]
 mod tests;
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use auth::Denied;
@@ -345,7 +346,8 @@ impl AdminServer {
             Err(e) => {
                 metrics.restore_error_count.increment();
                 tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
-                let why = (e.kind() == std::io::ErrorKind::OutOfMemory).then(|| e.to_string());
+                let why = matches!(e.kind(), ErrorKind::OutOfMemory | ErrorKind::StorageFull)
+                    .then(|| e.to_string());
                 bare(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     command.name(),

@@ -24,6 +24,10 @@ const REASON: &str = "reason";
 base::named_enum! {
     /// Why files are kept.
     pub enum Reason {
+        /// The operator has let the member join a recovered ensemble, whose leader will replace the files.
+        BeforeJoin = "before-join",
+        /// The operator has replaced the tree through the AdminServer.
+        BeforeRestore = "before-restore",
         /// A file was corrupt or missing.
         Damaged = "damaged",
         /// The tree differed from that of the other members. Such a copy is only evidence, and replaces the previous one.
@@ -49,14 +53,42 @@ pub fn dir(base: &Path) -> PathBuf {
     base.join("ferrokeeper/quarantine")
 }
 
+/// The dataDir and the dataLogDir of the copy `name`, also if a crash has let only the first get its number.
+pub fn find(data_dir: &Path, log_dir: &Path, name: &str) -> [PathBuf; 2] {
+    let halves = |name| [data_dir, log_dir].map(|base| dir(base).join(name));
+    let [data, log] = halves(name);
+    if let Some((unnumbered, _)) = name.rsplit_once('-') {
+        let [former_data, former_log] = halves(unnumbered);
+        if data.exists() && !log.exists() && !former_data.exists() && former_log.exists() {
+            return [data, former_log];
+        }
+    }
+    [data, log]
+}
+
 /// Why the copy in `dir` was made, or `None` if `dir` is not a copy.
 pub(crate) fn reason_of(dir: &Path) -> Option<String> {
     let text = fs::read(dir.join(REASON)).ok()?;
     Some(String::from_utf8_lossy(&text).trim().to_owned())
 }
 
-/// Makes a copy of the server's files, and returns the copy's dataDir.
+/// Like [`make_copy`], and logs where the copy is.
 pub(crate) fn keep(
+    config: &StorageConfig,
+    reason: Reason,
+    why: &str,
+) -> Result<PathBuf, StorageError> {
+    let data_copy = make_copy(config, reason, why)?;
+    tracing::warn!(
+        "the previous data stays in {} until you delete it. See `ferrokeeper help recovery quarantine`",
+        data_copy.display()
+    );
+    Ok(data_copy)
+}
+
+/// Makes a copy of the server's files, and returns the copy's dataDir. An error leaves no partial copy.
+/// The caller holds the locks.
+pub fn make_copy(
     config: &StorageConfig,
     reason: Reason,
     why: &str,
@@ -79,16 +111,19 @@ pub(crate) fn keep(
         dirs.push((from.data.files, to.files));
         dirs.push((from.log.files, Directory::for_logs(&log_copy).files));
     }
-    for (from, to) in dirs {
-        let mut files = os::list(&from).map_err(failed)?;
-        files.retain(|file| file.is_file() && !skipped.contains(file));
-        link_all(&files, &to).map_err(failed)?;
+    let fill = || {
+        for (from, to) in &dirs {
+            let mut files = os::list(from)?;
+            files.retain(|file| file.is_file() && !skipped.contains(file));
+            link_all(&files, to)?;
+        }
+        atomic_file::replace(&data_copy.join(REASON), format!("{why}\n").as_bytes())
+    };
+    if let Err(e) = fill() {
+        // Without hard links, a partial copy would keep the disk full.
+        let _ = os::remove(&log_copy).and_then(|()| os::remove(&data_copy));
+        return Err(failed(e));
     }
-    atomic_file::replace(&data_copy.join(REASON), format!("{why}\n").as_bytes()).map_err(failed)?;
-    tracing::warn!(
-        "the previous data stays in {} until you delete it. See `ferrokeeper help recovery quarantine`",
-        data_copy.display()
-    );
     Ok(data_copy)
 }
 
@@ -141,17 +176,21 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
     target
 }
 
-/// Frees the names for a new copy, by renaming or removing the previous copy.
+/// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash has left without
+/// its number gets the number of the other half.
 fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;
-    while dirs.iter().any(|dir| numbered(dir, number).exists()) {
+    while dirs
+        .iter()
+        .any(|dir| dir.exists() && numbered(dir, number).exists())
+    {
         number += 1;
     }
     let mut existing = dirs.iter().filter(|dir| dir.exists());
     existing.try_for_each(|dir| match reason {
         Reason::Diverged => os::remove(dir),
-        _ => fs::rename(dir, numbered(dir, number)),
+        _ => fs::rename(dir, numbered(dir, number)).and_then(|()| atomic_file::sync_parent(dir)),
     })
 }
 

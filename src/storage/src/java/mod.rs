@@ -22,14 +22,11 @@ pub use directory::{files, purge, snapshots, writer};
 pub use log::{LogFiles, all_logs, logs_after};
 pub(crate) use read::has_broken_seal;
 pub use read::read_snapshot;
-pub use write::{
-    LogWriter, check_unused, remove_current_epoch, version_dir, write_epochs, write_snapshot,
-};
+pub use write::{LogWriter, version_dir, write_snapshot};
 
 use crate::snapshot::SnapshotError;
 
 pub const VERSION_DIR: &str = "version-2";
-const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 
 /// A failure to read or write files in ZooKeeper's format.
 #[derive(Debug, thiserror::Error)]
@@ -52,8 +49,6 @@ pub enum JavaError {
     },
     #[error("there is no transaction log in {dir}")]
     Nothing { dir: PathBuf },
-    #[error("{dir} holds {name} already")]
-    NotEmpty { dir: PathBuf, name: String },
 }
 
 fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> JavaError {

@@ -188,7 +188,6 @@ fn written_logs_match_java_format() {
     let java = golden("log ");
     assert_eq!(log_of(1..=23, b""), java);
     let server = Server::new();
-    check_unused(&server.config.data_dir).unwrap();
     let mut group = Vec::new();
     for (_, txn) in golden_txns() {
         crate::group::push(&mut group, &txn);
@@ -202,7 +201,6 @@ fn written_logs_match_java_format() {
             .iter()
             .all(|byte| *byte == 0)
     );
-    check_unused(&server.config.data_dir).unwrap_err();
 }
 
 #[test]

@@ -1,15 +1,15 @@
-//! Writes the files of a backup or an export. All writes are durable on return.
+//! Writes the files of a backup. All writes are durable on return.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
-use base::ids::{Epoch, Zxid};
+use base::ids::Zxid;
 use datatree::tree::Tree;
 
 use super::log_file::{put_entry, put_header};
-use super::{EPOCH_FILES, JavaError, VERSION_DIR, files, io};
+use super::{JavaError, VERSION_DIR, io};
 use crate::snapshot::SnapshotWriter;
 
 const PIECE: usize = 1 << 20;
@@ -22,17 +22,6 @@ pub fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
         atomic_file::sync_parent(&dir).map_err(io("syncing", &dir))?;
     }
     Ok(dir)
-}
-
-/// Fails if snapshots or logs already exist: a Java server would treat the old and new files as one history.
-pub fn check_unused(base: &Path) -> Result<(), JavaError> {
-    match files(base).pop() {
-        None => Ok(()),
-        Some(name) => Err(JavaError::NotEmpty {
-            dir: base.to_path_buf(),
-            name,
-        }),
-    }
 }
 
 /// Writes the tree as `snapshot.<zxid>`. The tree must not change during the write.
@@ -48,28 +37,6 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
         .and_then(|()| atomic_file::sync_parent(&path))
         .map_err(io("renaming", &beside))?;
     Ok(path)
-}
-
-pub fn write_epochs(
-    data_dir: &Path,
-    accepted: Option<Epoch>,
-    current: Option<Epoch>,
-) -> Result<(), JavaError> {
-    let dir = version_dir(data_dir)?;
-    for (name, epoch) in EPOCH_FILES.into_iter().zip([accepted, current]) {
-        if let Some(epoch) = epoch {
-            let path = dir.join(name);
-            atomic_file::replace(&path, epoch.to_string().as_bytes())
-                .map_err(io("writing", &path))?;
-        }
-    }
-    Ok(())
-}
-
-/// Durably removes a `currentEpoch` file left over from data that no longer exists.
-pub fn remove_current_epoch(data_dir: &Path) -> Result<(), JavaError> {
-    let path = data_dir.join(VERSION_DIR).join("currentEpoch");
-    atomic_file::remove(&path).map_err(io("removing", &path))
 }
 
 /// Writes one `log.<zxid>`, named after its first transaction.

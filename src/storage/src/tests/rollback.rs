@@ -1,7 +1,5 @@
 //! Somebody else has worked on `version-2`: Java, one of its tools, or an operator with a copy.
 
-use base::ids::Epoch;
-
 use super::*;
 use crate::java::tests::write_log;
 
@@ -71,7 +69,7 @@ fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() 
         let log = server.file("log.1");
         shorten(&log, entry(&log, 2).end);
         if has_java_run {
-            java::write_epochs(&server.config.data_dir, Some(Epoch(2)), None).unwrap();
+            fs::write(server.file("acceptedEpoch"), "2").unwrap();
         }
         assert_eq!(rollback(&server), (!has_java_run).then_some(3));
         let storage = server.open();
@@ -128,7 +126,8 @@ fn member_keeps_its_vote_without_ferrokeeper_and_after_java() {
     let before = record();
     delete(&server.own(""));
     assert_eq!(record(), before);
-    java::write_epochs(&server.config.data_dir, Some(Epoch(2)), Some(Epoch(2))).unwrap();
+    fs::write(server.file("acceptedEpoch"), "2").unwrap();
+    fs::write(server.file("currentEpoch"), "2").unwrap();
     assert!(!record().identity.unwrap().is_confirmed && !record().is_imported);
     assert!(!server.open().epochs.has_java_run());
     delete(&server.file("ferrokeeper.identity"));

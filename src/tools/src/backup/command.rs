@@ -108,10 +108,11 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             return Err(Error::wrong("--quarantine needs a configuration file"));
         }
         None => {
-            let server = RemoteServer::connect(&arguments.remote.open(environment)?)?;
+            let remote = arguments.remote.open(environment)?;
+            let (first, others) = RemoteServer::connect(&remote)?;
             backup_owner.assume()?;
-            rotate(&server)?;
-            super::take_from(&server, dir, whole)?
+            rotate(&first)?;
+            super::members::take_from_any(first, others, dir, whole)?
         }
     };
     let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;

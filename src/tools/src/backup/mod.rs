@@ -8,6 +8,7 @@
 pub(crate) mod command;
 mod local;
 mod manifest;
+mod members;
 mod remote;
 pub(crate) mod replay;
 pub mod restore;
@@ -93,12 +94,21 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary> {
 }
 
 fn take_local(server: &LocalServer<'_>, dir: &Path, whole: bool) -> Result<BackupSummary> {
-    let mut summary = take_from(server, dir, whole)?;
+    let mut summary = take_from(server, dir, whole, OnGap::Snapshot)?;
     summary.left_out = server.left_out(summary.last)?;
     Ok(summary)
 }
 
-fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSummary> {
+/// What a run does if the server lacks some of the log since the last run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnGap {
+    /// Ends with [`Error::LogPurged`], so that another member can be asked.
+    Fail,
+    /// Continues from a new snapshot.
+    Snapshot,
+}
+
+fn take_from(source: &dyn Source, dir: &Path, whole: bool, on_gap: OnGap) -> Result<BackupSummary> {
     check_place(dir)?;
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
@@ -135,6 +145,9 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool) -> Result<BackupSumma
     if let Some(had) = had {
         // The log comes first: the server may purge its log while the snapshot is copied.
         gap = !(source.has_log_after(had)? && run.add_log(Staging::begin(dir)?, had)?);
+    }
+    if gap && on_gap == OnGap::Fail {
+        return Err(Error::LogPurged);
     }
     let mut base = None;
     if whole || gap || had.is_none() {
@@ -636,19 +649,6 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_member_is_not_exported_before_its_sessions_have_ended() {
-        let dir = tempfile::tempdir().unwrap();
-        let to = tempfile::tempdir().unwrap();
-        let config = server(dir.path(), &golden_txns()[..5]);
-        let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
-        for is_restored in [true, false] {
-            epochs.set_restored(is_restored).unwrap();
-            let exported = crate::export::export(&config, to.path());
-            assert_eq!(exported.is_err(), is_restored);
-        }
-    }
-
-    #[test]
     fn restored_member_marks_sessions_for_expiry() {
         let [from, to, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let mut config = server(from.path(), &golden_txns()[..5]);
@@ -866,7 +866,7 @@ mod tests {
             LocalServer::open(&later, None, Owner::default()).unwrap(),
             txns[7].0,
         );
-        let taken = take_from(&purging, to, false).unwrap();
+        let taken = take_from(&purging, to, false, OnGap::Snapshot).unwrap();
         assert!(taken.gap);
         assert_eq!(taken.base.unwrap().0, txns[8].0);
         let manifest = Manifest::read(to).unwrap().unwrap();

@@ -20,6 +20,7 @@ use storage::java;
 
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use crate::error::{Error, Result, in_file};
+use crate::owner::as_root;
 use crate::progress::{Progress, note};
 use crate::remote::{Address, Remote};
 
@@ -35,24 +36,36 @@ pub(super) struct RemoteServer {
 }
 
 impl RemoteServer {
-    /// The first of the given servers that can be backed up. Others may be down, or be Java servers.
-    pub(crate) fn connect(remote: &Remote) -> Result<RemoteServer> {
+    /// The first of the given servers that can be backed up, and an iterator that connects to those after it. Any may be
+    /// down, or be a Java server.
+    pub(crate) fn connect(
+        remote: &Remote,
+    ) -> Result<(RemoteServer, impl Iterator<Item = Result<RemoteServer>>)> {
         if let Some(chroot) = &remote.servers.chroot {
             note(format!(
                 "a backup has the whole tree: `ferrokeeper tree dump` saves only {chroot}"
             ));
         }
         let mut failures = Vec::new();
-        for address in remote.addresses() {
-            let _progress = Progress::new(format!("connecting to {address}"), 0);
-            let opened = remote.session_at(std::slice::from_ref(&address));
-            let server = opened.map(|client| RemoteServer { address, client });
-            match server.and_then(|server| server.position().map(|_| server)) {
-                Ok(server) => return Ok(server),
-                Err(error) => failures.push(error.to_string()),
-            }
-        }
-        Err(Error::failed(failures.join("\n")))
+        let mut servers = remote
+            .addresses()
+            .into_iter()
+            .map(|address| RemoteServer::at(remote, address));
+        let first = servers.find_map(|server| {
+            server
+                .map_err(|error| failures.push(error.to_string()))
+                .ok()
+        });
+        let first = first.ok_or_else(|| Error::failed(failures.join("\n")))?;
+        Ok((first, servers))
+    }
+
+    fn at(remote: &Remote, address: Address) -> Result<RemoteServer> {
+        let _progress = Progress::new(format!("connecting to {address}"), 0);
+        // A login may read credentials.
+        let client = as_root(|| remote.session_at(std::slice::from_ref(&address)))?;
+        let server = RemoteServer { address, client };
+        server.position().map(|_| server)
     }
 
     fn position(&self) -> Result<Position> {

@@ -11,7 +11,7 @@ use storage::snapshot::Snapshot;
 use crate::error::{Result, bail};
 use crate::progress::Progress;
 
-/// Summary of a restore or an export, for the operator.
+/// Summary of a restore, for the operator.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Summary {
     pub snapshot: Zxid,
@@ -47,7 +47,7 @@ impl fmt::Display for Summary {
 
 impl Summary {
     /// For a snapshot of `tree`, without a log.
-    pub(crate) fn of(tree: &Tree) -> Summary {
+    fn of(tree: &Tree) -> Summary {
         Summary {
             snapshot: tree.last_zxid(),
             last: tree.last_zxid(),

@@ -9,7 +9,6 @@ use base::time::WallTime;
 use clap::Args;
 use config::Config;
 use datatree::tree::Tree;
-use proto::txn::TxnHeader;
 use server::storage_config;
 use storage::java::{self, LogFiles};
 use storage::snapshot::Limits;
@@ -20,6 +19,7 @@ use super::replay::{Summary, replay};
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
 use crate::error::{Error, Result, bail};
+use crate::moment::MomentSearch;
 use crate::output::print_line;
 use crate::owner::{as_root, become_writer};
 use crate::progress::Progress;
@@ -175,7 +175,7 @@ fn times(manifest: &Manifest) -> String {
 /// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = as_root(|| read(dir))?;
-    let plan = plan(&manifest, target)?;
+    let plan = as_root(|| exact_plan(dir, &manifest, target))?;
     let store = open_empty(config)?;
     let mut bare = Tree::bare(config.extended_types_enabled);
     if !config.tree_digest_enabled {
@@ -209,7 +209,7 @@ fn open_empty(config: &Config) -> Result<Storage> {
 /// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
 pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> {
     let manifest = read(dir)?;
-    Ok(plan(&manifest, target)?
+    Ok(exact_plan(dir, &manifest, target)?
         .load(dir, target, FOREIGN_LIMITS, bare)?
         .0)
 }
@@ -227,13 +227,10 @@ impl Plan<'_> {
         let logs = self.segments.iter().map(|segment| &segment.file);
         let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
         let zxid = self.base.zxid;
-        let log = || LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
-        let up_to = match target {
-            Target::End | Target::Zxid(_) => self.up_to,
-            Target::Time(time) => last_by(log(), zxid, time)?,
-        };
+        let log = LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
+        let up_to = self.up_to;
         let snapshot = java::read_snapshot(&paths[0], zxid, limits, bare)?;
-        let (tree, summary) = replay(snapshot, log(), up_to)?;
+        let (tree, summary) = replay(snapshot, log, up_to)?;
         let exact = tree.exact_from();
         if up_to < exact {
             if target != Target::End {
@@ -255,18 +252,56 @@ fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>> {
     paths.inspect(|_| progress.add(1)).collect()
 }
 
-/// The last transaction with a timestamp up to `time`. All earlier transactions are included, even with later timestamps,
-/// which come from a clock that was ahead and then corrected.
-fn last_by(mut log: LogFiles, base: Zxid, time: WallTime) -> Result<Zxid> {
+/// Like [`plan`], but looks a time up in the log.
+fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<Plan<'a>> {
+    let rough = plan(manifest, target)?;
+    let Target::Time(time) = target else {
+        return Ok(rough);
+    };
+    let up_to = zxid_at(dir, manifest, &rough, time)?;
+    if up_to < rough.base.zxid {
+        return Ok(plan(manifest, Target::Zxid(up_to))?);
+    }
+    Ok(Plan { up_to, ..rough })
+}
+
+/// The zxid at `time`. Reads the log before the plan's snapshot too, because a slow clock may have dated that snapshot.
+fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
-    let mut last = base;
-    while let Some((zxid, txn)) = log.next()? {
-        let header: TxnHeader = jute::from_slice(&txn)?;
-        if header.time() <= time {
-            last = last.max(zxid);
+    let scan = |search: &mut MomentSearch, segments: &[&Segment], after, up_to| -> Result<()> {
+        let paths = segments.iter().map(|segment| dir.join(&segment.file.name));
+        let mut log = LogFiles::of(paths.collect(), after, FOREIGN_LIMITS.field_bytes_max);
+        while let Some((_, txn)) = log.next()?.filter(|(zxid, _)| *zxid <= up_to) {
+            search.txn(&jute::from_slice(&txn)?);
+        }
+        Ok(())
+    };
+    let base = plan.base;
+    let mut search = MomentSearch::new(time);
+    let mut reached = Zxid::ZERO;
+    for segment in manifest
+        .segments
+        .iter()
+        .filter(|segment| segment.after < base.zxid)
+    {
+        if segment.after > reached {
+            search.gap();
+        }
+        // The restore does not need these files, so they may be damaged or archived.
+        if scan(
+            &mut search,
+            &[segment],
+            segment.after.max(reached),
+            base.zxid,
+        )
+        .is_ok()
+        {
+            reached = reached.max(segment.last);
         }
     }
-    Ok(last)
+    search.snapshot(base.zxid, base.taken_at);
+    scan(&mut search, &plan.segments, base.zxid, plan.up_to)?;
+    search.finish()
 }
 
 fn read(dir: &Path) -> Result<Manifest> {
@@ -303,6 +338,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use base::ids::SessionId;
     use proto::OpCode;
+    use proto::txn::TxnHeader;
     use storage::java::LogWriter;
 
     use super::*;
@@ -397,38 +433,40 @@ mod tests {
     }
 
     #[test]
-    fn timestamp_spike_does_not_end_restore_early() {
+    fn snapshot_under_a_slow_clock_does_not_hide_a_later_write() {
         let dir = tempfile::tempdir().unwrap();
-        let files = || {
-            java::files(dir.path())
-                .into_iter()
-                .map(|name| dir.path().join(name))
+        let mut manifest = manifest();
+        manifest.bases[1].zxid = Zxid(8);
+        manifest.segments.truncate(1);
+        manifest.segments[0].file.name = "version-2/log.6".to_owned();
+        let found = || {
+            let target = Target::Time(WallTime::from_millis(350));
+            exact_plan(dir.path(), &manifest, target).map(|plan| (plan.base.zxid.0, plan.up_to.0))
         };
-        let last_by = |ms| {
-            {
-                last_by(
-                    LogFiles::of(files().collect(), Zxid(3), 1 << 20),
-                    Zxid(3),
-                    WallTime::from_millis(ms),
-                )
-                .unwrap()
+        let with_log = |times: [i64; 3]| {
+            let mut log = LogWriter::create(dir.path(), Zxid(6)).unwrap();
+            for (zxid, time) in (6..).zip(times) {
+                let header = TxnHeader {
+                    client_id: SessionId(1),
+                    cxid: 1,
+                    zxid: Zxid(zxid),
+                    time,
+                    op: OpCode::ERROR,
+                };
+                log.append(&jute::to_vec(&header).unwrap()).unwrap();
             }
+            log.finish().unwrap();
+            let found = found();
+            std::fs::remove_file(dir.path().join("version-2/log.6")).unwrap();
+            found
         };
-        assert_eq!(last_by(99), Zxid(3), "there is no log");
-        let mut log = LogWriter::create(dir.path(), Zxid(2)).unwrap();
-        for (zxid, time) in (2..).zip([10, 20, 30, 9000, 40, 50]) {
-            let header = TxnHeader {
-                client_id: SessionId(1),
-                cxid: 1,
-                zxid: Zxid(zxid),
-                time,
-                op: OpCode::ERROR,
-            };
-            log.append(&jute::to_vec(&header).unwrap()).unwrap();
-        }
-        log.finish().unwrap();
-        for (ms, zxid) in [(5, 3), (30, 4), (39, 4), (40, 6), (49, 6), (9000, 7)] {
-            assert_eq!(last_by(ms), Zxid(zxid), "{ms}");
-        }
+        assert_eq!(found().unwrap(), (8, 8), "the old log is archived");
+        assert_eq!(with_log([110, 120, 290]).unwrap(), (8, 8));
+        assert_eq!(with_log([110, 360, 290]).unwrap(), (5, 6));
+        let refused = with_log([110, 9000, 290]).unwrap_err().to_string();
+        assert!(
+            refused.contains("zxid 0x6 ") && refused.contains("zxid 0x8 "),
+            "{refused}"
+        );
     }
 }

@@ -151,10 +151,11 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::fs;
 
-    use storage::testing::golden_txns;
+    use base::child_process::in_mount_namespace;
+    use storage::testing::{SmallDisk, golden_txns};
 
     use super::*;
-    use crate::testing::{append, installed, open, start, tree_of};
+    use crate::testing::{append, config, installed, open, start, tree_of};
 
     fn arguments(dry_run: bool) -> FilesArgs {
         FilesArgs {
@@ -184,6 +185,45 @@ mod tests {
         assert_eq!(tree.digest_sum(), tree_of(&txns[..3]).digest_sum());
         assert_eq!(tree.session_count(), 0);
         assert!(tree.last_zxid().epoch() > txns[0].0.epoch());
+    }
+
+    #[test]
+    fn copy_keeps_its_log_after_a_crash_between_the_renames() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = config(dir.path());
+        config.data_log_dir = dir.path().join("log");
+        let txns = golden_txns();
+        append(&config, &txns[..3]);
+        empty(&config, &arguments(false)).unwrap();
+        let copies = quarantine::dir(dir.path());
+        fs::rename(copies.join("reset"), copies.join("reset-1")).unwrap();
+        let first = QuarantineArgs {
+            name: Some("reset-1".to_owned()),
+        };
+        for _ in 0..3 {
+            let view = data::open(&first.redirect(&config)).unwrap();
+            assert_eq!(view.log.last_zxid(), txns[2].0);
+            empty(&config, &arguments(false)).unwrap();
+        }
+    }
+
+    /// `version-2` is on another disk, so its files cannot be linked.
+    #[test]
+    #[ignore = "needs a mount namespace"]
+    fn copy_that_does_not_fit_changes_nothing() {
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(40);
+            let files = tempfile::tempdir().unwrap();
+            std::os::unix::fs::symlink(files.path(), disk.dir.path().join("version-2")).unwrap();
+            let txns = golden_txns();
+            let config = installed(disk.dir.path(), &txns[..3], 1);
+            fs::write(files.path().join("large"), vec![1; 2 << 20]).unwrap();
+            disk.leave(1 << 20);
+            let refused = empty(&config, &arguments(false)).unwrap_err().to_string();
+            assert!(refused.contains("space"), "{refused}");
+            assert!(!quarantine::dir(disk.dir.path()).join("reset").exists());
+            assert_eq!(data::open(&config).unwrap().log.last_zxid(), txns[2].0);
+        });
     }
 
     #[test]

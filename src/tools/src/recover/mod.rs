@@ -2,8 +2,8 @@
 //!
 //! The whole log is kept, because its uncommitted end may have been acknowledged. The command only changes the member's
 //! record (`zab::recovery`), the epochs and, for `--voters`, the list of members. The next start does the rest. On a
-//! second survivor the same command joins the recovered ensemble. Every step can be repeated after a crash.
-//! Damaged files are salvaged first. `ferrokeeper recover`, in `files`, does only that.
+//! second survivor the same command keeps a copy of the files, and joins the recovered ensemble. Every step can be
+//! repeated after a crash. Damaged files are salvaged first. `ferrokeeper recover`, in `files`, does only that.
 
 pub(crate) mod files;
 mod members;
@@ -23,6 +23,7 @@ use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use server::storage_config;
+use storage::quarantine::{self, Reason};
 use storage::view::View;
 use storage::{Locks, StorageError};
 use verdict::{Response, Survey};
@@ -146,6 +147,11 @@ impl Plan<'_> {
         let epochs = &mut store.epochs;
         let mut kept = self.proposal.kept;
         if let Some((_, identity)) = self.proposal.joins {
+            // The member itself cannot always tell what the leader lacks, and would keep no older history.
+            if self.view.salvaged.is_none() && store.log.last_zxid() > Zxid::ZERO {
+                let why = "the operator has let this member join a recovered ensemble";
+                quarantine::make_copy(&storage_config(self.config), Reason::BeforeJoin, why)?;
+            }
             epochs.set_record(zab::recovery::joined(identity))?;
         } else {
             // Clients may have seen zxids that are lost, and refuse a server that is behind those.
@@ -295,7 +301,7 @@ impl fmt::Display for Proposal {
             writeln!(
                 f,
                 "Server {id} has been recovered already, as ensemble {}. This server will join that ensemble.\n\
-                 Lost: whatever this server has and that ensemble lacks. To keep a copy, make a backup first.",
+                 Lost: whatever this server has and that ensemble lacks. The present files will be kept in the quarantine.",
                 identity.id
             )?;
         } else {

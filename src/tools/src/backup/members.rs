@@ -1,0 +1,114 @@
+//! Backs up from several members: the next one is asked if a member lacks the log since the last run, or fails.
+//!
+//! A run that ends early leaves a valid backup, which the next member continues. A gap is accepted only after all members
+//! have been asked. The first member decides which ensemble is meant.
+
+use std::path::Path;
+
+use super::source::Source;
+use super::{BackupSummary, OnGap, take_from};
+use crate::error::{Error, Result};
+use crate::progress::note;
+
+/// Like [`take_from`]. `others` is only advanced when another member is needed.
+pub(super) fn take_from_any<S: Source>(
+    first: S,
+    others: impl Iterator<Item = Result<S>>,
+    dir: &Path,
+    whole: bool,
+) -> Result<BackupSummary> {
+    let identity = first.extent()?.identity;
+    let others = others
+        .filter_map(|member| member.inspect_err(warn).ok())
+        .filter(|member| {
+            member
+                .extent()
+                .inspect_err(warn)
+                .is_ok_and(|extent| extent.identity == identity)
+        });
+    // Only the last failure is returned.
+    let mut failure = None;
+    let mut record = |error| failure.replace(error).iter().for_each(warn);
+    let mut lacking = Vec::new();
+    let mut summary = None;
+    for (index, member) in std::iter::once(first).chain(others).enumerate() {
+        match take_from(&member, dir, whole, OnGap::Fail) {
+            Ok(taken) => {
+                summary = Some(taken);
+                break;
+            }
+            Err(Error::LogPurged) => lacking.push(member),
+            Err(error @ Error::OtherHistory(_)) if index == 0 => return Err(error),
+            Err(error) => record(error),
+        }
+    }
+    let with_gap = |member: &S| {
+        take_from(member, dir, whole, OnGap::Snapshot)
+            .map_err(&mut record)
+            .ok()
+    };
+    let Some(summary) = summary.or_else(|| lacking.iter().find_map(with_gap)) else {
+        return Err(failure.unwrap_or(Error::LogPurged));
+    };
+    failure.iter().for_each(warn);
+    Ok(summary)
+}
+
+fn warn(error: &Error) {
+    note(format!("warning: passing over a member: {error}"));
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use storage::testing::golden_txns;
+
+    use super::*;
+    use crate::backup::local::LocalServer;
+    use crate::backup::manifest::Manifest;
+    use crate::backup::take;
+    use crate::testing::installed;
+
+    #[test]
+    fn gap_remains_only_if_no_member_continues_the_backup() {
+        const WHOLE: usize = 0;
+        const FOREIGN: usize = 2;
+        let txns = golden_txns();
+        let mut foreign = txns.clone();
+        *foreign[3].1.last_mut().unwrap() ^= 1;
+        let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
+        let earlier = installed(dirs[3].path(), &txns[..4], 2);
+        let configs = [
+            installed(dirs[0].path(), &txns[..9], 2),
+            installed(dirs[1].path(), &txns[..9], 7),
+            installed(dirs[2].path(), &foreign[..9], 2),
+        ];
+        // The fourth kind of member is down.
+        let open =
+            |kind: usize| LocalServer::open(configs.get(kind).ok_or(Error::failed("down"))?, None);
+        for case in 0..3 * 4 * 4 {
+            let kinds @ [first, others @ ..] = [case / 16, case / 4 % 4, case % 4];
+            let to = tempfile::tempdir().unwrap();
+            take(&earlier, to.path(), false).unwrap();
+            let taken = take_from_any(
+                open(first).unwrap(),
+                others.into_iter().map(open),
+                to.path(),
+                false,
+            );
+            if first == FOREIGN {
+                assert!(matches!(taken, Err(Error::OtherHistory(_))), "{kinds:?}");
+                continue;
+            }
+            let has_gap = !kinds.contains(&WHOLE);
+            assert_eq!(taken.unwrap().gap, has_gap, "{kinds:?}");
+            let manifest = Manifest::read(to.path()).unwrap().unwrap();
+            assert_eq!(manifest.last_zxid(), txns[8].0);
+            assert_eq!(
+                manifest.chain(txns[1].0, txns[8].0).is_none(),
+                has_gap,
+                "{kinds:?}"
+            );
+        }
+    }
+}
