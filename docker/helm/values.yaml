@@ -138,7 +138,7 @@ readinessProbe:
 customStartupProbe: {}
 customLivenessProbe: {}
 customReadinessProbe: {}
-lifecycleHooks: {}
+lifecycleHooks: {}            # Without a preStop of yours, a pod serves 5 s more, while the service stops routing to it.
 
 updateStrategy: {type: RollingUpdate}
 # The pause after each pod of a rollout. It must be longer than the DNS cache keeps the old address of a pod.

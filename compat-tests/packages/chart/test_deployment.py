@@ -242,7 +242,7 @@ def test_recovers_after_most_volumes_are_lost(release):
     assert "no recovery was requested" in release.shell(recover, input="yes\n", check=False).stderr, "the quorum lives"
 
     release.lose_volumes("data-zk-0", "data-zk-1")
-    release.kubectl("delete", "pod", "zk-0", "zk-1")
+    release.kubectl("delete", "pod", "zk-0", "zk-1", "--wait=false")
     wait_until("the quorum to be lost", lambda: "not currently serving" in release.conf("zk-2"))
     # The exit status is that of a process in a container that ends.
     assert "restarting the container" in release.shell(recover, input="yes\n", check=False).stderr

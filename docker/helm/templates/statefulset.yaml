@@ -159,9 +159,11 @@ spec:
           {{- end }}
           {{- end }}
           {{- end }}
-          {{- with .Values.lifecycleHooks }}
-          lifecycle: {{- include "render" (list $ .) | nindent 12 }}
-          {{- end }}
+          {{- /* The pod serves until the service has stopped routing to it. Otherwise a client reconnects to an address that is
+            gone, and its session expires before that attempt times out. */}}
+          {{- $hooks := deepCopy (.Values.lifecycleHooks | default dict) }}
+          {{- $_ := set $hooks "preStop" ($hooks.preStop | default (fromYaml "exec: {command: [sleep, '5']}")) }}
+          lifecycle: {{- include "render" (list $ $hooks) | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /bitnami/zookeeper}
             {{- with .Values.dataLogDir }}
