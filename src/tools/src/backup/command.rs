@@ -83,7 +83,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         })
     };
     let manifest = backup_owner
-        .run(|| Ok(Manifest::read(dir)?))?
+        .run(|| Manifest::read(dir))?
         .unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
     let rotate = |source: &dyn Source| {

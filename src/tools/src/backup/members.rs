@@ -84,8 +84,13 @@ mod tests {
             installed(dirs[2].path(), &foreign[..9], 2),
         ];
         // The fourth kind of member is down.
-        let open =
-            |kind: usize| LocalServer::open(configs.get(kind).ok_or(Error::failed("down"))?, None);
+        let open = |kind: usize| {
+            LocalServer::open(
+                configs.get(kind).ok_or(Error::failed("down"))?,
+                None,
+                Default::default(),
+            )
+        };
         for case in 0..3 * 4 * 4 {
             let kinds @ [first, others @ ..] = [case / 16, case / 4 % 4, case % 4];
             let to = tempfile::tempdir().unwrap();
