@@ -123,6 +123,19 @@ def test_no_tool_follows_a_link_to_roots_files(sandbox, run, member, links):
             assert "precious" not in done.stdout and "backed up" not in done.stdout, tool
 
 
+@pytest.mark.parametrize("target_owner", [0, 4321], ids=["closed_parent", "third_user"])
+def test_link_lends_no_rights(sandbox, run, member, target_owner):
+    target = sandbox.path / "private/data"
+    target.mkdir(parents=True)
+    target.chmod(0o777)
+    target.parent.chmod(0o700)
+    give(target, target_owner)
+    plant(["data"], member.directory, target.parent)
+    config = member.write("standalone.cfg", f"dataDir={member.data}\nclientPort={member.port}\n")
+    assert run("restore", sandbox.path / "backup", config, check=False).returncode == 1
+    assert not contents(target)
+
+
 @pytest.mark.parametrize("of_root", [[], ["zoo.cfg"], ["zoo.cfg", "."]], ids=len)
 def test_user_starts_after_a_recovery_under_a_strict_umask(sandbox, run, member, of_root):
     member.config.chmod(0o640)

@@ -54,7 +54,17 @@ pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
     let (existing, missing) = split_at_missing(dir);
     let mut options = File::options();
     options.read(true).custom_flags(libc::O_DIRECTORY);
-    if user.run(|| is_denied(existing, AccessFlags::F_OK))?
+    // A user's link could lead root into any closed directory.
+    let is_users_link = |path: &Path| {
+        path.symlink_metadata()
+            .is_ok_and(|found| found.is_symlink() && found.uid() != 0)
+    };
+    if !existing
+        .components()
+        .as_path()
+        .ancestors()
+        .any(is_users_link)
+        && user.run(|| is_denied(existing, AccessFlags::F_OK))?
         && let Ok(opened) = options.open(existing)
         && may_write(user, &opened.metadata()?)
     {

@@ -34,6 +34,8 @@ pub(super) enum Choice {
     StayRoot,
     Become(Evidence),
     Refuse(Evidence),
+    /// One user's link leads to another user's files. Following it would lend the first user the rights of the second.
+    RefuseLink(Evidence),
 }
 
 /// The strongest evidence of another user than root names the owner. A mere directory matters only for new files.
@@ -45,13 +47,16 @@ pub(super) fn choose(
     access: Access,
     can_become: impl FnOnce(&Evidence) -> bool,
 ) -> Choice {
-    let of_users = evidence.into_iter().filter(|found| !found.uid.is_root());
-    let Some(found) = of_users.min_by_key(|found| found.kind) else {
+    let of_users = Vec::from_iter(evidence.into_iter().filter(|found| !found.uid.is_root()));
+    let Some(found) = of_users.iter().min_by_key(|found| found.kind).cloned() else {
         return Choice::StayRoot;
     };
+    let others_link = of_users
+        .into_iter()
+        .find(|other| other.kind == Kind::Link && other.uid != found.uid);
     match (found.kind, access) {
         (Kind::Directory, Access::Read) => Choice::StayRoot,
-        _ if can_become(&found) => Choice::Become(found),
+        _ if can_become(&found) => others_link.map_or(Choice::Become(found), Choice::RefuseLink),
         (Kind::Data | Kind::Link, Access::Write) => Choice::Refuse(found),
         _ => Choice::StayRoot,
     }
@@ -100,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn root_never_writes_to_a_users_data_and_is_never_refused_a_read() {
+    fn root_never_writes_to_a_users_data() {
         for owners in (0..27).map(|case| [case % 3, case / 3 % 3, case / 9]) {
             let [link, _, data] = owners;
             let stays = choice(owners, Access::Write, true) == Choice::StayRoot;
@@ -111,7 +116,13 @@ mod tests {
                 assert!(matches!(powerless, Choice::Refuse(_)), "{owners:?}");
                 for access in [Access::Read, Access::Write] {
                     let chosen = choice(owners, access, true);
-                    assert!(matches!(chosen, Choice::Become(found) if found.uid.as_raw() == data));
+                    if link == 0 || link == data {
+                        assert!(
+                            matches!(chosen, Choice::Become(found) if found.uid.as_raw() == data)
+                        );
+                    } else {
+                        assert!(matches!(chosen, Choice::RefuseLink(_)), "{owners:?}");
+                    }
                 }
             } else if link == 0 {
                 assert_eq!(powerless, Choice::StayRoot);

@@ -81,6 +81,11 @@ impl Owner {
                 "{} belongs to user {uid}, and this process may not change its user. Run the command as user {uid}",
                 path.display()
             ),
+            Choice::RefuseLink(Evidence { path, uid, .. }) => bail!(
+                "the link {path} belongs to user {uid}, and leads to another user's files. If that is intended, run \
+                 `chown -h 0 {path}`",
+                path = path.display()
+            ),
             Choice::Become(found) => {
                 let user = user(&found);
                 prepare(&user, dirs, access)?;
@@ -99,7 +104,7 @@ fn prepare(user: &User, dirs: &mut [&mut PathBuf], access: Access) -> Result<()>
             let uid = user.uid;
             let text = format!(
                 "this command acts as user {uid}, the owner of the data, who lacks permissions for {}. Give the files \
-                 to that user: `chown -R {uid} {}`",
+                 to that user: `chown -R {uid} {}`, or to root if the server runs as root",
                 closed.display(),
                 same[0].display()
             );
