@@ -8,6 +8,7 @@ import textwrap
 import pytest
 
 from ensemble.upgrade.previous import git, previous_commit, previous_release
+from harness.project import FERROKEEPER
 from harness.sandbox import Crashed, Sandbox
 from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK
@@ -252,7 +253,8 @@ def test_recovers_after_most_volumes_are_lost(release):
         assert release.children(pod, "/") == ["kept", "zookeeper"]
     release.exec("zk-0", "zkCli.sh", "create", "/later")
     release.back_up()
-    assert "/later" in ferrokeeper("tree", "dump", "/", "--from", release.volumes / "zk-backup/data")
+    for directory, path in (("data.1", "/kept"), ("data", "/later")):
+        release.run(FERROKEEPER, "tree", "dump", path, "--from", release.volumes / "zk-backup" / directory)
 
 
 @pytest.mark.parametrize("directories", [["version-2"], ["version-2", "ferrokeeper"]], ids=["java", "ferrokeeper"])
