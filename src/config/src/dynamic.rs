@@ -159,7 +159,7 @@ impl DynamicFiles {
         let file = self.committed_file(members.version);
         let text = committed_text(members);
         if self.is_static_file {
-            // Whoever reads zoo.cfg needs this file too.
+            // Every reader of zoo.cfg needs this file too.
             atomic_file::replace_as(&file, text.as_bytes(), &self.base)?;
             self.refer_to(&file, members, earlier)?;
         } else {
