@@ -192,7 +192,7 @@ def recover(site):
 
 
 @pytest.mark.parametrize(
-    "number", [pytest.param(n, marks=pytest.mark.extended if n < 10 else pytest.mark.release) for n in range(200)]
+    "number", [pytest.param(n, marks=pytest.mark.extended if n < 12 else pytest.mark.release) for n in range(200)]
 )
 def test_sequence(sandbox, number):
     site = Site(sandbox, f"{SEED} {number}")

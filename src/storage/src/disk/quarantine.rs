@@ -19,6 +19,7 @@ use base::atomic_file;
 use super::layout::{self, Directory, Layout};
 use crate::{StorageConfig, StorageError, java, os};
 
+const QUARANTINE: &str = "ferrokeeper/quarantine";
 const REASON: &str = "reason";
 
 base::named_enum! {
@@ -50,7 +51,7 @@ impl Reason {
 
 /// The directory with the copies, for a dataDir or a dataLogDir.
 pub fn dir(base: &Path) -> PathBuf {
-    base.join("ferrokeeper/quarantine")
+    base.join(QUARANTINE)
 }
 
 /// The dataDir and the dataLogDir of the copy `name`, also if a crash has let only the first get its number.
@@ -68,7 +69,12 @@ pub fn find(data_dir: &Path, log_dir: &Path, name: &str) -> [PathBuf; 2] {
 
 /// Why the copy in `dir` was made, or `None` if `dir` is not a copy.
 pub(crate) fn reason_of(dir: &Path) -> Option<String> {
-    let text = fs::read(dir.join(REASON)).ok()?;
+    let Ok(text) = fs::read(dir.join(REASON)) else {
+        // The reason is written last.
+        let is_copy = dir.is_dir() && dir.parent()?.ends_with(QUARANTINE);
+        return is_copy
+            .then(|| "a step began that was interrupted, so files may be missing".to_owned());
+    };
     Some(String::from_utf8_lossy(&text).trim().to_owned())
 }
 
