@@ -370,7 +370,9 @@ impl Ensemble {
         let is_copy = |at: usize| present[at] && state.members[at].volume == Volume::Copy;
         let remaining = ALL.into_iter().filter(|at| votes(*at) || is_copy(*at));
         let best = remaining.max_by_key(|at| self.rank(&state.members[*at], *at))?;
-        if is_copy(best) && !self.is_quorum(votes) {
+        // An intact quorum may also give up waiting for the copy.
+        let is_from_copy = is_copy(best) && (leader == best || !self.is_quorum(votes));
+        if is_from_copy {
             require(leader == best && !self.is(Wrong::CopyNeverLeads))?;
             state.members[leader].volume = Volume::Intact;
         } else {
@@ -382,7 +384,7 @@ impl Ensemble {
             .map(|at| state.members[at].accepted)
             .max()?
             + 1;
-        if !self.is_quorum(votes) {
+        if is_from_copy || !self.is_quorum(votes) {
             require(
                 present == [true; 3]
                     || (self.is(Wrong::LostVotersCountInAnyQuorum)

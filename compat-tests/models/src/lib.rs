@@ -4,6 +4,7 @@
 
 mod ensemble;
 mod newcomers;
+mod restores;
 mod sessions;
 
 use std::fmt::Debug;
