@@ -3,12 +3,11 @@
 import re
 import shutil
 import socket
-import subprocess
+import time
 
 import pytest
 
 from harness.ports import free_port
-from harness.project import FERROKEEPER
 from harness.relay import MemberRelays
 from harness.server import ferrokeeper
 from harness.waiting import eventually
@@ -25,6 +24,14 @@ def wait_stored(member, line):
 def wait_until_all_know_each_other(ensemble):
     for member in ensemble:
         wait_stored(member, "had-data=1,2,3")
+
+
+def start_in_order(*members):
+    """Gives each member time to meet those that run. Nothing shows that an election has had no result."""
+    for member in members:
+        member.spawn()
+        eventually(f"{member} to start", lambda: member.four_letter("ruok"))
+        time.sleep(1.5)
 
 
 def assert_all_have(ensemble, path):
@@ -155,14 +162,28 @@ def test_members_restored_one_by_one_go_on_with_the_newest(sandbox, set_back):
         assert "lost_data" not in member.alarms()
 
 
-@pytest.mark.extended
-def test_stale_member_keeps_a_copy_of_what_an_older_majority_lacks(sandbox):
+def older_majority_beside_a_stale_member(sandbox):
     ensemble = restore_one_by_one(sandbox, set_back=())
     # Member 2 would show member 1 to be stale too, if it had stored a position between their copies.
     put_back(ensemble[2].data, ensemble[1].data)
     ensemble[1].write_myid()
-    ensemble[1].spawn()
-    ensemble[2].spawn()
+    return ensemble
+
+
+@pytest.mark.extended
+def test_stale_member_leads_an_older_majority(sandbox):
+    ensemble = older_majority_beside_a_stale_member(sandbox)
+    start_in_order(ensemble[1], ensemble[2])
+    ensemble.wait_serving()
+    assert_all_have(ensemble, "/before-3")
+
+
+@pytest.mark.extended
+def test_stale_member_keeps_a_copy_of_what_an_older_majority_lacks(sandbox):
+    ensemble = older_majority_beside_a_stale_member(sandbox)
+    ensemble[3].pause()
+    ensemble.wait_serving(ensemble[1].spawn(), ensemble[2].spawn())
+    ensemble[3].resume()
     ensemble.wait_serving()
     assert not ensemble[3].session().exists("/before-3")
     assert "/before-3" in ferrokeeper("history", ensemble[3].data / "ferrokeeper/quarantine/replaced")
@@ -170,32 +191,32 @@ def test_stale_member_keeps_a_copy_of_what_an_older_majority_lacks(sandbox):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("voters", "observers"), [(3, 0), (1, 1)], ids=["third voter", "observer of a sole voter"])
-def test_member_that_a_set_back_majority_left_out_keeps_its_data_and_names_the_way_in(sandbox, voters, observers):
+def test_member_joins_a_set_back_majority_and_keeps_a_copy(sandbox, voters, observers):
     ensemble = sandbox.ensemble(THREE[:voters], THREE[:observers], settings={"standaloneEnabled": "false"})
     *majority, late = ensemble
     session = late.session()
     session.create("/before")
     ensemble.wait_equal_zxid()
     for member in majority:
+        wait_stored(member, "confirmed=true")
         member.pause()
         shutil.copytree(member.data / "version-2", member.directory / "copy")
         member.resume()
     session.create("/after")
     ensemble.wait_equal_zxid()
     wait_stored(late, "confirmed=true")
-    for member in ensemble:
+    for member in [late, *majority]:
         member.stop()
     for member in majority:
         put_back(member.directory / "copy", member.data / "version-2")
         member.spawn()
     ensemble.wait_serving()
 
-    assert "`ferrokeeper recover zoo.cfg --empty`" in late.spawn().wait_alarm("foreign_data")
-    late.stop()
-    assert "/after" in ferrokeeper("history", late.config)
-    subprocess.run([FERROKEEPER, "recover", late.config, "--empty", "--yes"], check=True)
     late.start()
     assert_all_have(ensemble, "/before")
+    assert not late.session().exists("/after")
+    assert "quarantine/replaced" in late.wait_alarm("data_may_be_lost")
+    assert "/after" in ferrokeeper("history", late.data / "ferrokeeper/quarantine/replaced")
 
 
 def test_observer_that_is_ahead_of_all_voters_keeps_a_copy_and_raises_an_alarm(sandbox):

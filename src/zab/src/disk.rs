@@ -40,7 +40,7 @@ pub(super) struct Disk {
     /// Like the epochs, the record may not be durable yet.
     record: MemberRecord,
     /// Only one peer's claim supports the record, so the record is not written until a leader's snapshot arrives, or
-    /// all voters have made this server their leader.
+    /// the voters have made this server their leader.
     is_record_provisional: bool,
     /// How often the record has changed since startup.
     record_changes: u64,

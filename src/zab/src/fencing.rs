@@ -9,14 +9,15 @@ use base::ids::Epoch;
 use crate::election::Counting;
 use crate::role::Ctx;
 
-/// What a new leader of `epoch` announces. Call before the current epoch changes.
+/// What a new leader of `epoch` announces. Call before the record and the current epoch change.
 pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> Option<Epoch> {
     // An epoch serves only once it is the current epoch of a quorum, and no voter of the new leader's quorum is ahead
     // of that leader. So no epoch has served since the leader's current one, unless voters have forgotten.
     let after_current = ctx.disk.current_epoch().next();
-    let since = match counting {
-        Counting::IntactVoters => ctx.disk.fenced_since.unwrap_or(after_current),
-        Counting::AllVoters | Counting::AnyQuorum => epoch,
+    let since = if counting == Counting::IntactVoters && ctx.disk.record().copy_of.is_none() {
+        ctx.disk.fenced_since.unwrap_or(after_current)
+    } else {
+        epoch
     };
     ctx.config.fences_sessions.then_some(since)
 }

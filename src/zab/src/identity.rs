@@ -65,14 +65,17 @@ pub fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
 }
 
 /// A new leader stores the identity of its epoch. `brought` are the identities of the voters that have promised.
-pub(super) fn choose(brought: impl Iterator<Item = Identity>, ctx: &mut Ctx<'_>) {
+/// If nobody has one, the leader takes `continued`, or draws a new one.
+pub(super) fn choose(
+    brought: impl Iterator<Item = Identity>,
+    continued: Option<EnsembleId>,
+    ctx: &mut Ctx<'_>,
+) {
     let own = ctx.disk.record().identity;
     let is_own = |identity: &Identity| own.is_some_and(|own| own.id == identity.id);
     let best = brought
         .chain(own)
         .max_by_key(|identity| (identity.is_confirmed, is_own(identity)));
-    // A leader from a copy keeps its ensemble's identity, so that observers can rejoin. That is safe in an unused epoch.
-    let continued = ctx.disk.copy_end().and(ctx.disk.record().copy_of);
     let chosen = best.unwrap_or(Identity {
         id: continued.unwrap_or(ctx.config.fresh_identity),
         is_confirmed: false,

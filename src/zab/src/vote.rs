@@ -62,7 +62,7 @@ pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_witness: Zxid
     position.is_some_and(|position| history < history_of_witness.min(*position))
 }
 
-/// Orders the histories in an election that needs all voters. `end` is a voter's [`history`], but for a copy the end of
+/// Orders the histories in an election with lost voters. `end` is a voter's [`history`], but for a copy the end of
 /// its log, because the copy's epoch file may be newer than its log.
 pub fn rank(end: Zxid, is_copy: bool, server: ServerId) -> impl Ord {
     (end, !is_copy, server)

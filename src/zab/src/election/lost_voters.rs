@@ -7,25 +7,25 @@
 //! If all voters are present and too few have data, the best history wins, with an alarm if a whole quorum was lost. If
 //! a damaged member had come further than that history, the operator decides.
 //!
-//! The best history may be a **copy**: a lost voter's files of this ensemble, which are stale, set back or cut. Nobody
-//! votes for a lost voter, so that voter compares the histories itself, and invites the others.
+//! The best history may be a lost voter's own: see `copies`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use base::ids::{ServerId, Zxid};
+use base::ids::ServerId;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::PeerTime;
 use proto::additions::identity::Trailer;
 use proto::election::{Notification, PeerState};
 
-use super::{Configs, Election, Phase, Round, looking, supporters};
+use super::copies::{end, has_copy, rank};
+use super::{Election, Phase, Round, looking, supporters};
 use crate::Output;
-use crate::vote::{self, Vote};
+use crate::vote::Vote;
 
 /// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counting {
-    /// A quorum of voters that have their data.
+    /// A quorum of voters that have their data. A leader from a copy is not one of them.
     IntactVoters,
     /// Every voter, with or without data. The leader then has the best history that is left.
     AllVoters,
@@ -41,24 +41,43 @@ impl Counting {
     }
 }
 
+/// What a LOOKING voter has, as this server judges it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum VoterData {
+    Intact,
+    Lost,
+    /// The voter has lost data, but its files may be newer than this server's.
+    LostMaybeAhead,
+}
+
 /// What one election knows about lost data.
 #[derive(Debug, Default)]
 pub(super) struct LostVoters {
-    /// The other voters that are LOOKING and have lost data.
-    pub(super) present: BTreeSet<ServerId>,
-    /// Those of them whose files may be newer than this server's.
-    maybe_ahead: BTreeSet<ServerId>,
-    /// If this server has a copy: the other voters, lost or not, that are LOOKING and rank below that copy.
-    behind_copy: BTreeSet<ServerId>,
+    /// The other voters that are LOOKING, lost or not, each with its last notification.
+    pub(super) looking: BTreeMap<ServerId, (VoterData, Notification)>,
     /// The round in which each other voter was last told that this server is present.
     told: BTreeMap<ServerId, i64>,
 }
 
 impl LostVoters {
-    /// Whether these voters alone may have committed a write.
-    pub(super) fn are_a_quorum(&self, configs: &Configs) -> bool {
-        let mut quorums = configs.quorums.iter();
-        quorums.any(|quorum| quorum.met(|id| self.present.contains(&id)))
+    /// Whether another voter is LOOKING, and has lost data.
+    pub(super) fn contains(&self, voter: ServerId) -> bool {
+        self.looking.contains_key(&voter) && !self.is_intact(voter)
+    }
+
+    /// Whether another voter is LOOKING, and has its data.
+    pub(super) fn is_intact(&self, voter: ServerId) -> bool {
+        matches!(self.looking.get(&voter), Some((VoterData::Intact, _)))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.looking.keys().all(|voter| self.is_intact(*voter))
+    }
+
+    /// Whether any lost voter's files may be newer than this server's.
+    pub(super) fn may_be_ahead(&self) -> bool {
+        let mut reports = self.looking.values();
+        reports.any(|(data, _)| *data == VoterData::LostMaybeAhead)
     }
 }
 
@@ -66,6 +85,16 @@ impl Election {
     /// Whether a whole quorum had lost its data when the last election was decided.
     pub(crate) fn may_have_lost_writes(&self) -> bool {
         self.counting == Counting::AllVoters && !self.is_lossless
+    }
+
+    /// Whether the lost voters alone, which may include this server, may have committed a write.
+    pub(super) fn is_quorum_lost(&self, round: &Round) -> bool {
+        let own = (round.initial.zxid == Vote::LOST_DATA).then_some(self.settings.id);
+        let is_lost = |id| own == Some(id) || round.lost_voters.contains(id);
+        self.configs
+            .quorums
+            .iter()
+            .any(|quorum| quorum.met(is_lost))
     }
 
     /// How the last election was decided.
@@ -91,8 +120,31 @@ impl Election {
         }
     }
 
+    /// Notes what a voter reports about its data. Returns whether that changes the voter's [`VoterData`].
+    pub(super) fn note_report(
+        &self,
+        round: &mut Round,
+        from: ServerId,
+        said: &Notification,
+    ) -> bool {
+        let looking = &mut round.lost_voters.looking;
+        if said.state != PeerState::Looking {
+            return looking.remove(&from).is_some();
+        }
+        let theirs = said.trailer.as_ref();
+        let data = if !self.has_lost_data(from, said) {
+            VoterData::Intact
+        } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs)) {
+            VoterData::LostMaybeAhead
+        } else {
+            VoterData::Lost
+        };
+        let before = looking.insert(from, (data, said.clone()));
+        before.is_none_or(|(before, _)| before != data)
+    }
+
     /// Whether a LOOKING server says that it has lost data, or is empty and has had data.
-    pub(super) fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
+    fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from))
@@ -114,8 +166,8 @@ impl Election {
             && round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
 
-    /// Notes that the voter is present, and discards any vote that was cast by or for that voter before.
-    pub(super) fn note_lost_voter(
+    /// Discards any vote that was cast by or for a voter before its loss was known.
+    pub(super) fn discard_votes(
         &mut self,
         now: PeerTime,
         round: &mut Round,
@@ -123,20 +175,9 @@ impl Election {
         said: &Notification,
         out: &mut Vec<Output>,
     ) {
-        let lost = &mut round.lost_voters;
-        let theirs = said.trailer.as_ref();
-        let may_be_ahead = theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs));
-        let has_changed = if may_be_ahead {
-            lost.maybe_ahead.insert(from)
-        } else {
-            lost.maybe_ahead.remove(&from)
-        };
-        if !lost.present.insert(from) && !has_changed {
-            return;
-        }
         if said.zxid != Vote::LOST_DATA {
             // The voter does not know yet, and learns of the loss from any notification.
-            self.tell(from, round.proposal, PeerState::Looking, out);
+            self.tell(from, self.announced(round), PeerState::Looking, out);
         }
         round.received.remove(&from);
         round.established.remove(&from);
@@ -162,50 +203,11 @@ impl Election {
         theirs.record.is_imported || (theirs.is_empty && reached > Some(end(own)))
     }
 
-    /// Compares the sender's history with this server's copy, if it has one. Returns the winning vote once all other
-    /// voters rank below the copy, unless the intact ones can elect a leader by themselves.
-    pub(super) fn lead_from_copy(
-        &mut self,
-        round: &mut Round,
-        from: ServerId,
-        said: &Notification,
-    ) -> Option<Vote> {
-        let id = self.settings.id;
-        let own = self.trailer.as_ref()?;
-        let copy_end = own.copy_end?;
-        let is_behind = said.trailer.as_ref().is_some_and(|theirs| {
-            let origin = theirs.record.origin();
-            (origin.is_none() || origin == own.record.origin())
-                && rank(from, theirs) < rank(id, own)
-                && !self.may_be_ahead(from, theirs)
-        });
-        let lost = &mut round.lost_voters;
-        if !is_behind || said.state != PeerState::Looking {
-            lost.behind_copy.remove(&from);
-            return None;
-        }
-        lost.behind_copy.insert(from);
-        let can_lead = round.initial.leader == id && self.configs.quorums[0].has_weight(id);
-        let mut voters = self.configs.voters().into_iter();
-        let is_best = voters.all(|voter| voter == id || lost.behind_copy.contains(&voter));
-        let is_intact = |voter| voter != id && !lost.present.contains(&voter);
-        if !can_lead || !is_best || self.configs.enough(is_intact) {
-            return None;
-        }
-        lost.present.insert(id);
-        self.counting = Counting::AllVoters;
-        self.is_lossless = !lost.are_a_quorum(&self.configs);
-        Some(Vote {
-            zxid: copy_end,
-            ..round.proposal
-        })
-    }
-
     /// The rule by which the proposal has enough support, if any.
     pub(super) fn support(&self, round: &Round) -> Option<Counting> {
         let proposal = looking(round.proposal);
         let agrees = supporters(&round.received, &proposal);
-        let is_present = |id| agrees(id) || round.lost_voters.present.contains(&id);
+        let is_present = |id| agrees(id) || round.lost_voters.contains(id);
         let id = self.settings.id;
         let vote = round.proposal;
         let can_lead =
@@ -219,27 +221,12 @@ impl Election {
             Some(Counting::IntactVoters)
         } else {
             // A better copy leads by itself. Only an operator can tell whether imported or damaged data is better.
-            let lost = &round.lost_voters;
             let has_all = can_lead
-                && lost.maybe_ahead.is_disjoint(&lost.present)
+                && !round.lost_voters.may_be_ahead()
                 && self.configs.voters().into_iter().all(is_present);
             has_all.then_some(Counting::AllVoters)
         }
     }
-}
-
-/// Whether a lost voter may lead from its files.
-fn has_copy(trailer: &Trailer) -> bool {
-    trailer.copy_end.is_some()
-}
-
-/// Where the history ends that a voter brings to an election of all voters.
-fn end(trailer: &Trailer) -> Zxid {
-    trailer.copy_end.or(trailer.history).unwrap_or_default()
-}
-
-fn rank(server: ServerId, trailer: &Trailer) -> impl Ord + use<> {
-    vote::rank(end(trailer), has_copy(trailer), server)
 }
 
 /// The rule of a leader that invites servers to follow without a quorum, and whether all committed writes survive.

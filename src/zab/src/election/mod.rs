@@ -13,6 +13,7 @@
 //!    +-- pause ----------+------------------- look -------------------------- +
 //! ```
 
+mod copies;
 mod lost_voters;
 mod newcomers;
 mod yielding;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{AsMillis, PeerTime};
 use bytes::Bytes;
+use copies::Deferral;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LostVoters, invitation};
 use proto::additions::identity::Trailer;
@@ -37,8 +39,8 @@ use crate::{Output, Status};
 /// No voter tells an observer that an election has ended. So an observer that has lost its leader asks this often
 /// without backoff, which lasts about as long as its clients are held.
 const OBSERVER_QUICK_RESENDS: u32 = 25;
-/// Limits the backoff of a server that abstains, or of a newcomer that waits, because the responses tell whether the
-/// reason still exists.
+/// Limits the backoff of a server that abstains or defers, or of a newcomer that waits, because the responses tell
+/// whether the reason still exists.
 const ABSTAINING_RESEND_MAX: Duration = Duration::from_secs(1);
 /// For how long such a response counts.
 pub(crate) const ABSTENTION_TIMEOUT: Duration = ABSTAINING_RESEND_MAX.saturating_mul(5);
@@ -93,7 +95,7 @@ pub struct Election {
     pub(crate) is_declared_new: bool,
     /// Voters that have lost data were waiting when that vote won.
     has_lost_voters: bool,
-    /// This server leads with the help of such voters, and does not serve yet.
+    /// This server leads with the help of such voters, or from a copy, and does not serve yet.
     invites: bool,
     /// For how long this server is no candidate in its next election.
     yield_for: Option<Duration>,
@@ -178,6 +180,7 @@ struct Round {
     /// The leader that this server lost before this election. The election does not wait for its vote.
     lost: Option<ServerId>,
     lost_voters: LostVoters,
+    deferral: Deferral,
     /// If this server is a newcomer: the voters that have shown data, and until when that counts.
     voters_with_data: BTreeMap<ServerId, PeerTime>,
     yielding: Option<Yielding>,
@@ -312,6 +315,7 @@ impl Election {
             established: BTreeMap::new(),
             lost,
             lost_voters: LostVoters::default(),
+            deferral: Deferral::None,
             voters_with_data: BTreeMap::new(),
             yielding,
             resend_interval,
@@ -391,13 +395,16 @@ impl Election {
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => {
                 election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
-                election.is_lossless = !round.lost_voters.are_a_quorum(&election.configs);
+                election.is_lossless = !election.is_quorum_lost(round);
                 Some(round.proposal)
             }
             Wake::Repeat(at) if now >= at => {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
-                } else if election.abstains || round.founds_beside_data(&round.proposal) {
+                } else if election.abstains
+                    || round.deferral.is_waiting()
+                    || round.founds_beside_data(&round.proposal)
+                {
                     round.resend_interval = (round.resend_interval * 2).min(ABSTAINING_RESEND_MAX);
                 } else {
                     round.resend_interval =
@@ -406,7 +413,9 @@ impl Election {
                 round.wake = Wake::Repeat(now + round.resend_interval);
                 election.propose(round, out);
                 election.forget_silent_voters(now, round);
-                None
+                election.defer_to_copy(now, round, out);
+                // A sole voter gets no notification.
+                election.lead_from_copy(round)
             }
             _ => None,
         })
@@ -442,16 +451,24 @@ impl Election {
             Phase::Looking(_) => self.with_round(|election, round| {
                 round.hear(now, from, election.settings.min_notification);
                 election.note_data(now, round, from, notification);
+                if election.note_report(round, from, notification)
+                    && round.lost_voters.contains(from)
+                {
+                    election.discard_votes(now, round, from, notification, out);
+                }
+                if invitation(from, notification).is_none() {
+                    election.defer_to_copy(now, round, out);
+                }
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
                     && (election.must_report_presence(round, from, notification)
                         || notification.election_epoch < election.clock)
                     && election.configs.is_voter(election.settings.id)
                 {
-                    election.tell(from, round.proposal, PeerState::Looking, out);
+                    election.tell(from, election.announced(round), PeerState::Looking, out);
                 }
                 let decided = election.weigh(now, round, from, notification, out);
-                decided.or_else(|| election.lead_from_copy(round, from, notification))
+                decided.or_else(|| election.lead_from_copy(round))
             }),
         }
     }
@@ -494,8 +511,9 @@ impl Election {
         let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
         self.decided_by = agreeing.map(|(voter, _)| *voter).collect();
         self.vote = vote;
-        self.invites = self.counting != Counting::IntactVoters;
-        self.has_lost_voters = self.invites || !round.lost_voters.present.is_empty();
+        self.invites =
+            self.counting != Counting::IntactVoters || (vote.leader == id && self.has_copy());
+        self.has_lost_voters = self.invites || !round.lost_voters.is_empty();
         self.phase = Phase::Settled(peer_state(status));
         Some(Outcome::Decided(status))
     }
@@ -542,7 +560,7 @@ impl Election {
         let id = self.settings.id;
         let voters = self.configs.voters();
         for voter in voters.iter().filter(|voter| **voter != id) {
-            self.tell(*voter, round.proposal, PeerState::Looking, out);
+            self.tell(*voter, self.announced(round), PeerState::Looking, out);
         }
         if self.configs.is_voter(id) && self.configs.is_voter(round.proposal.leader) {
             let counts = round.proposal.zxid != Vote::LOST_DATA;
@@ -569,13 +587,11 @@ impl Election {
             yielding.voter_looks(now);
             is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
-        if self.has_lost_data(from, notification) {
-            self.note_lost_voter(now, round, from, notification, out);
+        if round.lost_voters.contains(from) {
             return None;
         }
-        round.lost_voters.present.remove(&from);
-        is_refused |= notification.state == PeerState::Looking
-            && round.lost_voters.present.contains(&vote.leader);
+        is_refused |=
+            notification.state == PeerState::Looking && round.lost_voters.contains(vote.leader);
         if is_refused || !self.configs.is_voter(vote.leader) {
             return None;
         }
@@ -676,7 +692,7 @@ impl Election {
         let before = round.received.insert(from, looking(vote));
         let is_news = before.is_none_or(|before| before.vote != vote);
         if is_news && vote != round.proposal {
-            self.tell(from, round.proposal, PeerState::Looking, out);
+            self.tell(from, self.announced(round), PeerState::Looking, out);
         }
     }
 
@@ -731,8 +747,8 @@ impl Election {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
         // The observer still passes votes on: a proposed configuration that the observer has missed may need them.
         let is_stale = self.only_observes() && round.lost == Some(round.proposal.leader);
-        if !is_stale && !round.founds_beside_data(&round.proposal) && self.support(round).is_some()
-        {
+        let waits = round.deferral.is_waiting() || round.founds_beside_data(&round.proposal);
+        if !is_stale && !waits && self.support(round).is_some() {
             round.wake = Wake::Settle(now + self.finalize_delay(round));
         }
     }
@@ -743,8 +759,7 @@ impl Election {
     fn finalize_delay(&self, round: &Round) -> Duration {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
-            said.is_some_and(|said| said.vote == round.proposal)
-                || round.lost_voters.present.contains(id)
+            said.is_some_and(|said| said.vote == round.proposal) || round.lost_voters.contains(*id)
         };
         let voters = self.configs.voters();
         let candidate = round.established.get(&round.proposal.leader);

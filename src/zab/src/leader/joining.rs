@@ -3,6 +3,7 @@
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
+use proto::additions::identity::EnsembleId;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use super::{Leader, Phase};
@@ -196,6 +197,22 @@ impl Leader {
             self.begin_sync(link, zxid, ctx)?;
         }
         Ok(())
+    }
+
+    /// The ensemble that this leader's copy continues, so that the absent members can rejoin. That is safe in an unused
+    /// epoch. A copy that owes its quorum to empty voters continues none, so that the absent members keep their data.
+    pub(super) fn continued_ensemble(&self, ctx: &Ctx<'_>) -> Option<EnsembleId> {
+        let own = ctx.disk.record().copy_of;
+        let copy_of = |id| {
+            of_server(&self.links, id)?
+                .1
+                .trailer
+                .as_ref()?
+                .record
+                .copy_of
+        };
+        let has_copy = |id| id == self.id || copy_of(id) == own;
+        own.filter(|_| self.counting == Counting::AllVoters || ctx.configs.quorum().met(has_copy))
     }
 
     /// A Ferrokeeper learner stores the identity before it acknowledges NEWLEADER.

@@ -105,7 +105,7 @@ enum Phase {
 }
 
 /// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A leader that needs
-/// them skips this many epochs, so as not to reuse zxids that observers and clients have seen.
+/// them, or has a copy, skips this many epochs, so as not to reuse zxids that observers and clients have seen.
 const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
 
 impl Leader {
@@ -125,8 +125,10 @@ impl Leader {
             .disk
             .copy_end()
             .map_or(ctx.disk.current_epoch(), Zxid::epoch);
-        let own = BTreeSet::from([id]);
-        let skipped = if counting == Counting::AllVoters {
+        // The leader's own promise counts like that of a learner.
+        let counts = counting != Counting::IntactVoters || ctx.disk.copy_end().is_none();
+        let own = BTreeSet::from_iter(counts.then_some(id));
+        let skipped = if counting == Counting::AllVoters || ctx.disk.record().copy_of.is_some() {
             FORGOTTEN_EPOCHS_MAX
         } else {
             0
@@ -344,13 +346,14 @@ impl Leader {
             }
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::EnteringEpoch, ctx);
-                identity::choose(self.identities.values().copied(), ctx);
+                ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
+                let continued = self.continued_ensemble(ctx);
+                identity::choose(self.identities.values().copied(), continued, ctx);
                 let enter = |record: &mut MemberRecord| {
                     record.mark_intact();
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);
-                ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
             Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {

@@ -186,6 +186,128 @@ fn copies_wait_for_all_voters_and_go_on_with_the_newest() {
     }
 }
 
+#[test]
+fn majority_that_was_set_back_serves_in_an_unused_epoch_and_the_last_voter_joins() {
+    let mut cluster = restored([1, 2, 3], &[1, 2]);
+    let last = &mut cluster.nodes.get_mut(&3).unwrap().store;
+    let ensemble = last.record.identity;
+    last.accepted = Epoch(2);
+    last.current = Epoch(2);
+    last.log.push(txn(z(2, 1)));
+    (1..=2).for_each(|id| cluster.start(id));
+    assert_served_at_once(&mut cluster, &[1, 2]);
+    assert!(cluster.commit(1).epoch() > Epoch(2));
+    cluster.start(3);
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.nodes[&1].store.record.identity, ensemble);
+}
+
+#[test]
+fn single_copy_and_an_empty_voter_do_not_replace_the_data_of_the_last_voter() {
+    let mut cluster = restored([1, 2, 3], &[2]);
+    cluster.wipe(1);
+    (1..=2).for_each(|id| cluster.start(id));
+    cluster.until_served_by(&[1, 2]);
+    cluster.pass(millis(2000));
+    cluster.start(3);
+    cluster.pass(LONG);
+    assert!(cluster.peer(3).exclusion().is_some());
+    assert_eq!(cluster.nodes[&3].store.log.len(), 6);
+}
+
+/// Stopped voters with three transactions. Only server 1 has a fourth, and was set back.
+fn with_a_newer_copy(voters: i64) -> Cluster {
+    let mut cluster = running(voters, 0);
+    let mut copies = Vec::from_iter((2..=voters).map(|id| (id, copy(&mut cluster, id))));
+    cluster.commit(1);
+    copies.push((1, copy(&mut cluster, 1)));
+    for (id, copy) in copies {
+        cluster.crash(id);
+        cluster.nodes.get_mut(&id).unwrap().store = copy;
+    }
+    cluster.history.truncate(3);
+    set_back(&mut cluster, 1);
+    cluster
+}
+
+#[test]
+fn newest_copy_leads_as_soon_as_the_others_are_a_quorum() {
+    for (voters, needed) in [(1, 1), (3, 3), (5, 4)] {
+        let mut cluster = with_a_newer_copy(voters);
+        for id in 1..=needed {
+            assert!(cluster.leader().is_none());
+            cluster.start(id);
+            cluster.pass(millis(20_000));
+        }
+        assert_eq!(cluster.leader(), Some(1));
+        assert_eq!(cluster.nodes[&needed].store.tree.len(), 4);
+    }
+}
+
+#[test]
+fn intact_quorum_defers_to_a_copy_that_is_still_storing_its_loss() {
+    let mut cluster = with_a_newer_copy(3);
+    cluster.start(1);
+    cluster.stall_disk(1);
+    (2..=3).for_each(|id| cluster.start(id));
+    cluster.pass(millis(1000));
+    cluster.resume_disk(1);
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn intact_quorum_waits_for_a_silent_copy_only_briefly() {
+    for (silence, leader) in [(millis(2000), 1), (millis(8000), 3)] {
+        let mut cluster = with_a_newer_copy(3);
+        (1..=2).for_each(|id| cluster.start(id));
+        assert_no_leader(&mut cluster);
+        cluster.cut_off(1);
+        cluster.start(3);
+        cluster.pass(silence);
+        cluster.reconnect(1);
+        cluster.until_served_by(&[1, 2, 3]);
+        assert_eq!(cluster.leader(), Some(leader));
+    }
+}
+
+#[test]
+fn copy_does_not_count_its_own_promise() {
+    let mut cluster = with_a_newer_copy(3);
+    cluster.firewalled.insert(1);
+    cluster.start_all();
+    cluster.until("an election", |cluster| {
+        cluster.peer(3).status() == Status::Following(ServerId(1))
+    });
+    cluster.crash(3);
+    cluster.firewalled.clear();
+    assert_no_leader(&mut cluster);
+}
+
+#[test]
+fn copy_that_nobody_reaches_lets_the_intact_quorum_elect() {
+    let mut cluster = with_a_newer_copy(3);
+    cluster.firewalled.insert(1);
+    cluster.start_all();
+    cluster.until_served_by(&[1, 2, 3]);
+}
+
+/// The copy's accepted epoch forces an election.
+#[test]
+fn late_copy_does_not_displace_the_writes_since_a_restore() {
+    let mut cluster = with_a_newer_copy(3);
+    let store = &mut cluster.nodes.get_mut(&1).unwrap().store;
+    store.accepted = Epoch(9);
+    store.current = Epoch(9);
+    store.log.push(txn(z(9, 1)));
+    (2..=3).for_each(|id| cluster.start(id));
+    assert_served_at_once(&mut cluster, &[2, 3]);
+    let written = cluster.commit(1);
+    cluster.start(1);
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
+}
+
 /// Only member 3 runs. It is stale, but has six transactions. The others have since been restored, with four and five.
 fn restored_one_by_one() -> Cluster {
     let mut cluster = running(3, 0);

@@ -1,0 +1,145 @@
+//! Lets a **copy** lead: a lost voter's files of this ensemble, which are stale, set back or cut.
+//!
+//! A copy is a candidate, but has no vote. The best copy leads if the voters that rank below it are an intact quorum, or
+//! are all other voters. Nobody votes for a lost voter, so that voter compares the histories itself, and invites the
+//! others. They **defer** to the copy meanwhile: their notifications name no candidate, so that a voter that starts
+//! later finds no quorum for an older history. Java has no counterpart.
+
+use base::ids::{ServerId, Zxid};
+use base::time::PeerTime;
+use proto::additions::identity::Trailer;
+
+use super::{ABSTENTION_TIMEOUT, Counting, Election, Round};
+use crate::Output;
+use crate::vote::{self, Vote};
+
+/// A voter's wait for the invitation from a copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Deferral {
+    None,
+    /// The intact voters are no quorum, so the wait costs nothing.
+    Unlimited,
+    /// They are a quorum. The copy's member may have stopped, or may run a release that sends no invitation.
+    Until(PeerTime),
+    Expired,
+}
+
+impl Deferral {
+    pub(super) fn is_waiting(self) -> bool {
+        matches!(self, Deferral::Unlimited | Deferral::Until(_))
+    }
+}
+
+impl Election {
+    /// Returns the winning vote if this server has a copy that may lead.
+    pub(super) fn lead_from_copy(&mut self, round: &Round) -> Option<Vote> {
+        let id = self.settings.id;
+        let copy_end = self.trailer.as_ref()?.copy_end?;
+        let others = &round.lost_voters;
+        if self.best_copy(round) != Some(id) || round.initial.leader != id || others.may_be_ahead()
+        {
+            return None;
+        }
+        self.counting = if self.configs.enough(|voter| others.is_intact(voter)) {
+            (!self.is_late_copy()).then_some(Counting::IntactVoters)?
+        } else {
+            let mut voters = self.configs.voters().into_iter();
+            let has_all = voters.all(|voter| voter == id || others.looking.contains_key(&voter));
+            has_all.then_some(Counting::AllVoters)?
+        };
+        self.is_lossless = !self.is_quorum_lost(round);
+        Some(Vote {
+            zxid: copy_end,
+            ..round.proposal
+        })
+    }
+
+    /// Starts or stops deferring to a copy.
+    pub(super) fn defer_to_copy(&self, now: PeerTime, round: &mut Round, out: &mut Vec<Output>) {
+        let votes = |voter| voter == self.settings.id || round.lost_voters.is_intact(voter);
+        let before = round.deferral;
+        round.deferral = match before {
+            _ if !self.expects_invitation(round) => Deferral::None,
+            Deferral::Expired => before,
+            _ if !self.configs.enough(votes) => Deferral::Unlimited,
+            Deferral::None | Deferral::Unlimited => Deferral::Until(now + ABSTENTION_TIMEOUT),
+            Deferral::Until(due) if now < due => before,
+            Deferral::Until(_) => Deferral::Expired,
+        };
+        if round.deferral.is_waiting() != before.is_waiting() {
+            round.keep_asking(now);
+            self.propose(round, out);
+            self.settle_if_enough(now, round);
+        }
+    }
+
+    /// The proposal as this server's notifications give it.
+    pub(super) fn announced(&self, round: &Round) -> Vote {
+        if round.deferral.is_waiting() || self.is_late_copy() {
+            Vote {
+                leader: Vote::NOBODY,
+                ..round.proposal
+            }
+        } else {
+            round.proposal
+        }
+    }
+
+    pub(super) fn has_copy(&self) -> bool {
+        self.trailer.as_deref().is_some_and(has_copy)
+    }
+
+    /// The LOOKING voter with the best history, if that history is a copy. Its member may not know yet that it is lost.
+    /// `None` if some history cannot be compared, like that of a Java server.
+    fn best_copy(&self, round: &Round) -> Option<ServerId> {
+        let others = round.lost_voters.looking.iter();
+        let all = others
+            .map(|(voter, (_, said))| (*voter, said.trailer.as_deref()))
+            .chain([(self.settings.id, self.trailer.as_deref())]);
+        let (best, copy) = all
+            .clone()
+            .filter_map(|(voter, trailer)| Some((voter, trailer?)))
+            .max_by_key(|(voter, trailer)| rank(*voter, trailer))?;
+        let mut trailers = all.map(|(_, trailer)| trailer);
+        let can_lead = copy.record.copy_of.is_some()
+            && self.configs.quorums[0].has_weight(best)
+            && trailers.all(|other| other.is_some_and(|other| is_comparable(copy, other)));
+        can_lead.then_some(best)
+    }
+
+    /// Whether this server has a vote, and the best history is the copy of a lost voter that is a candidate.
+    fn expects_invitation(&self, round: &Round) -> bool {
+        let others = &round.lost_voters;
+        let best = self.best_copy(round).filter(|best| others.contains(*best));
+        let report = best.and_then(|best| others.looking.get(&best));
+        report.is_some_and(|(_, said)| said.leader != Vote::NOBODY)
+            && self.configs.is_voter(self.settings.id)
+            && round.initial.zxid != Vote::LOST_DATA
+    }
+
+    /// Whether this server has a copy, and has found another leader. That leader's quorum may have taken writes since a
+    /// restore, also under the copy's zxids, so the copy must not displace it.
+    fn is_late_copy(&self) -> bool {
+        self.has_copy() && self.vote.leader != self.settings.id
+    }
+}
+
+/// Whether a lost voter may lead from its files.
+pub(super) fn has_copy(trailer: &Trailer) -> bool {
+    trailer.copy_end.is_some()
+}
+
+/// Whether nothing shows that the other voter's zxids are those of another ensemble than the copy's.
+fn is_comparable(copy: &Trailer, other: &Trailer) -> bool {
+    let origin = other.record.origin();
+    origin.is_none() || origin == copy.record.origin()
+}
+
+/// Where a voter's history or copy ends.
+pub(super) fn end(trailer: &Trailer) -> Zxid {
+    trailer.copy_end.or(trailer.history).unwrap_or_default()
+}
+
+pub(super) fn rank(server: ServerId, trailer: &Trailer) -> impl Ord + use<> {
+    vote::rank(end(trailer), has_copy(trailer), server)
+}
