@@ -10,7 +10,7 @@
 //! interleaves only those threads (`base::interleave`).
 //!
 //! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, `ensemble recover --voters`, and
-//! the restore of an ensemble. RocksDB's background syncs never fail.
+//! the restore of an ensemble from a backup. RocksDB's background syncs never fail.
 //!
 //! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash
 //! table.
@@ -30,6 +30,7 @@ mod operator;
 mod oracle;
 pub mod real;
 mod requests;
+mod restores;
 mod scenario;
 mod server;
 #[cfg(test)]
@@ -66,8 +67,15 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         println!("seed {seed}: {scenario:?}");
     }
     injected_bug::inject(options.bug);
+    let restores = scenario.accidents.is_empty() && !scenario.reconfigures;
     let mut world = world::World::new(scenario, rng, options.trace);
-    let done = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let done = catch_unwind(AssertUnwindSafe(|| {
+        if restores {
+            world.run_and_restore()
+        } else {
+            world.run()
+        }
+    }));
     injected_bug::inject(None);
     done.unwrap_or_else(|panic| {
         let what = panic

@@ -47,6 +47,8 @@ pub(crate) enum Event {
     Touch(NodeIx),
     Nemesis,
     Accident,
+    /// The operator copies this server's disk, for a restore of all voters.
+    Copy(NodeIx),
     /// The leader loses its disk while this server lags behind.
     WipeLeader(NodeIx),
     /// The operator may reconfigure the ensemble.
@@ -234,14 +236,13 @@ impl World {
     /// Runs until a check fails or everything is done.
     pub(crate) fn run(&mut self) -> Outcome {
         while self.phase != Phase::Over && self.oracle.violation.is_none() {
-            let Some(Reverse(next)) = self.queue.pop() else {
+            let Some(event) = self.next_event(Time::MAX) else {
                 self.oracle
                     .fail("liveness", "nothing will ever happen again".to_owned());
                 break;
             };
-            self.now = next.at;
             self.events += 1;
-            self.happen(next.event);
+            self.happen(event);
             self.advance();
             if self.events > EVENTS_MAX {
                 self.oracle
@@ -257,7 +258,15 @@ impl World {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    /// Advances the time to the next event, unless that comes after `end`.
+    pub(crate) fn next_event(&mut self, end: Time) -> Option<Event> {
+        self.queue.peek().filter(|next| next.0.at <= end)?;
+        let Reverse(next) = self.queue.pop()?;
+        self.now = next.at;
+        Some(next.event)
+    }
+
+    pub(crate) fn happen(&mut self, event: Event) {
         match event {
             Event::Start(node) => self.start(node),
             Event::Timer(node, incarnation) => self.timer(node, incarnation),
@@ -274,6 +283,7 @@ impl World {
             Event::Touch(node) => self.touch(node),
             Event::Nemesis => self.nemesis(),
             Event::Accident => self.accident(),
+            Event::Copy(node) => self.copy_disk(node),
             Event::WipeLeader(lagging) => self.wipe_leader(lagging),
             Event::Operator => self.operate(),
             Event::HandOver => self.ask_for_hand_over(),

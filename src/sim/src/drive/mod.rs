@@ -207,7 +207,7 @@ impl World {
                     self.oracle.note(foreign::output(node, is_foreign, &output));
                 }
                 self.perform(node, output, &mut inputs);
-                if self.oracle.violation.is_some() {
+                if self.oracle.violation.is_some() && self.phase != Phase::Over {
                     return;
                 }
             }
