@@ -35,6 +35,7 @@ enum Wrong {
     /// Not a rule but an assumption: the other voters know that the volume had more.
     LossWithoutWitness,
     StaleMemberVotes,
+    WitnessRetracts,
     UncommittedPositions,
     LostVotersCountInAnyQuorum,
     CopyNeverLeads,
@@ -64,6 +65,8 @@ struct State {
     members: [Member; 3],
     /// The member whose volume is lost, or that has the client.
     subject: usize,
+    /// The voter that has told the subject that it is stale.
+    witness: Option<usize>,
     /// How many more of each may happen.
     left: Bounds,
     write: Write,
@@ -85,6 +88,8 @@ struct Bounds {
     damages: u8,
     /// A member finds that its log was set back, or hears so from a witness.
     copies: u8,
+    /// A witness tells the subject that it is stale, and may then forget why.
+    claims: u8,
     early_commits: u8,
     /// A leader's disk stops writing.
     stalls: u8,
@@ -187,6 +192,10 @@ enum Action {
     Damage(usize),
     /// This member's log is set back to this many transactions.
     SetBack(usize, usize),
+    /// This voter tells the subject that it is stale.
+    Claim(usize),
+    /// That voter crashes before it has stored the position, and reports none after its restart.
+    Forget,
     Resend,
 }
 
@@ -649,6 +658,27 @@ impl Ensemble {
         spend(&mut state.left.copies)
     }
 
+    fn claim(state: &mut State, at: usize) -> Option<()> {
+        require(Self::is_witness(state, at))?;
+        let subject = &mut state.members[state.subject];
+        // An empty member stores its loss.
+        require(subject.volume == Volume::Rewound && subject.current > 0)?;
+        subject.volume = Volume::Copy;
+        state.witness = Some(at);
+        spend(&mut state.left.claims)
+    }
+
+    fn forget(&self, state: &mut State) -> Option<()> {
+        let witness = state.witness.take()?;
+        Self::leave(state, witness);
+        state.members[witness].position = Zxid::ZERO;
+        let subject = &mut state.members[state.subject];
+        if subject.volume == Volume::Copy && self.is(Wrong::WitnessRetracts) {
+            subject.volume = Volume::Rewound;
+        }
+        Some(())
+    }
+
     fn resend(&self, state: &mut State) -> Option<()> {
         let (Write::Suspended(epoch), member) = (state.write, &state.members[state.subject]) else {
             return None;
@@ -720,6 +750,7 @@ impl Model for Ensemble {
                 .filter(|group| group.contains(&at) && state.left.elections > 0);
             actions.extend(groups.map(|group| Elect(at, group)));
             actions.extend((state.left.damages > 0).then_some(Damage(at)));
+            actions.extend((state.left.claims > 0).then_some(Claim(at)));
             if state.left.copies > 0 {
                 let lengths = 0..=state.members[at].log.len();
                 actions.extend(lengths.map(|length| SetBack(at, length)));
@@ -744,6 +775,7 @@ impl Model for Ensemble {
             }
         }
         actions.extend(self.has_client().then_some(Resend));
+        actions.extend(state.witness.map(|_| Forget));
         if state.left.swaps > 0 {
             actions.extend(ALL.map(Ping));
             actions.extend([Volume::Rewound, Volume::Foreign, Volume::RecoveredClone].map(Swap));
@@ -790,6 +822,8 @@ impl Model for Ensemble {
                 };
             }
             Action::SetBack(at, length) => Self::set_back(&mut state, at, length)?,
+            Action::Claim(at) => Self::claim(&mut state, at)?,
+            Action::Forget => self.forget(&mut state)?,
             Action::Resend => self.resend(&mut state)?,
         }
         // A member whose leader is gone can do nothing but look for another.
@@ -853,6 +887,7 @@ const ONE_VOLUME: Bounds = Bounds {
     swaps: 1,
     damages: 0,
     copies: 0,
+    claims: 0,
     early_commits: 0,
     stalls: 0,
 };
@@ -940,6 +975,18 @@ fn each_wrong_rule_for_copies_breaks_a_promise() {
     ] {
         crate::assert_breaks(wrong, Ensemble::new(COPIES, Some(wrong)), promise);
     }
+}
+
+#[test]
+fn stale_member_must_stay_lost_when_its_witness_reports_otherwise() {
+    let bounds = Bounds {
+        elections: 1,
+        claims: 1,
+        ..ONE_VOLUME
+    };
+    crate::assert_holds("claims", Ensemble::new(bounds, None));
+    let wrong = Wrong::WitnessRetracts;
+    crate::assert_breaks(wrong, Ensemble::new(bounds, Some(wrong)), ONE_COPY);
 }
 
 #[test]
