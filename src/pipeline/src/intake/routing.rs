@@ -154,9 +154,9 @@ impl<'a, 'b> Router<'a, 'b> {
                 self.read_now(op, &request);
             }
             Route::Read(op) => self.queue_read(op, request)?,
-            // A Java leader would never respond, and only a Ferrokeeper leader logs fences.
+            // A Java leader would never respond. An older release responds with the same error.
             Route::Write(Write::Raise)
-                if role == Role::Learner && !self.batch.stages.forwarder.fences() =>
+                if role == Role::Learner && !self.has_ferrokeeper_leader() =>
             {
                 self.refuse(request.xid, ErrorCode::UNIMPLEMENTED);
             }
@@ -190,6 +190,12 @@ impl<'a, 'b> Router<'a, 'b> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the leader is known to be Ferrokeeper, because it has announced one of our additions. Unlike a greeting,
+    /// those announcements also reach an observer behind a follower.
+    fn has_ferrokeeper_leader(&self) -> bool {
+        self.context.rules.extensions.are_served() || self.batch.stages.forwarder.fences()
     }
 
     /// Whether the client has moved to another server.

@@ -4,6 +4,7 @@ use base::ids::Zxid;
 use connection::flow::Blocked;
 use connection::flow::pacer::Grants;
 use connection::flow::scheduler::CpuShare;
+use proto::additions::raise::{Number, RaiseRequest, Versions};
 use proto::client::{
     AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
     MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
@@ -464,6 +465,37 @@ fn learner_limits_short_but_expensive_requests() {
         learner.follow(&leader.commit());
         assert_eq!(learner.pipeline().outstanding_bytes(), 0);
     }
+}
+
+#[test]
+fn raise_is_charged_for_the_value_that_it_copies() {
+    let mut leader = Server::leader();
+    let mut learner = Server::learner();
+    let extensions = &learner.pipeline().context().rules.extensions;
+    extensions.set_reach(datatree::ops::keeper::Reach::Here);
+    let peer = client_of(&mut learner, &mut leader);
+    let value = "x".repeat(500_000);
+    let large = ("/a", &value, vec![(31, "world", "anyone")], 0);
+    learner.rig.send(&peer, &request(1, OpCode::CREATE, &large));
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    let raise = RaiseRequest {
+        path: "/a".into(),
+        expected: Versions {
+            czxid: leader.pipeline().tree().last_zxid(),
+            ..Versions::default()
+        },
+        number: Number::DataVersion,
+        target: 10,
+    };
+    learner.rig.send(&peer, &request(2, OpCode::RAISE, &raise));
+    learner.pass_on(LINK, &leader);
+    for member in [&learner, &leader] {
+        assert!(member.pipeline().outstanding_bytes() > value.len());
+    }
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&peer), [(1, OK), (2, OK)]);
+    assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }
 
 #[test]

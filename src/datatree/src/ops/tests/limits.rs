@@ -3,6 +3,7 @@
 use base::atomics::{AtomicBool, Ordering};
 use base::ids::Zxid;
 use base::time::{WallTime, millis};
+use proto::additions::raise::{Number, RaiseRequest, Versions};
 use proto::client::{FilteredListRequest, GetChildrenRequest, GetDataRequest};
 use proto::txn::ErrorTxn;
 
@@ -82,6 +83,29 @@ fn oversized_txn_is_rejected_and_rolled_back() {
     apply(&mut server.tree, &txn, &mut Unwatched).unwrap();
     assert!(server.tree.get("/node-0").is_some());
     assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
+}
+
+#[test]
+fn raise_obeys_the_txn_size_limit_and_cannot_be_multiplied() {
+    let mut server = Server::new(Tree::new(true));
+    server.submit(1, OpCode::CREATE, &create("/a", &[0; 1000], 0));
+    server.apply(1);
+    let raise = encoded(&RaiseRequest {
+        path: "/a".into(),
+        expected: Versions::of(&server.tree.stat(server.tree.get("/a").unwrap())),
+        number: Number::DataVersion,
+        target: 10,
+    });
+    let in_multi = multi(&[(OpCode::RAISE, raise.clone())], false);
+    let txn = submit_as(&mut server, &[], OpCode::MULTI, &in_multi);
+    assert_eq!(error(&txn), ErrorCode::MARSHALLING_ERROR);
+
+    server.rules.txn_bytes_max = 1000;
+    let txn = submit_as(&mut server, &[], OpCode::RAISE, &raise);
+    assert_eq!(error(&txn), LIMIT_EXCEEDED);
+    assert!(server.pending.is_empty());
+    server.rules.txn_bytes_max = 1100;
+    assert!(submit_as(&mut server, &[], OpCode::RAISE, &raise).len() > 1000);
 }
 
 #[test]
