@@ -49,7 +49,7 @@ def assert_raises(sandbox, server, path):
 
 
 def assert_steps(sandbox, server, path):
-    assert f"--max-sequence-gap {3 * LARGE}" in load(sandbox, server, dump_with(LARGE, path), status=1)
+    assert f"--max-sequence-gap {LARGE} " in load(sandbox, server, dump_with(LARGE, path), status=1)
     assert not server.connect().exists(path)
     assert "takes 30 steps" in load(sandbox, server, dump_with(10, path))
     assert numbers(server, path) == [10] * 3

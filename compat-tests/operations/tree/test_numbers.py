@@ -135,12 +135,14 @@ def test_undo_keeps_the_history_that_it_came_from(site):
     assert "precious" in dump("/kafka")
 
 
-def test_limit_on_steps_applies_to_the_whole_load(site):
-    withhold(site, "/", "admin")
+@pytest.mark.parametrize("method", ["raise", "steps"])
+def test_sequence_gap_limits_the_counters_of_the_whole_load(site, method):
+    if method == "steps":
+        withhold(site, "/", "admin")
     dump = dump_with(10, "/a", "/b")
-    assert "--max-sequence-gap 60" in site.load(dump, "--max-sequence-gap", 59, status=FAILED)[1]
+    assert "--max-sequence-gap 20" in site.load(dump, "--max-sequence-gap", 19, status=FAILED)[1]
     assert not site.zk.exists("/a")
-    site.load(dump, "--max-sequence-gap", 60)
+    site.load(dump, "--max-sequence-gap", 20)
     assert numbers(site.server, "/a") == numbers(site.server, "/b") == [10] * 3
 
 
@@ -173,6 +175,33 @@ def test_load_that_was_killed_between_raises_is_repeated(site):
     site.load(dump, *SUPER)
     assert site.numbers("/a") == {"children": 2 * LARGE, "data": LARGE, "acl": LARGE}
     assert site.contents("/a") == {"": (b"data", [BOB])}
+
+
+def test_lost_connection_is_not_taken_for_a_server_without_raises(site):
+    has_dropped = threading.Event()
+
+    class DroppingRelay(Relay):
+        def tap(self, chunks, is_request):
+            for chunk in chunks:
+                if struct.pack(">i", RAISE) + text("/") in chunk and not has_dropped.is_set():
+                    has_dropped.set()
+                    return
+                yield chunk
+
+    address = f"127.0.0.1:{DroppingRelay(site.sandbox, site.server.port).port}"
+    site.sandbox.run([FERROKEEPER, "tree", "load", "--server", address], input=dump_with(LARGE, "/a"))
+    assert has_dropped.is_set() and numbers(site.server, "/a") == [LARGE] * 3
+
+
+@pytest.mark.parametrize(
+    ("seamless", "extensions", "check"),
+    [("false", "true", assert_raises), ("true", "false", assert_raises), ("false", "false", assert_steps)],
+)
+def test_follower_forwards_raises_if_its_leader_announces_an_addition(sandbox, seamless, extensions, check):
+    settings = {"election.seamless": seamless, "clickhouse.extensions": extensions}
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 2, settings=settings)
+    check(sandbox, ensemble.followers()[0], "/a")
+    assert_raises(sandbox, ensemble.leader(), "/b")
 
 
 @pytest.mark.java

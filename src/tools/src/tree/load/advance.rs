@@ -25,8 +25,8 @@ const WRONG_VERSION: i32 = -2;
 /// How often in a row another client's write may come between a read and our write.
 const CONFLICTS_MAX: u32 = 100;
 
-/// Asks whether the server accepts raises, with one that overflows. A server that does not may close the connection.
-pub(super) fn find_method(client: &Client) -> Method {
+/// Asks whether the server accepts raises, with one that overflows. Returns `None` if the result is unclear.
+pub(super) fn find_method(client: &Client) -> Option<Method> {
     let raise = Write::raise(
         client,
         "/",
@@ -35,9 +35,10 @@ pub(super) fn find_method(client: &Client) -> Method {
         NUMBER_MAX + 1,
     );
     match client.write_all(vec![raise]).map_err(|error| error.code) {
-        Err(ErrorCode::BAD_ARGUMENTS) => Method::Raise,
-        Err(ErrorCode::NO_AUTH) => Method::Step(NoRaise::NoAdministrator),
-        _ => Method::Step(NoRaise::Unsupported),
+        Err(ErrorCode::BAD_ARGUMENTS) => Some(Method::Raise),
+        Err(ErrorCode::NO_AUTH) => Some(Method::Step(NoRaise::NoAdministrator)),
+        Err(ErrorCode::UNIMPLEMENTED) => Some(Method::Step(NoRaise::Unsupported)),
+        _ => None,
     }
 }
 

@@ -9,7 +9,7 @@ use proto::additions::raise::{NUMBER_MAX, Number};
 use crate::text;
 
 /// The defaults of `--max-sequence-gap` and `--max-version`, for stepping only.
-const STEPS_MAX: u64 = 10_000_000;
+const STEPPED_GAP_MAX: u64 = 10_000_000;
 const STEPPED_VERSION_MAX: u32 = 1000;
 /// By default a server writes a snapshot and purges after this much log, at the earliest.
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -38,8 +38,8 @@ impl fmt::Display for NoRaise {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             NoRaise::Unsupported => {
-                "the server or its leader is Java or an older release, or has election.seamless=false. A leader of \
-                 this release as --server avoids that"
+                "the server or its leader seems to be Java or an older release. A leader of this release as --server \
+                 avoids that"
             }
             NoRaise::NoAdministrator => "you lack some permissions on /. An administrator's --auth avoids that",
         })
@@ -98,7 +98,7 @@ impl Gap<'_> {
 pub(super) enum Excess {
     Overflow,
     Version,
-    Steps,
+    SequenceGap,
 }
 
 impl fmt::Display for Excess {
@@ -106,7 +106,7 @@ impl fmt::Display for Excess {
         f.write_str(match self {
             Excess::Overflow => "the number is above 2^31 - 1",
             Excess::Version => "the number is above --max-version",
-            Excess::Steps => "the load would exceed --max-sequence-gap",
+            Excess::SequenceGap => "the load would exceed --max-sequence-gap",
         })
     }
 }
@@ -114,7 +114,7 @@ impl fmt::Display for Excess {
 /// Values of `--max-sequence-gap` and `--max-version`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Limits {
-    steps: u64,
+    sequence_gap: u64,
     version: i64,
 }
 
@@ -124,25 +124,29 @@ pub(super) struct Budget {
     limits: Limits,
     /// The lowest limits that admit every gap so far.
     needed: Limits,
-    steps: u64,
+    /// The sum of all gaps so far, of counters and of versions.
+    needed_steps: u64,
+    /// The sum of the admitted gaps of counters.
+    sequence_gap: u64,
     transactions: u64,
     log_bytes: u64,
 }
 
 impl Budget {
-    pub(super) fn new(method: Method, steps_max: Option<u64>, version_max: Option<u32>) -> Budget {
-        let (steps, version) = match method {
+    pub(super) fn new(method: Method, gap_max: Option<u64>, version_max: Option<u32>) -> Budget {
+        let (sequence_gap, version) = match method {
             Method::Raise => (u64::MAX, u32::MAX),
-            Method::Step(_) => (STEPS_MAX, STEPPED_VERSION_MAX),
+            Method::Step(_) => (STEPPED_GAP_MAX, STEPPED_VERSION_MAX),
         };
         Budget {
             method,
             limits: Limits {
-                steps: steps_max.unwrap_or(steps),
+                sequence_gap: gap_max.unwrap_or(sequence_gap),
                 version: version_max.unwrap_or(version).into(),
             },
             needed: Limits::default(),
-            steps: 0,
+            needed_steps: 0,
+            sequence_gap: 0,
             transactions: 0,
             log_bytes: 0,
         }
@@ -158,29 +162,33 @@ impl Budget {
         if gap.target > NUMBER_MAX {
             return Err(Excess::Overflow);
         }
-        let (steps, version) = match (gap.number, self.method) {
-            (Number::Counter, _) => (gap.steps(), 0),
-            (_, Method::Step(_)) => (gap.steps(), gap.target),
-            (_, Method::Raise) => (0, gap.target),
+        let (sequence_gap, version) = match gap.number {
+            Number::Counter => (gap.steps(), 0),
+            Number::DataVersion | Number::AclVersion => (0, gap.target),
         };
-        self.needed.steps += steps;
+        self.needed_steps += gap.steps();
+        self.needed.sequence_gap += sequence_gap;
         self.needed.version = self.needed.version.max(version);
         if version > self.limits.version {
             return Err(Excess::Version);
         }
-        if self.steps + steps > self.limits.steps {
-            return Err(Excess::Steps);
+        if self.sequence_gap + sequence_gap > self.limits.sequence_gap {
+            return Err(Excess::SequenceGap);
         }
-        self.steps += steps;
+        self.sequence_gap += sequence_gap;
         self.charge(gap.transactions(self.method), gap.log_bytes(self.method));
         Ok(())
     }
 
     /// The options that are too low, each with the value that suffices.
     pub(super) fn needed_options(&self) -> Vec<String> {
-        let Limits { steps, version } = self.needed;
+        let Limits {
+            sequence_gap,
+            version,
+        } = self.needed;
         let options = [
-            (steps > self.limits.steps).then(|| format!("--max-sequence-gap {steps}")),
+            (sequence_gap > self.limits.sequence_gap)
+                .then(|| format!("--max-sequence-gap {sequence_gap}")),
             (version > self.limits.version).then(|| format!("--max-version {version}")),
         ];
         options.into_iter().flatten().collect()
@@ -203,9 +211,9 @@ impl Budget {
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if let Method::Step(why) = self.method
-            && self.needed.steps > 0
+            && self.needed_steps > 0
         {
-            let steps = text::count(self.needed.steps, "step");
+            let steps = text::count(self.needed_steps, "step");
             notes.push(format!(
                 "restoring all counters and versions takes {steps}, because {why}"
             ));
@@ -253,7 +261,8 @@ mod tests {
         for load in loads() {
             let mut budget = Budget::new(STEP, None, None);
             let admitted = Vec::from_iter(load.into_iter().filter(|gap| budget.admit(gap).is_ok()));
-            assert!(admitted.iter().map(Gap::steps).sum::<u64>() <= STEPS_MAX);
+            let counters = admitted.iter().filter(|gap| gap.number == Number::Counter);
+            assert!(counters.map(Gap::steps).sum::<u64>() <= STEPPED_GAP_MAX);
 
             let options = budget.needed_options();
             assert_eq!(options.is_empty(), admitted.len() == load.len());
@@ -298,6 +307,15 @@ mod tests {
         for _ in 0..TRANSACTIONS_MAX {
             assert!(budget.check_history().is_ok());
             assert_eq!(budget.admit(&gap(Number::DataVersion, 1)), Ok(()));
+        }
+        assert!(budget.check_history().is_err());
+    }
+
+    #[test]
+    fn steps_of_many_small_versions_endanger_the_history() {
+        let mut budget = Budget::new(STEP, Some(0), None);
+        for _ in 0..STEPPED_GAP_MAX / 1000 {
+            assert_eq!(budget.admit(&gap(Number::DataVersion, 1000)), Ok(()));
         }
         assert!(budget.check_history().is_err());
     }

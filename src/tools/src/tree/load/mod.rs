@@ -45,7 +45,7 @@ pub struct LoadArgs {
     #[arg(long)]
     no_acls: bool,
     /// Advance all sequence counters together by at most this much. Where numbers advance in steps, as with Java, the
-    /// versions count too, and the default is 10000000
+    /// default is 10000000
     #[arg(long, value_name = "N")]
     max_sequence_gap: Option<u64>,
     /// Restore data and ACL versions up to this number. Where numbers advance in steps, the default is 1000
@@ -68,34 +68,46 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<()> {
     let mut input = Input::open(arguments.file.as_deref())?;
     // Wrong input is reported even if no server responds.
     Reader::new(input.read_from_start()?).map_err(failed)?;
-    let mut client = connect(remote)?;
-    let method = advance::find_method(&client);
-    if method == Method::Step(NoRaise::Unsupported) {
-        client = connect(remote)?;
+    let (client, method) = connect_and_find_method(remote)?;
+    let mut checker = Loader::new(arguments, &client, method, Pass::Check);
+    let checked = check(arguments, &mut checker, &mut input);
+    if arguments.dry_run {
+        return report(arguments, &checker.totals, checked);
     }
-    let mut loader = Loader::new(arguments, &client, method, Pass::Check);
-    let mut loaded = loader.load(&mut input).and_then(|()| {
-        for text in loader.budget.notes() {
-            note(format_args!("note: {text}"));
-        }
-        approve(arguments, &loader.totals, &loader.budget)
-            .map_err(|why| failed(format!("nothing was loaded, because {why}")))
-    });
-    if !arguments.dry_run {
-        loader = Loader::new(arguments, &client, method, Pass::Write);
-        loaded = loaded.and_then(|()| loader.load(&mut input));
+    let mut writer = Loader::new(arguments, &client, method, Pass::Write);
+    let written = checked.and_then(|()| write(&mut writer, &mut input));
+    report(arguments, &writer.totals, written)
+}
+
+/// Makes the first pass, which fails unless the load may write.
+fn check(arguments: &LoadArgs, checker: &mut Loader<'_>, input: &mut Input) -> Result<()> {
+    checker.load(input)?;
+    for text in checker.budget.notes() {
+        note(format_args!("note: {text}"));
     }
-    let totals = &loader.totals;
-    let json = totals.json(arguments.dry_run, loaded.is_ok());
-    let printed = remote.output.print(totals.summary(arguments.dry_run), json);
-    if loaded.is_err() && !arguments.dry_run && loader.ancestors.has_unfinished_acls() {
+    approve(arguments, &checker.totals, &checker.budget)
+        .map_err(|why| failed(format!("nothing was loaded, because {why}")))
+}
+
+/// Makes the second pass.
+fn write(writer: &mut Loader<'_>, input: &mut Input) -> Result<()> {
+    let written = writer.load(input);
+    if written.is_err() && writer.ancestors.has_unfinished_acls() {
         note(format_args!(
             "warning: some parents do not have their final ACL yet, and may have entries for {LOAD_USER} and for your \
              --auth. The next load with a super user's --auth finishes those ACLs. So does one with your --auth, which \
              needs --allow-reset if it cannot read the finished znodes"
         ));
     }
-    loaded?;
+    written
+}
+
+/// Prints the totals, also of a pass that has failed, and returns the result of the command.
+fn report(arguments: &LoadArgs, totals: &Totals, outcome: Result<()>) -> Result<()> {
+    let json = totals.json(arguments.dry_run, outcome.is_ok());
+    let summary = totals.summary(arguments.dry_run);
+    let printed = arguments.remote.output.print(summary, json);
+    outcome?;
     totals.explain();
     printed?;
     match (totals.unreadable.count, totals.stale_counters) {
@@ -130,6 +142,22 @@ fn approve(arguments: &LoadArgs, totals: &Totals, budget: &Budget) -> Result<(),
 
 fn failed(text: String) -> Error {
     Error::failed(text::escaped(&text))
+}
+
+/// Opens a session, and asks whether the server accepts raises.
+///
+/// A server that does not may close the connection, but so may an election. So an unclear result gets a second try.
+fn connect_and_find_method(remote: &Remote) -> Result<(Client, Method)> {
+    const UNSUPPORTED: Method = Method::Step(NoRaise::Unsupported);
+    for _ in 0..2 {
+        let client = connect(remote)?;
+        match advance::find_method(&client) {
+            Some(UNSUPPORTED) => break,
+            Some(method) => return Ok((client, method)),
+            None => {}
+        }
+    }
+    Ok((connect(remote)?, UNSUPPORTED))
 }
 
 /// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled digests.
