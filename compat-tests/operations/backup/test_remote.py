@@ -99,6 +99,22 @@ def test_log_that_the_first_member_lacks_comes_from_another(sandbox, start_ensem
     assert not back_up(replaced, directory)["gap"]
 
 
+def test_survivor_continues_the_backup_although_an_emptied_member_comes_first(sandbox, start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 2, settings=ENSEMBLE_SETTINGS | KEEPS_LOG)
+    directory, (emptied, survivor) = sandbox.path / "backup", ensemble
+    back_up(emptied, directory)
+    session = survivor.session(SESSION_MS)
+    session.create("/precious", b"data")
+    zxid = session.get("/precious")[1].czxid
+    session.delete("/precious")
+    ensemble.kill()
+    emptied.wipe()
+    sandbox.run([FERROKEEPER, "ensemble", "recover", survivor.config, "--yes"])
+    ensemble.start()
+    sandbox.run([FERROKEEPER, "backup", "--server", ensemble.connect_string, directory, "--rotate", *AS_SUPER_USER])
+    assert restored_tree(sandbox, directory, "--zxid", hex(zxid)) == {"/precious": b"data"}
+
+
 def test_snapshot_and_log_of_several_chunks(sandbox, server):
     directory, connection, tree = sandbox.path / "backup", server.connect(SESSION_MS), {}
     for run in range(2):
@@ -137,7 +153,8 @@ def test_another_servers_backup_is_refused(sandbox, server, start_server):
 def test_rotate_keeps_each_history(sandbox, start_server):
     for path in ("/a", "/b", "/c"):
         server = start_server(WITH_SUPER_USER | KEEPS_LOG, "ferrokeeper")
-        sandbox.run([FERROKEEPER, "backup", "--server", server.connect_string, "backup", "--rotate", *AS_SUPER_USER])
+        command = [FERROKEEPER, "backup", "--server", server.connect_string, "backup", "--rotate", *AS_SUPER_USER]
+        assert ("may have lost its data" in sandbox.run(command).stderr) == (path != "/a")
         server.connect(SESSION_MS).create(path, b"")
         assert back_up(server, sandbox.path / "backup", "--rotate")["snapshot"] is None
     trees = {each.name: list(restored_tree(sandbox, each)) for each in list(sandbox.path.glob("backup*"))}

@@ -59,14 +59,16 @@ struct Filter {
 }
 
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
-    let mut source = arguments.source.clone();
     let wanted = &arguments.filter;
     let json = arguments.output.is_json();
-    let config = (!source.is_dir()).then(|| become_reader(environment.load(&source)?));
-    let config = config.transpose()?;
-    if config.is_none() {
-        Owner::of(&mut [&mut source])?.assume()?;
-    }
+    let (dir, config) = if arguments.source.is_dir() {
+        let (owner, [dir]) = Owner::of([arguments.source.clone()])?;
+        owner.assume()?;
+        (dir, None)
+    } else {
+        let config = become_reader(environment.load(&arguments.source)?)?;
+        (config.data_log_dir.clone(), Some(config))
+    };
     // Clients are unknown when reading another server's files.
     let clients = config.as_ref().map(|own| read_clients(&own.data_dir));
     let clients = clients.unwrap_or_default();
@@ -84,8 +86,7 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
         };
         writeln!(out, "{}", line(header, change, who, json))
     };
-    let dir = config.as_ref().map_or(&source, |own| &own.data_log_dir);
-    let after = match (of_files(dir, wanted, &mut print), &config) {
+    let after = match (of_files(&dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
             data::open(config)?.log.last_zxid()

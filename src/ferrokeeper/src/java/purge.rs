@@ -19,11 +19,10 @@ pub(super) fn run(arguments: &[String]) -> Result<(), String> {
             "count should be greater than or equal to 3\n{USAGE}"
         ));
     };
-    let mut log_dir = existing(log_dir)?;
-    let mut data_dir = existing(data_dir)?;
-    Owner::of(&mut [&mut data_dir, &mut log_dir])
-        .and_then(|owner| owner.assume())
-        .map_err(|e| e.to_string())?;
+    let log_dir = existing(log_dir)?;
+    let (owner, [data_dir, log_dir]) =
+        Owner::of([existing(data_dir)?, log_dir]).map_err(|e| e.to_string())?;
+    owner.assume().map_err(|e| e.to_string())?;
     // As in Java, incomplete snapshots do not count.
     let snapshots = java::snapshots(&data_dir).map_err(|e| e.to_string())?;
     let Some((oldest_kept, _)) = snapshots.get(snapshots.len().saturating_sub(count)) else {

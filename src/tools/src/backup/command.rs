@@ -10,12 +10,11 @@ use client::tls::ClientTls;
 use config::Config;
 use serde_json::{Value, json};
 
-use super::BackupSummary;
 use super::local::LocalServer;
 use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
-use super::source::Source;
+use super::{BackupSummary, OnGap, RunOptions};
 use crate::arguments::Environment;
 use crate::data::QuarantineArgs;
 use crate::error::{Error, Result};
@@ -73,9 +72,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             "name either a configuration file or --server, not both",
         ));
     }
-    let mut dir = dir.clone();
-    let backup_owner = Owner::of(&mut [&mut dir])?;
-    let dir = &dir;
+    let (backup_owner, [dir]) = &Owner::of([dir.clone()])?;
     let retention = || {
         arguments.keep.map(|period| Retention {
             period,
@@ -86,23 +83,19 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         .run(|| Manifest::read(dir))?
         .unwrap_or_default();
     let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
-    let rotate = |source: &dyn Source| {
-        if arguments.rotate {
-            super::rotate_other_history(source, dir)
-        } else {
-            Ok(())
-        }
+    let options = RunOptions {
+        whole,
+        may_rotate: arguments.rotate,
+        on_gap: OnGap::Snapshot,
     };
     let summary = match file {
         Some(file) => {
-            let mut config = environment.load(file)?;
-            let data_owner = Owner::of_server(&mut config)?;
+            let (data_owner, config) = Owner::of_server(environment.load(file)?)?;
             let config = arguments.quarantine.redirect(&config);
             let tls = client_tls(&config, &arguments.remote, environment);
             let server = LocalServer::open(&config, tls.as_deref(), data_owner)?;
             backup_owner.assume()?;
-            rotate(&server)?;
-            super::take_local(&server, dir, whole)?
+            super::take_local(&server, dir, options)?
         }
         None if arguments.quarantine.name.is_some() => {
             return Err(Error::wrong("--quarantine needs a configuration file"));
@@ -111,8 +104,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             let remote = arguments.remote.open(environment)?;
             let (first, others) = RemoteServer::connect(&remote)?;
             backup_owner.assume()?;
-            rotate(&first)?;
-            super::members::take_from_any(first, others, dir, whole)?
+            super::members::take_from_any(first, others, dir, options)?
         }
     };
     let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;

@@ -5,9 +5,11 @@
 
 use std::path::Path;
 
+use proto::additions::identity::EnsembleId;
+
 use super::source::Source;
-use super::{BackupSummary, OnGap, take_from};
-use crate::error::{Error, Result};
+use super::{BackupSummary, OnGap, RunOptions, take_from};
+use crate::error::{Error, Result, bail};
 use crate::progress::note;
 
 /// Like [`take_from`]. `others` is only advanced when another member is needed.
@@ -15,47 +17,63 @@ pub(super) fn take_from_any<S: Source>(
     first: S,
     others: impl Iterator<Item = Result<S>>,
     dir: &Path,
-    whole: bool,
+    options: RunOptions,
 ) -> Result<BackupSummary> {
     let identity = first.extent()?.identity;
-    let others = others
-        .filter_map(|member| member.inspect_err(warn).ok())
-        .filter(|member| {
-            member
-                .extent()
-                .inspect_err(warn)
-                .is_ok_and(|extent| extent.identity == identity)
-        });
-    // Only the last failure is returned.
-    let mut failure = None;
-    let mut record = |error| failure.replace(error).iter().for_each(warn);
+    let others = others.filter_map(|member| of_ensemble(member, identity).inspect_err(warn).ok());
+    let mut failure = LastFailure(None);
     let mut lacking = Vec::new();
-    let mut summary = None;
     for (index, member) in std::iter::once(first).chain(others).enumerate() {
-        match take_from(&member, dir, whole, OnGap::Fail) {
-            Ok(taken) => {
-                summary = Some(taken);
-                break;
-            }
+        let is_first = index == 0;
+        let without_gap = RunOptions {
+            may_rotate: options.may_rotate && is_first,
+            on_gap: OnGap::Fail,
+            ..options
+        };
+        failure.pass_over();
+        match take_from(&member, dir, without_gap) {
+            Ok(summary) => return Ok(summary),
             Err(Error::LogPurged) => lacking.push(member),
-            Err(error @ Error::OtherHistory(_)) if index == 0 => return Err(error),
-            Err(error) => record(error),
+            Err(error @ Error::OtherHistory(_)) if is_first => return Err(error),
+            Err(error) => failure.0 = Some(error),
         }
     }
-    let with_gap = |member: &S| {
-        take_from(member, dir, whole, OnGap::Snapshot)
-            .map_err(&mut record)
-            .ok()
-    };
-    let Some(summary) = summary.or_else(|| lacking.iter().find_map(with_gap)) else {
-        return Err(failure.unwrap_or(Error::LogPurged));
-    };
-    failure.iter().for_each(warn);
-    Ok(summary)
+    for member in lacking {
+        failure.pass_over();
+        match take_from(&member, dir, options) {
+            Ok(summary) => return Ok(summary),
+            Err(error) => failure.0 = Some(error),
+        }
+    }
+    Err(failure.0.unwrap_or(Error::LogPurged))
+}
+
+/// The failure of the latest attempt, which is the result unless another attempt follows.
+struct LastFailure(Option<Error>);
+
+impl LastFailure {
+    fn pass_over(&mut self) {
+        if let Some(error) = self.0.take() {
+            warn(&error);
+        }
+    }
+}
+
+/// Accepts a member that responds, and has this identity.
+fn of_ensemble<S: Source>(member: Result<S>, identity: Option<EnsembleId>) -> Result<S> {
+    let member = member?;
+    if member.extent()?.identity != identity {
+        bail!("it belongs to another ensemble than the first one in --server");
+    }
+    Ok(member)
 }
 
 fn warn(error: &Error) {
-    note(format!("warning: passing over a member: {error}"));
+    match error {
+        // The error's own advice would be wrong, because another member may still continue the backup.
+        Error::OtherHistory(why) => note(format!("warning: passing over a member: {why}")),
+        _ => note(format!("warning: passing over a member: {error}")),
+    }
 }
 
 #[cfg(test)]
@@ -99,7 +117,7 @@ mod tests {
                 open(first).unwrap(),
                 others.into_iter().map(open),
                 to.path(),
-                false,
+                RunOptions::default(),
             );
             if first == FOREIGN {
                 assert!(matches!(taken, Err(Error::OtherHistory(_))), "{kinds:?}");

@@ -89,26 +89,39 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary> {
     take_local(
         &LocalServer::open(config, None, Owner::default())?,
         dir,
-        whole,
+        RunOptions {
+            whole,
+            ..RunOptions::default()
+        },
     )
 }
 
-fn take_local(server: &LocalServer<'_>, dir: &Path, whole: bool) -> Result<BackupSummary> {
-    let mut summary = take_from(server, dir, whole, OnGap::Snapshot)?;
+fn take_local(server: &LocalServer<'_>, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
+    let mut summary = take_from(server, dir, options)?;
     summary.left_out = server.left_out(summary.last)?;
     Ok(summary)
 }
 
+#[derive(Clone, Copy, Default)]
+struct RunOptions {
+    /// Also writes a full snapshot.
+    whole: bool,
+    /// Renames a backup that the server's history does not continue, instead of ending with [`Error::OtherHistory`].
+    may_rotate: bool,
+    on_gap: OnGap,
+}
+
 /// What a run does if the server lacks some of the log since the last run.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum OnGap {
     /// Ends with [`Error::LogPurged`], so that another member can be asked.
     Fail,
     /// Continues from a new snapshot.
+    #[default]
     Snapshot,
 }
 
-fn take_from(source: &dyn Source, dir: &Path, whole: bool, on_gap: OnGap) -> Result<BackupSummary> {
+fn take_from(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
     check_place(dir)?;
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
@@ -117,6 +130,18 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool, on_gap: OnGap) -> Res
         .create(dir.join(FILES))
         .map_err(in_file(dir))?;
     let _lock = lock_directory(dir)?;
+    match extend(source, dir, options) {
+        Err(Error::OtherHistory(why)) if options.may_rotate => {
+            rotate(dir, &why)?;
+            take_from(source, dir, options)
+        }
+        result => result,
+    }
+}
+
+/// Adds to the backup in `dir`, whose lock the caller holds.
+fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
+    let RunOptions { whole, on_gap, .. } = options;
     let _progress = Progress::new("backing up", 0);
     let manifest = Manifest::read(dir)?.unwrap_or_default();
     let mut run = Run {
@@ -128,6 +153,10 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool, on_gap: OnGap) -> Res
     let had = (!run.manifest.bases.is_empty()).then(|| run.manifest.last_zxid());
     let extent = source.extent()?;
     if let Some(had) = had {
+        // Without a common transaction only the identities could be compared, and a recovery changes those.
+        if had < extent.purged && on_gap == OnGap::Fail {
+            return Err(Error::LogPurged);
+        }
         check_same_history(source, extent, dir, &run.manifest, had)?;
     }
     if let Some(identity) = extent.identity {
@@ -177,22 +206,7 @@ fn take_from(source: &dyn Source, dir: &Path, whole: bool, on_gap: OnGap) -> Res
 }
 
 /// Renames a backup that the server's history does not continue, so that a new backup can start in `dir`.
-fn rotate_other_history(source: &dyn Source, dir: &Path) -> Result<()> {
-    if Manifest::read(dir)?.is_none() {
-        return Ok(());
-    }
-    let _lock = lock_directory(dir)?;
-    let manifest = Manifest::read(dir)?.unwrap_or_default();
-    let why = match check_same_history(
-        source,
-        source.extent()?,
-        dir,
-        &manifest,
-        manifest.last_zxid(),
-    ) {
-        Err(Error::OtherHistory(why)) => why,
-        checked => return checked,
-    };
+fn rotate(dir: &Path, why: &str) -> Result<()> {
     let renamed = rename_to_next_number(dir).map_err(|error| {
         format!(
             "{why}, and {} cannot be renamed: {error}. Use another directory",
@@ -200,8 +214,10 @@ fn rotate_other_history(source: &dyn Source, dir: &Path) -> Result<()> {
         )
     })?;
     note(format!(
-        "note: this server has another history, because {why}. The old backup is now {}",
-        renamed.display()
+        "warning: this server has another history, because {why}. The old backup is now {old}, and a new one begins. \
+         Unless you have just restored or recovered the ensemble, it may have lost its data: compare its tree with \
+         `ferrokeeper tree dump / --from {old}`",
+        old = renamed.display()
     ));
     Ok(())
 }
@@ -866,7 +882,7 @@ mod tests {
             LocalServer::open(&later, None, Owner::default()).unwrap(),
             txns[7].0,
         );
-        let taken = take_from(&purging, to, false, OnGap::Snapshot).unwrap();
+        let taken = take_from(&purging, to, RunOptions::default()).unwrap();
         assert!(taken.gap);
         assert_eq!(taken.base.unwrap().0, txns[8].0);
         let manifest = Manifest::read(to).unwrap().unwrap();

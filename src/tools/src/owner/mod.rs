@@ -10,7 +10,7 @@ mod access;
 mod choice;
 mod user;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use access::Access;
 use choice::{Choice, Evidence};
@@ -26,16 +26,15 @@ use crate::progress::note;
 pub struct Owner(Option<User>);
 
 /// Becomes the owner of a server's data for the rest of the process, in order to read the data.
-pub(crate) fn become_reader(mut config: Config) -> Result<Config> {
-    Owner::of_server(&mut config)?.assume()?;
-    Ok(config)
+pub(crate) fn become_reader(config: Config) -> Result<Config> {
+    let (owner, config) = Owner::of_server(config)?;
+    owner.assume().map(|()| config)
 }
 
 /// Like [`become_reader`], in order to change the data. Fails at once if that user could not finish the job.
-pub(crate) fn become_writer(mut config: Config) -> Result<Config> {
-    let dirs = &mut [&mut config.data_dir, &mut config.data_log_dir];
-    Owner::find(dirs, Access::Write)?.assume()?;
-    Ok(config)
+pub(crate) fn become_writer(config: Config) -> Result<Config> {
+    let (owner, config) = Owner::find_for_server(config, Access::Write)?;
+    owner.assume().map(|()| config)
 }
 
 /// Runs `work` as root, if root has started the tool.
@@ -45,14 +44,15 @@ pub(crate) fn as_root<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 impl Owner {
-    /// Finds the owner of the existing files in data directories, or in a backup. A path that the owner cannot follow is
-    /// replaced by another path to the same directory.
-    pub fn of(dirs: &mut [&mut PathBuf]) -> Result<Owner> {
+    /// Finds the owner of the existing files in data directories, or in a backup. Also returns the paths by which that
+    /// owner reaches the directories.
+    pub fn of<const N: usize>(dirs: [PathBuf; N]) -> Result<(Owner, [PathBuf; N])> {
         Owner::find(dirs, Access::Read)
     }
 
-    pub(crate) fn of_server(config: &mut Config) -> Result<Owner> {
-        Owner::of(&mut [&mut config.data_dir, &mut config.data_log_dir])
+    /// Like [`Owner::of`], for the directories in a configuration.
+    pub(crate) fn of_server(config: Config) -> Result<(Owner, Config)> {
+        Owner::find_for_server(config, Access::Read)
     }
 
     /// Becomes the owner for the rest of the process.
@@ -69,14 +69,23 @@ impl Owner {
         }
     }
 
-    fn find(dirs: &mut [&mut PathBuf], access: Access) -> Result<Owner> {
+    fn find_for_server(mut config: Config, access: Access) -> Result<(Owner, Config)> {
+        let (owner, dirs) = Owner::find([config.data_dir, config.data_log_dir], access)?;
+        [config.data_dir, config.data_log_dir] = dirs;
+        Ok((owner, config))
+    }
+
+    fn find<const N: usize>(
+        mut dirs: [PathBuf; N],
+        access: Access,
+    ) -> Result<(Owner, [PathBuf; N])> {
         if !geteuid().is_root() {
-            return Ok(Owner::default());
+            return Ok((Owner::default(), dirs));
         }
         let evidence = dirs.iter().flat_map(|dir| Evidence::collect(dir));
         let user = |found: &Evidence| User::owning(found.uid, found.gid);
         match choice::choose(evidence, access, |found| user(found).run(|| ()).is_ok()) {
-            Choice::StayRoot => Ok(Owner(Some(User::ROOT))),
+            Choice::StayRoot => Ok((Owner(Some(User::ROOT)), dirs)),
             Choice::Refuse(Evidence { path, uid, .. }) => bail!(
                 "{} belongs to user {uid}, and this process may not change its user. Run the command as user {uid}",
                 path.display()
@@ -88,36 +97,33 @@ impl Owner {
             ),
             Choice::Become(found) => {
                 let user = user(&found);
-                prepare(&user, dirs, access)?;
-                Ok(Owner(Some(user)))
+                // Equal paths must stay equal.
+                for same in dirs.chunk_by_mut(|a, b| a == b) {
+                    same.fill(reach(&user, &same[0], access)?);
+                }
+                Ok((Owner(Some(user)), dirs))
             }
         }
     }
 }
 
-/// Makes the directories reachable for `user`, and reports a file that is closed to that user, as after `sudo cp`.
-fn prepare(user: &User, dirs: &mut [&mut PathBuf], access: Access) -> Result<()> {
-    // Equal paths must stay equal.
-    for same in dirs.chunk_by_mut(|a, b| a == b) {
-        let reachable = access::reachable_path(user, same[0])?;
-        if let Some(closed) = user.run(|| access.first_denied(&reachable))? {
-            let uid = user.uid;
-            let text = format!(
-                "this command acts as user {uid}, the owner of the data, who lacks permissions for {}. Give the files \
-                 to that user: `chown -R {uid} {}`, or to root if the server runs as root",
-                closed.display(),
-                same[0].display()
-            );
-            match access {
-                Access::Read => note(format!("warning: {text}")),
-                Access::Write => bail!("{text}. Nothing was changed"),
-            }
-        }
-        for dir in same {
-            (**dir).clone_from(&reachable);
+/// Returns a path by which `user` reaches `dir`, and reports a file that is closed to that user, as after `sudo cp`.
+fn reach(user: &User, dir: &Path, access: Access) -> Result<PathBuf> {
+    let reachable = access::reachable_path(user, dir)?;
+    if let Some(closed) = user.run(|| access.first_denied(&reachable))? {
+        let uid = user.uid;
+        let text = format!(
+            "this command acts as user {uid}, the owner of the data, who lacks permissions for {}. Give the files \
+             to that user: `chown -R {uid} {}`, or to root if the server runs as root",
+            closed.display(),
+            dir.display()
+        );
+        match access {
+            Access::Read => note(format!("warning: {text}")),
+            Access::Write => bail!("{text}. Nothing was changed"),
         }
     }
-    Ok(())
+    Ok(reachable)
 }
 
 fn cannot_change_user(error: std::io::Error) -> Error {
