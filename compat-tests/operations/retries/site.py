@@ -1,8 +1,10 @@
 """Servers with their backups and quarantines, and the earlier trees that an operator can get back from those."""
 
+import contextlib
 import json
 import os
 import random
+import shutil
 import signal
 import struct
 import subprocess
@@ -17,11 +19,13 @@ from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
 from harness.session import set_body
 from harness.wire import SET
+from operations.test_as_root import AS_USER, give
 
-TOP, QUEUE = "/app", "/app/queue"
-# The clients' writes never reach this, so retention purges only if a command writes much more than they did.
-SNAP_COUNT = 500
-COUNTER = 100 * SNAP_COUNT
+TOP = "/app"
+# A purge keeps 500 transactions, which the clients never write. Stepping this counter would write several times as
+# many, because the long name leaves room for few steps in each.
+QUEUE, COUNTER = f"{TOP}/{'q' * 4000}", 30_000
+SNAP_COUNT = 100
 
 
 class Moment(NamedTuple):
@@ -30,8 +34,29 @@ class Moment(NamedTuple):
     tree: dict
 
 
+class Source(NamedTuple):
+    options: tuple  # for `tree dump`
+    files: frozenset | None  # the fingerprint, except for a server's own files
+
+
 class Interrupted(Exception):
     """The test has killed a command."""
+
+
+def tree_of(dump):
+    lines = [json.loads(line) for line in dump.stdout.splitlines()]
+    return {line["path"]: line["data"] for line in lines if "path" in line} if dump.returncode == 0 else None
+
+
+def fingerprint(directories):
+    """A value that changes with any file below these directories, but not when they are renamed."""
+    files = set()
+    for top in map(str, directories):
+        for parent, _, names in os.walk(top):
+            for name in names:
+                stat = os.stat(f"{parent}/{name}")
+                files.add((parent.removeprefix(top), name, stat.st_ino, stat.st_size, stat.st_mtime_ns))
+    return frozenset(files)
 
 
 class Site:
@@ -39,25 +64,36 @@ class Site:
         self.sandbox, self.random = sandbox, random.Random(seed)
         self.backup, self.clock = sandbox.path / "backup", sandbox.path / "clock"
         self.clock.write_bytes(bytes(4))
-        # Each moment that can be recovered, and the arguments of `tree dump` that found it last.
+        self.has_had_slow_clock = False
+        # The moments that can be recovered, and the options that found each last.
         self.moments, self.found_in = [], {}
+        # The results of `has` by fingerprint, because the dumps take most of a sequence's time.
+        self.known = {}
         # The moments since the last backup, or None if the ensemble has got another history since.
         self.not_backed_up = None
         self.downloads = []
 
+        sandbox.path.chmod(0o755)
         options = {
-            "settings": SETTINGS | {"snapCount": SNAP_COUNT},
-            "env": {"LD_PRELOAD": str(preload_library("clock")), "FAULT_CLOCK": str(self.clock)},
+            "settings": SETTINGS | {"snapCount": SNAP_COUNT, "reconfigEnabled": self.random.choice(["true", "false"])},
+            "env": {"LD_PRELOAD": shutil.copy(preload_library("clock"), sandbox.path), "FAULT_CLOCK": str(self.clock)},
             "start": False,
         }
-        self.ensemble = sandbox.ensemble(["ferrokeeper"] * 3, **options) if self.chance(0.4) else None
+        self.ensemble = sandbox.ensemble(["ferrokeeper"] * 3, **options) if self.chance(0.5) else None
         self.servers = list(self.ensemble or [sandbox.server(kind="ferrokeeper", admin=True, **options)])
+        # The members that `--voters` has left out. They stay stopped, and keep their files.
+        self.removed = []
+        self.has_service_user = self.chance(0.7)
         for server in self.servers:
             znodes = [znode(TOP, cversion=1), znode(QUEUE, cversion=COUNTER)]
             write_java_files(server.data, 5, znodes, [(SET, set_body(TOP, b"first", 1))])
             if self.chance(0.3):
                 server.settings["dataLogDir"] = server.directory / "log"
                 os.renames(server.data / "version-2/log.6", server.directory / "log/version-2/log.6")
+            server.configure()
+            if self.has_service_user:
+                give(server.directory)
+                server.command = [*AS_USER, *server.command()].copy
         self.start()
 
     def chance(self, probability):
@@ -70,20 +106,36 @@ class Site:
         for server in self.servers:
             server.wait_serving()
 
+    def settle(self):
+        """Waits until each member's files have all writes."""
+        if self.ensemble:
+            self.ensemble.wait_equal_zxid()
+
     def stop(self):
+        self.settle()
         for server in self.servers:
             server.kill() if self.ensemble or self.chance(0.5) else server.stop()
+
+    def replace_disk(self, member):
+        member.wipe()
+        shutil.rmtree(member.directory / "log", ignore_errors=True)
+        if self.has_service_user:
+            give(member.data)
+        self.moments = [moment for moment in self.moments if self.is_recoverable(moment, self.sources())]
 
     def shift_clock(self, seconds):
         with open(self.clock, "r+b") as file:
             file.write(struct.pack("=i", seconds))
 
     def run(self, *arguments, kill_at=None, check=True, **options):
-        """Runs one of our commands. `kill_at` names system calls, at one of which the command is killed, if it gets there."""
+        """Runs one of our commands as root, under a strict umask.
+
+        `kill_at` names system calls, at one of which the command is killed, if it gets there.
+        """
         servers = ",".join(server.connect_string for server in self.servers)
         variables = {"FERROKEEPER_SERVER": servers, "FERROKEEPER_AUTH": f"digest:{SUPER_PASSWORD}"}
         tracer = self.killer(kill_at) if kill_at else []
-        done = self.sandbox.run([*tracer, FERROKEEPER, *arguments], env=variables, check=False, **options)
+        done = self.sandbox.run([*tracer, FERROKEEPER, *arguments], env=variables, check=False, umask=0o027, **options)
         if kill_at and done.returncode == -signal.SIGKILL:
             raise Interrupted(arguments[0])
         assert done.returncode == 0 or not check, f"{arguments}: {done.stdout}{done.stderr}"
@@ -102,15 +154,26 @@ class Site:
 
     def tree(self, *options):
         """The data by path, or None if the dump fails."""
-        lines = [json.loads(line) for line in self.dump(*options).stdout.splitlines()]
-        return {line["path"]: line["data"] for line in lines if "path" in line} if lines else None
+        return tree_of(self.dump(*options))
+
+    def live_tree(self):
+        """The data by path, as a client sees it. A new session has seen all earlier writes."""
+        with contextlib.closing(self.servers[0].connect()) as connection:
+            paths, tree = [TOP], {}
+            while paths:
+                path = paths.pop()
+                data, stat = connection.read(path)
+                tree[path] = (data or b"").decode()
+                if stat.children:
+                    paths += [f"{path}/{name}" for name in connection.children(path)]
+            return tree
 
     def record(self, zxid):
         """Notes the present tree, which must then be recoverable."""
-        if self.ensemble:
-            self.ensemble.wait_equal_zxid()
-        moment = Moment(hex(zxid), datetime.now(UTC).isoformat(timespec="milliseconds"), self.tree())
-        time.sleep(0.002)  # The next write gets a later timestamp.
+        now = datetime.now(UTC).isoformat(timespec="milliseconds")
+        time.sleep(0.002)  # The next transaction gets a later timestamp.
+        moment = Moment(hex(zxid), now, self.live_tree())
+        self.settle()
         self.moments.append(moment)
         if self.not_backed_up is not None:
             self.not_backed_up.append(moment)
@@ -120,27 +183,43 @@ class Site:
         return sorted({path.name for path in server.directory.glob("*/ferrokeeper/quarantine/*")})
 
     def backups(self):
-        return sorted(self.sandbox.path.glob("backup*"))
+        """The present backup comes first."""
+        return [Source(("--from", path), fingerprint([path])) for path in sorted(self.sandbox.path.glob("backup*"))]
 
     def sources(self):
-        yield from (("--from", server.config) for server in self.servers)
-        for server in self.servers:
-            yield from (("--from", server.config, "--quarantine", name) for name in self.copies(server))
-        yield from (("--from", backup) for backup in self.backups())
+        servers = self.servers + self.removed
+        copies = [
+            Source(
+                ("--from", server.config, "--quarantine", name),
+                fingerprint(server.directory.glob(f"*/ferrokeeper/quarantine/{name}")),
+            )
+            for server in servers
+            for name in self.copies(server)
+        ]
+        return [*(Source(("--from", server.config), None) for server in servers), *self.backups(), *copies]
 
     def has(self, source, moment):
-        return self.tree(*source, "--zxid", moment.zxid) == moment.tree
+        if (result := self.known.get((source.files, moment.time))) is None:
+            result = self.tree(*source.options, "--zxid", moment.zxid) == moment.tree
+        if source.files:
+            self.known[source.files, moment.time] = result
+        if result:
+            self.found_in[moment.time] = source.options
+        return result
 
-    def find(self, moment):
-        """A source from which the moment can be recovered, or None."""
-        sources = sorted(self.sources(), key=lambda source: source != self.found_in.get(moment.time))
-        self.found_in[moment.time] = next((source for source in sources if self.has(source, moment)), None)
-        return self.found_in[moment.time]
+    def is_recoverable(self, moment, sources):
+        """Tries the sources whose result is known, then the one that had the moment, then those that had others."""
+
+        def cost(source):
+            return (
+                (source.files, moment.time) not in self.known,
+                source.options != self.found_in.get(moment.time),
+                source.options not in self.found_in.values(),
+            )
+
+        return any(self.has(source, moment) for source in sorted(sources, key=cost))
 
     def assert_nothing_lost(self):
-        lost = [moment.zxid for moment in self.moments if not self.find(moment)]
+        sources = self.sources()
+        lost = [moment.zxid for moment in self.moments if not self.is_recoverable(moment, sources)]
         assert not lost, f"no file has the trees at {lost} any more"
-
-    def forget_lost(self):
-        """After an accident that destroys files."""
-        self.moments = [moment for moment in self.moments if self.find(moment)]
