@@ -1,10 +1,12 @@
-//! Errors and notices from reading a configuration: where a setting came from, what is wrong with it, and what the
+//! Errors and findings from reading a configuration: where a setting came from, what is wrong with it, and what the
 //! operator should know. Logging is left to the caller.
 //!
 //! Corresponds to Java's `QuorumPeerConfig.ConfigException` and the log output of that parser.
 
 use std::fmt;
 use std::sync::Arc;
+
+use crate::{Finding, Impact};
 
 /// The source of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,55 +61,32 @@ impl ConfigError {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    Info,
-    Warn,
-    /// Java logs this as an error but still starts.
-    Error,
-}
-
-/// A message to be logged once the logger is initialized.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
-    pub level: Level,
-    pub line: Option<u32>,
-    /// Begins with the location, if there is one.
-    pub text: String,
-}
-
-impl fmt::Display for Notice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-/// The errors and the notices of a configuration.
+/// The errors and the findings of a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Diagnostics {
     pub errors: Vec<ConfigError>,
-    pub notices: Vec<Notice>,
+    pub findings: Vec<Finding>,
 }
 
 /// Diagnostics with at least one error, in the order of the file.
 pub type Invalid = Diagnostics;
 
 impl Diagnostics {
-    pub(crate) fn general(&mut self, level: Level, text: impl Into<String>) {
-        self.notice(level, &Origin::Arguments, text);
+    pub(crate) fn general(&mut self, impact: Impact, text: impl Into<String>) {
+        self.add(impact, &Origin::Arguments, text);
     }
 
     pub(crate) fn warn(&mut self, origin: &Origin, text: impl Into<String>) {
-        self.notice(Level::Warn, origin, text);
+        self.add(Impact::Warning, origin, text);
     }
 
-    pub(crate) fn notice(&mut self, level: Level, origin: &Origin, text: impl Into<String>) {
+    pub(crate) fn add(&mut self, impact: Impact, origin: &Origin, text: impl Into<String>) {
         let text = match origin {
             Origin::Arguments => text.into(),
             _ => format!("{origin}: {}", text.into()),
         };
         let line = origin.line();
-        self.notices.push(Notice { level, line, text });
+        self.findings.push(Finding { impact, line, text });
     }
 
     pub(crate) fn general_error(&mut self, message: impl Into<String>) {
@@ -142,7 +121,7 @@ impl Diagnostics {
     pub(crate) fn tolerate(&mut self, first: usize, consequence: &str) -> bool {
         let errors = self.errors.split_off(first);
         for error in &errors {
-            self.general(Level::Warn, format!("{consequence}: {error}"));
+            self.general(Impact::Warning, format!("{consequence}: {error}"));
         }
         !errors.is_empty()
     }
@@ -152,7 +131,7 @@ impl From<ConfigError> for Invalid {
     fn from(error: ConfigError) -> Self {
         Invalid {
             errors: vec![error],
-            notices: Vec::new(),
+            findings: Vec::new(),
         }
     }
 }

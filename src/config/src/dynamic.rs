@@ -388,13 +388,13 @@ mod tests {
                 .write_committed(&members, Zxid(version), None)
                 .unwrap();
             files.write_proposed(&self::members(version + 1)).unwrap();
-            let (config, notices) = load().unwrap();
+            let (config, findings) = load().unwrap();
             assert_eq!(config.membership, members);
             assert_eq!(config.last_seen, Some(self::members(version + 1)));
             assert_eq!(config.client_address.unwrap().to_string(), client);
-            let notices: Vec<_> = notices.iter().map(ToString::to_string).collect();
+            let findings: Vec<_> = findings.iter().map(ToString::to_string).collect();
             let file = format!("members.dynamic.{version:x}");
-            assert!(notices.join("\n").contains(&file), "{notices:?}");
+            assert!(findings.join("\n").contains(&file), "{findings:?}");
         }
         assert_eq!(fs::read_to_string(&zoo_cfg.base).unwrap(), before);
 

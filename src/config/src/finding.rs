@@ -1,10 +1,15 @@
-//! What a valid configuration leads to on this machine, given the files that it names. `server::findings` makes the list.
+//! What a configuration leads to. `Config::load` lists the findings about the text, and `server::findings` those about this
+//! machine. Whoever acts on a finding goes by its impact, and never by its wording.
+
+use std::fmt;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub impact: Impact,
-    /// Names the file or the setting, and never has a secret.
+    /// Names the file or the setting, and never has the value of a secret.
     pub text: String,
+    /// The line of the configuration, if the finding is about one. The text then begins with that location.
+    pub line: Option<u32>,
 }
 
 /// What a finding means for a server that starts now.
@@ -12,14 +17,18 @@ pub struct Finding {
 pub enum Impact {
     /// Nothing is wrong.
     Hint,
+    /// Logged as a warning, but asks nothing of an operator who comes from Java with the same file.
+    Harmless,
     Warning,
+    /// A line has no effect. The text quotes the key, which may be a password that has slipped onto its own line.
+    UnknownKey,
     /// This process cannot tell, for a reason that would not hinder a new server.
     Unchecked,
     /// The server runs, and refuses clients that have valid credentials.
     RefusesLogins,
     /// The start needs something that this process cannot reach. Another user or another machine may have it.
     Unavailable,
-    /// The server runs, but members with the same configuration refuse it.
+    /// The server runs, but members with the same configuration refuse it, at least if they run Java.
     CannotJoin,
     CannotStart,
 }
@@ -27,7 +36,22 @@ pub enum Impact {
 impl Finding {
     pub fn new(impact: Impact, text: impl ToString) -> Finding {
         let text = text.to_string();
-        Finding { impact, text }
+        Finding {
+            impact,
+            text,
+            line: None,
+        }
+    }
+
+    /// Whether this warns of one line, such as a misspelled key.
+    pub fn warns_of_line(&self) -> bool {
+        self.impact != Impact::Hint && self.line.is_some()
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
     }
 }
 
@@ -35,7 +59,12 @@ impl Impact {
     /// Whether a server that starts as this user on this machine would not serve.
     pub fn keeps_server_out(self) -> bool {
         match self {
-            Impact::Hint | Impact::Warning | Impact::Unchecked | Impact::RefusesLogins => false,
+            Impact::Hint
+            | Impact::Harmless
+            | Impact::Warning
+            | Impact::UnknownKey
+            | Impact::Unchecked
+            | Impact::RefusesLogins => false,
             Impact::Unavailable | Impact::CannotJoin | Impact::CannotStart => true,
         }
     }

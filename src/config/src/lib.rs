@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use base::address_family::PreferredFamily;
 use base::ids::ServerId;
-pub use diagnostics::{ConfigError, Invalid, Level, Notice};
+pub use diagnostics::{ConfigError, Invalid};
 pub use finding::{Finding, Impact};
 pub use load::{SourceFile, Sources};
 pub use membership::is_membership_key;
@@ -44,8 +44,8 @@ pub use tls::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, StoreFormat, Tls, TlsProtocols, TlsStore,
 };
 
-/// A configuration, and notices for the operator.
-pub type Loaded = (Config, Vec<Notice>);
+/// A configuration, and findings for the operator.
+pub type Loaded = (Config, Vec<Finding>);
 
 /// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java; settings that Java
 /// disables with -1, and durations that it disables with 0, are `None`.
@@ -446,6 +446,11 @@ impl Config {
     /// Whether this server is a member of an ensemble.
     pub fn is_distributed(&self) -> bool {
         self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
+    }
+
+    /// Whether the start fails if the AdminServer's port cannot be opened.
+    pub fn requires_admin_server(&self) -> bool {
+        self.admin.is_explicit && !self.is_distributed()
     }
 
     /// Whether the quorum and election ports refuse a peer that has neither a SASL login nor a certificate.

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::ServerId;
 use proto::membership::{Membership, group_parts, server_line};
 
-use crate::diagnostics::{Diagnostics, Level};
+use crate::diagnostics::Diagnostics;
 use crate::settings::Reader;
-use crate::values;
+use crate::{Impact, values};
 
 /// Whether the key of a setting describes the members: `server.N`, `group.N` or `weight.N`.
 pub fn is_membership_key(key: &str) -> bool {
@@ -104,15 +104,15 @@ fn check(membership: &Membership, standalone_enabled: bool, diagnostics: &mut Di
                 error("Observers w/o quorum is an invalid configuration");
             }
             let text = "Invalid configuration, only one server specified (ignoring)";
-            diagnostics.general(Level::Error, text);
+            diagnostics.general(Impact::Warning, text);
         }
         1 | 2 => {
             let text = "No server failure will be tolerated. You need at least 3 servers.";
-            diagnostics.general(Level::Warn, text);
+            diagnostics.general(Impact::Warning, text);
         }
         _ if voters.is_multiple_of(2) => {
             let text = "Non-optimal configuration, consider an odd number of servers.";
-            diagnostics.general(Level::Warn, text);
+            diagnostics.general(Impact::Warning, text);
         }
         _ => {}
     }

@@ -73,7 +73,7 @@ impl Config {
 
         let text = &on_disk.source.text;
         let unfinished_line = (!text.ends_with(['\n', '\r'])).then(|| text.lines().count() as u32);
-        let warnings = std::mem::take(&mut found.notices);
+        let warnings = std::mem::take(&mut found.findings);
         let changes = self.source.changes_to(&source);
         for Setting { key, origin, .. } in changes.iter().filter_map(|change| change.new) {
             // The first letters of a user or a password would admit somebody else.

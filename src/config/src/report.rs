@@ -1,12 +1,15 @@
-//! The output of `ferrokeeper config check`: the settings, notices, warnings and errors.
+//! The output of `ferrokeeper config check`: the settings, and the findings by their impact.
 //!
 //! Must not print a secret. Java has no such command.
 
 use std::fmt::{Display, Write as _};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use nix::unistd::Uid;
+
 use crate::build::cluster::MY_ID;
-use crate::diagnostics::{ConfigError, Diagnostics, Invalid, Level};
+use crate::diagnostics::{ConfigError, Diagnostics, Invalid};
 use crate::keys::Verdict;
 use crate::redact::is_secret;
 use crate::settings::{Setting, Settings};
@@ -36,38 +39,74 @@ pub fn check(
         section("Understood", &understood(&settings), &mut text);
         as_a_member(sources, &settings, properties, &mut missing)
     });
-    let mut found = Diagnostics::default();
-    match loaded {
-        Ok((config, notices)) => {
-            found.notices = notices;
-            for Finding { impact, text } in look(&config) {
-                match impact {
-                    Impact::Hint => found.general(Level::Info, text),
-                    Impact::Warning | Impact::RefusesLogins | Impact::CannotJoin => {
-                        found.general(Level::Warn, text)
-                    }
-                    Impact::Unchecked | Impact::Unavailable => {
-                        missing.push(format!("not checked: {text}"))
-                    }
-                    Impact::CannotStart => found.general_error(text),
-                }
-            }
+    let mut is_in_servers_place = false;
+    let mut findings = match loaded {
+        Ok((config, findings)) => {
+            is_in_servers_place = owns_data(&config);
+            [findings, look(&config)].concat()
         }
-        Err(invalid) => found = invalid,
+        Err(Invalid {
+            errors,
+            mut findings,
+        }) => {
+            findings.extend(errors.iter().map(|e| Finding::new(Impact::CannotStart, e)));
+            findings
+        }
+    };
+    findings.extend(
+        missing
+            .iter()
+            .map(|text| Finding::new(Impact::Unavailable, text)),
+    );
+    findings.dedup();
+    judge(findings, is_in_servers_place, text)
+}
+
+/// Whether a server has run here, and this process is its user or root. What this process cannot reach, the server then
+/// cannot reach either. Anywhere else, the file may be meant for another machine or another user.
+fn owns_data(config: &Config) -> bool {
+    let user = Uid::effective();
+    [&config.data_dir, &config.data_log_dir]
+        .into_iter()
+        .filter_map(|dir| dir.join("version-2").metadata().ok())
+        .any(|files| user.is_root() || files.uid() == user.as_raw())
+}
+
+/// Appends the findings and the verdict to `text`.
+fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) -> Report {
+    let mut hints = Vec::new();
+    let mut warnings = Vec::new();
+    let mut unchecked = Vec::new();
+    let mut errors = Vec::new();
+    for finding in findings {
+        let list = match finding.impact {
+            Impact::Hint => &mut hints,
+            Impact::Harmless
+            | Impact::Warning
+            | Impact::UnknownKey
+            | Impact::RefusesLogins
+            | Impact::CannotJoin => &mut warnings,
+            Impact::Unavailable if is_in_servers_place => &mut errors,
+            Impact::Unavailable | Impact::Unchecked => &mut unchecked,
+            Impact::CannotStart => &mut errors,
+        };
+        list.push(finding);
     }
-    for text in missing {
-        found.general(Level::Warn, text);
-    }
-    let notices = found.notices.iter();
-    let mut errors = found.errors;
-    errors.dedup();
-    let (hints, warnings): (Vec<_>, _) = notices.partition(|notice| notice.level == Level::Info);
     section("Good to know", &hints, &mut text);
     section("Warnings", &warnings, &mut text);
+    section(
+        "Not checked: the server needs these to start",
+        &unchecked,
+        &mut text,
+    );
     section("Errors: the server would not start", &errors, &mut text);
     let is_valid = errors.is_empty();
-    if is_valid {
+    if is_valid && unchecked.is_empty() {
         text.push_str("The configuration is valid.\n");
+    } else if is_valid {
+        text.push_str(
+            "The configuration is valid, as far as this user can check it on this machine.\n",
+        );
     }
     Report { text, is_valid }
 }

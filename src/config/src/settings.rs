@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use base::time::millis;
 
-use crate::diagnostics::{Diagnostics, Level, Origin};
+use crate::diagnostics::{Diagnostics, Origin};
 use crate::keys::{self, Found, Key, Verdict};
 use crate::system_properties::SystemProperties;
-use crate::{Secret, values};
+use crate::{Impact, Secret, values};
 
 pub(crate) const MILLISECONDS: &str = "a number of milliseconds";
 pub(crate) const COUNT: &str = "a whole number";
@@ -114,11 +114,15 @@ impl Settings {
         }
         let Some(Found { key, name }) = keys::find(&spelling) else {
             let text = format!("{spelling}: {}", unknown("key", &spelling));
-            return diagnostics.warn(&origin, text);
+            return diagnostics.add(Impact::UnknownKey, &origin, text);
         };
         let is_alias = name != spelling;
         if is_alias {
-            diagnostics.notice(Level::Info, &origin, format!("{spelling}: taken as {name}"));
+            diagnostics.add(
+                Impact::Hint,
+                &origin,
+                format!("{spelling}: taken as {name}"),
+            );
         }
         if let Some(earlier) = self.get(&name).map(|earlier| &earlier.origin) {
             if is_alias {
@@ -140,7 +144,7 @@ impl Settings {
                 "-javaagent in {variable} has no effect, because there is no JVM. In place of a JMX exporter, set \
                  metricsProvider.className for Prometheus: see `ferrokeeper help monitoring`"
             );
-            diagnostics.general(Level::Warn, text);
+            diagnostics.general(Impact::Warning, text);
         } else if let Some((property, value)) = crate::system_properties::definition(flag)
             && let Some(Found { key, name }) = keys::find_property(&property)
             && key.is_read()
@@ -306,8 +310,13 @@ impl<'a> Reader<'a> {
 
     /// Warns at the place where the key is set. A key that is not set gets no warning.
     pub(crate) fn warn(&mut self, name: &str, text: impl Into<String>) {
+        self.report(Impact::Warning, name, text);
+    }
+
+    /// Adds a finding at the place where the key is set.
+    pub(crate) fn report(&mut self, impact: Impact, name: &str, text: impl Into<String>) {
         if let Some(setting) = self.settings.get(name) {
-            self.diagnostics.warn(&setting.origin, text);
+            self.diagnostics.add(impact, &setting.origin, text);
         }
     }
 

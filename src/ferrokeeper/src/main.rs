@@ -14,7 +14,7 @@ use clap::CommandFactory;
 use cli::{Command, ConfigCommand, Start, Stop};
 use client::shell;
 use client::tls::Properties;
-use config::{Config, Invalid, Level, Notice, SystemProperties};
+use config::{Config, Invalid, SystemProperties};
 use server::ServerError;
 use telemetry::logging;
 use telemetry::logging::LogFormat;
@@ -101,7 +101,7 @@ fn execute(words: Vec<OsString>) -> Result<ExitCode, Stop> {
         }
         Command::Config(ConfigCommand::Check { file }) => {
             let properties = properties.reporting_dropped(variable);
-            let report = config::report::check(&file, &properties, server::findings::check);
+            let report = config::report::check(&file, &properties, server::config_check::run);
             let _ = write!(io::stdout(), "{}", report.text);
             ExitCode::from(if report.is_valid { 0 } else { INVALID })
         }
@@ -201,7 +201,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         Start::Positional(arguments) => Config::positional(arguments, properties),
         Start::Embedded => Config::embedded(properties),
     };
-    let (config, notices) = match loaded {
+    let (config, findings) = match loaded {
         Ok(loaded) => loaded,
         Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
@@ -209,7 +209,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         logging::set_my_id(id);
     }
     tracing::info!("starting Ferrokeeper {VERSION}");
-    notices.iter().for_each(log);
+    findings.iter().for_each(server::findings::log);
     if replaces_java {
         java::warn_of_differences(&config);
     }
@@ -232,10 +232,11 @@ fn explain(error: ServerError) -> u8 {
 
 /// Prints the errors, and also the warnings about specific lines, because one of them may be the cause.
 fn refuse(invalid: &Invalid) -> u8 {
-    let notices = invalid.notices.iter();
-    notices
-        .filter(|notice| notice.level > Level::Info && notice.line.is_some())
-        .for_each(log);
+    let warnings = invalid
+        .findings
+        .iter()
+        .filter(|found| found.warns_of_line());
+    warnings.for_each(server::findings::log);
     report_fatal("Invalid config", &invalid.to_string());
     INVALID
 }
@@ -249,13 +250,5 @@ fn report_fatal(what: &str, why: &str) {
     } else {
         why.lines()
             .for_each(|why| tracing::error!("{first}: {why}"));
-    }
-}
-
-fn log(notice: &Notice) {
-    match notice.level {
-        Level::Info => tracing::info!("{notice}"),
-        Level::Warn => tracing::warn!("{notice}"),
-        Level::Error => tracing::error!("{notice}"),
     }
 }

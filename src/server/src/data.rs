@@ -15,7 +15,7 @@ use datatree::tree::Tree;
 use pipeline::Pipeline;
 use quorum::Stores;
 use storage::snapshot::Limits;
-use storage::{Install, Log, Opened, Replay, StateStore, Storage, StorageConfig};
+use storage::{Epochs, Install, Log, Opened, Replay, StateStore, Storage, StorageConfig};
 
 use crate::error::ServerError;
 
@@ -179,14 +179,20 @@ pub(crate) fn open_store(
     } else {
         storage::open(storage)?
     };
-    if store.epochs.is_restored() && !config.is_distributed() {
+    check_restored(config, &store.epochs)?;
+    check_types(&tree).map_err(ServerError::config)?;
+    Ok((store, tree))
+}
+
+/// Fails if the data was restored for an ensemble, and the server is standalone.
+pub(crate) fn check_restored(config: &Config, epochs: &Epochs) -> Result<(), ServerError> {
+    if epochs.is_restored() && !config.is_distributed() {
         return Err(ServerError::Config(
             "the data was restored for an ensemble, and a standalone server would revive its sessions and their \
              locks. Start it as a member, or restore the backup again with this configuration".to_owned(),
         ));
     }
-    check_types(&tree).map_err(ServerError::config)?;
-    Ok((store, tree))
+    Ok(())
 }
 
 /// Whether another voter can replace damaged data.

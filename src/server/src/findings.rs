@@ -2,7 +2,7 @@
 //!
 //! The functions that prepare a start do not log, but add to a list of findings. The start logs that list, and [`check`]
 //! calls the same functions and returns it. So a new finding belongs in those functions. One about how a setting
-//! was read is a notice of `Config::load`.
+//! was read belongs in `Config::load`.
 
 use std::fs::File;
 use std::io;
@@ -81,7 +81,7 @@ pub(crate) fn logged<T>(part: impl FnOnce(&mut Vec<Finding>) -> T) -> T {
     result
 }
 
-pub(crate) fn log(Finding { impact, text }: &Finding) {
+pub fn log(Finding { impact, text, .. }: &Finding) {
     if *impact == Impact::Hint {
         tracing::info!("{text}");
     } else {
@@ -89,7 +89,7 @@ pub(crate) fn log(Finding { impact, text }: &Finding) {
     }
 }
 
-fn of_error(impact: Impact, error: ServerError) -> Finding {
+pub(crate) fn of_error(impact: Impact, error: ServerError) -> Finding {
     match error {
         ServerError::Config(why) => Finding::new(impact, why),
         _ => Finding::new(impact, format!("{error}{}", error.advice())),
@@ -146,9 +146,9 @@ fn unavailable_for_sasl(config: &Sasl) -> Option<Finding> {
 fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Finding> {
     let conf = || unavailable("java.security.krb5.conf", config.conf_file.as_deref()?);
     let keytab = || unavailable("keyTab", &section.keytab()?);
-    let library = || match sasl::select_krb5_conf(config).and_then(|()| kerberos::default_realm()) {
+    let library = || match sasl::load_kerberos(config) {
         Err(e @ kerberos::Error::NoLibrary(_)) => Some(Finding::new(Impact::Unavailable, e)),
-        // A process with threads cannot change to another krb5.conf, while a new server could.
+        // This process has not selected that krb5.conf, while a new server would.
         Err(e @ kerberos::Error::Config(_)) => {
             let text = format!("the Kerberos logins: {e}");
             Some(Finding::new(Impact::Unchecked, text))

@@ -3,6 +3,7 @@
 
 mod alarms;
 mod client_port;
+pub mod config_check;
 mod containers;
 mod data;
 mod data_dir;
@@ -59,8 +60,7 @@ pub fn run(
     explain: impl FnOnce(ServerError) -> u8,
 ) -> ! {
     signals::ignore_until_started();
-    // Before the first thread. A server that needs Kerberos reports a failure when it reads the JAAS file.
-    let _ = sasl::select_krb5_conf(&config.sasl.kerberos);
+    sasl::select_krb5_conf(&config.sasl.kerberos);
     if data::has_other_voter(config)
         && let Err(e) = restart::enable()
     {

@@ -19,6 +19,7 @@ pub fn ask_all(
     config: &Config,
     own: ServerId,
 ) -> Result<Vec<(ServerId, io::Result<String>)>, ServerError> {
+    sasl::select_krb5_conf(&config.sasl.kerberos);
     let auth = findings::logged(|found| sasl::accounts(&config.sasl, found))?.members;
     let security = findings::logged(|found| TlsContexts::new(config, found))?.peers;
     let net = Arc::new(quorum::election_config(config, own, security, auth));

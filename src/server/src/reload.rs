@@ -8,7 +8,7 @@ use std::sync::Arc;
 use admin::Status;
 use admin::report::PendingSettings;
 use base::locks::{Mutex, Rank};
-use config::{Config, Invalid, Level, Loaded, SystemProperties};
+use config::{Config, Invalid, Loaded, SystemProperties};
 use connection::sasl::Mechanism;
 use telemetry::events::{ServerEvent, Text};
 
@@ -75,12 +75,9 @@ impl ConfigFile {
     }
 
     fn try_reload(&self, in_force: &mut Config) -> Result<Vec<String>, Box<dyn Error>> {
-        let (on_disk, notices) = Config::load(&self.path, &self.properties)?;
-        // These name a misspelled key, for example.
-        for notice in notices {
-            if notice.level >= Level::Warn && notice.line.is_some() {
-                tracing::warn!("{notice}");
-            }
+        let (on_disk, findings) = Config::load(&self.path, &self.properties)?;
+        for finding in findings.iter().filter(|found| found.warns_of_line()) {
+            tracing::warn!("{finding}");
         }
         let keys = Vec::from_iter(in_force.keys_awaiting_restart(&on_disk)).join(", ");
         if !keys.is_empty() {

@@ -193,16 +193,27 @@ fn acceptor(
 }
 
 /// Makes the Kerberos library use the configured `krb5.conf`, if any. Call before the process starts a thread.
-pub(crate) fn select_krb5_conf(config: &Kerberos) -> Result<(), kerberos::Error> {
-    let conf = config.conf_file.as_deref();
-    conf.map_or(Ok(()), kerberos::select_config)
+///
+/// That file can name libraries to load. So only a command's entry point selects it, and no check does so in passing.
+pub(crate) fn select_krb5_conf(config: &Kerberos) {
+    if let Some(file) = &config.conf_file {
+        // `load_kerberos` reports a failure, if the JAAS file asks for Kerberos.
+        let _ = kerberos::select_config(file);
+    }
+}
+
+/// Loads the GSSAPI library, and returns the default realm of `krb5.conf`. Fails before that if the configured
+/// `krb5.conf` has not been selected.
+pub(crate) fn load_kerberos(config: &Kerberos) -> Result<Option<String>, kerberos::Error> {
+    if let Some(file) = &config.conf_file {
+        kerberos::check_selected(file)?;
+    }
+    kerberos::default_realm()
 }
 
 /// The configured default realm, or else that of `krb5.conf`. Loads the GSSAPI library.
 fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
-    let in_file = select_krb5_conf(config)
-        .and_then(|()| kerberos::default_realm())
-        .map_err(ServerError::config)?;
+    let in_file = load_kerberos(config).map_err(ServerError::config)?;
     Ok(config.default_realm.clone().or(in_file))
 }
 

@@ -65,8 +65,6 @@ pub struct TrialArgs {
 
 pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), Error> {
     restraint::lower_priority();
-    // The thread that this starts also keeps the JVM's krb5.conf from being selected. That file can name libraries to
-    // load, so root must choose it by KRB5_CONFIG.
     restraint::limit_memory(arguments.memory)?;
     tools::progress::enable();
 

@@ -79,7 +79,7 @@ impl AdminServer {
         let interval = settings.rate_interval;
         let asked = &settings.address;
         let url = &settings.command_url;
-        let must_start = settings.is_explicit && !config.is_distributed();
+        let must_start = config.requires_admin_server();
         let server = AdminServer {
             dashboard: Dashboard::new(status.clone()),
             hosts: Hosts::new(config),

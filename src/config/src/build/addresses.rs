@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use base::time::millis;
 
-use crate::diagnostics::Level;
 use crate::membership::is_membership_key;
 use crate::settings::{INT, MILLISECONDS, POSITIVE, Reader};
-use crate::{ListenAddress, ServerLine, values};
+use crate::{Impact, ListenAddress, ServerLine, values};
 
 pub(super) fn directories(r: &mut Reader<'_>) -> (PathBuf, PathBuf) {
     for key in ["dataDir", "dataLogDir"] {
@@ -98,7 +97,7 @@ pub(super) fn for_clients(
         let id = only?.id;
         let line = part(only?)?;
         let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");
-        r.diagnostics.general(Level::Warn, text);
+        r.diagnostics.general(Impact::Warning, text);
         Some(line.clone())
     };
     let plain = read("clientPort", "client address", |line| line.client.as_ref());
@@ -110,7 +109,7 @@ pub(super) fn for_clients(
     if plain.is_none() && secure.is_none() && !failed_port {
         let text = "clientPort is not set, and no server line gives a client port: no client can connect. \
                     Set clientPort=2181";
-        r.diagnostics.general(Level::Warn, text);
+        r.diagnostics.general(Impact::Warning, text);
     }
     (plain, secure)
 }

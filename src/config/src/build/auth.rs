@@ -3,7 +3,7 @@
 //! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
 use crate::settings::Reader;
-use crate::{Auth, values};
+use crate::{Auth, Impact, values};
 
 /// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[
@@ -48,7 +48,8 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
                 PROVIDERS.join(", "),
                 PACKAGE.trim_end_matches('.')
             );
-            r.diagnostics.warn(&setting.origin, text);
+            r.diagnostics
+                .add(Impact::RefusesLogins, &setting.origin, text);
         }
     }
     if has_tls {

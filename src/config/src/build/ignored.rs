@@ -1,9 +1,9 @@
 //! Settings that Java obeys and this server does not. They only cause a warning. Settings that would be dangerous to
 //! ignore (encryption, authentication) are rejected where they are read.
 
-use crate::Config;
 use crate::keys::{JAVA_FILES, RESPONSE_CACHE, THROTTLE_SHUTDOWN, Verdict};
 use crate::settings::{KILOBYTES, POSITIVE, Reader, Setting};
+use crate::{Config, Impact};
 
 /// Checks that the values are valid for Java.
 pub(super) fn check_values(r: &mut Reader<'_>) {
@@ -47,7 +47,8 @@ pub(super) fn warn(config: &Config, r: &mut Reader<'_>) {
         if let Verdict::IgnoredByMembers { default, reason } = setting.key.verdict
             && !setting.value.eq_ignore_ascii_case(default)
         {
-            r.warn(name, format!("{name} has no effect: {reason}"));
+            let text = format!("{name} has no effect: {reason}");
+            r.report(impact_of_ignoring([name]), name, text);
         }
     }
     warn_once(JAVA_FILES, r);
@@ -70,5 +71,17 @@ fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
     let verb = if others.is_empty() { "has" } else { "have" };
     let located = |(name, setting): &(&str, &Setting)| format!(", {name} ({})", setting.origin);
     let others: String = others.iter().map(located).collect();
-    r.warn(first, format!("{first}{others} {verb} no effect: {reason}"));
+    let text = format!("{first}{others} {verb} no effect: {reason}");
+    let impact = impact_of_ignoring(ignored.iter().map(|(name, _)| *name));
+    r.report(impact, first, text);
+}
+
+/// Nobody misses `preAllocSize`, and Java's members need `snapshotSizeFactor` during a migration.
+fn impact_of_ignoring<'a>(names: impl IntoIterator<Item = &'a str>) -> Impact {
+    let is_harmless = |name| matches!(name, "preAllocSize" | "snapshotSizeFactor");
+    if names.into_iter().all(is_harmless) {
+        Impact::Harmless
+    } else {
+        Impact::Warning
+    }
 }

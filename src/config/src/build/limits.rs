@@ -4,11 +4,10 @@
 
 use base::time::AsMillis;
 
-use crate::diagnostics::Level;
 use crate::settings::{BYTES, COUNT, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
 use crate::{
-    ConnectionThrottleSettings, Container, GroupCommitSettings, LargeRequestSettings, MultiRead,
-    RequestThrottleSettings, values,
+    ConnectionThrottleSettings, Container, GroupCommitSettings, Impact, LargeRequestSettings,
+    MultiRead, RequestThrottleSettings, values,
 };
 
 pub(super) fn group_commit(r: &mut Reader<'_>) -> GroupCommitSettings {
@@ -73,7 +72,7 @@ fn connection_weights(r: &mut Reader<'_>) -> [u32; 3] {
         if configured < local {
             let text =
                 format!("{key} {configured} is raised to {local}, the weight of local sessions");
-            r.diagnostics.general(Level::Warn, text);
+            r.diagnostics.general(Impact::Warning, text);
         }
         configured.max(local)
     };

@@ -21,7 +21,7 @@ use base::time::AsMillis;
 use proto::membership::MembershipError;
 pub(crate) use sasl::super_password;
 
-use crate::diagnostics::{Diagnostics, Invalid, Level, Origin};
+use crate::diagnostics::{Diagnostics, Invalid, Origin};
 use crate::load::{self, SourceFile, Sources};
 use crate::membership::{self, is_membership_key};
 use crate::settings::{
@@ -29,8 +29,8 @@ use crate::settings::{
 };
 use crate::system_properties::SystemProperties;
 use crate::{
-    Auth, Config, ConfigSource, Loaded, Membership, Positional, Reloadable, ServerLine, dynamic,
-    properties, redact,
+    Auth, Config, ConfigSource, Impact, Loaded, Membership, Positional, Reloadable, ServerLine,
+    dynamic, properties, redact,
 };
 
 /// Inputs other than settings.
@@ -58,9 +58,9 @@ impl Config {
     ) -> Result<Loaded, Invalid> {
         let mut diagnostics = Diagnostics::default();
         let SourceFile { name, bytes } = &sources.zoo_cfg;
-        diagnostics.general(Level::Info, format!("Reading configuration from: {name}"));
+        diagnostics.general(Impact::Hint, format!("Reading configuration from: {name}"));
         if let Some(text) = addresses::warning_if_relative(name) {
-            diagnostics.general(Level::Info, text);
+            diagnostics.general(Impact::Hint, text);
         }
         let settings = settings(sources, properties, &mut diagnostics);
         let server_id = my_id(sources, &mut diagnostics);
@@ -112,7 +112,7 @@ impl Config {
         ];
         let text = "no configuration file is given: this server keeps its data in ./data";
         let mut diagnostics = Diagnostics::default();
-        diagnostics.general(Level::Info, text);
+        diagnostics.general(Impact::Hint, text);
         from_arguments(given, properties, diagnostics)
     }
 }
@@ -160,10 +160,10 @@ fn finish(
     // Sorted by line. Messages without a line come first.
     diagnostics.errors.sort_by_key(|error| error.line);
     diagnostics.errors.dedup();
-    diagnostics.notices.sort_by_key(|notice| notice.line);
-    diagnostics.notices.dedup();
+    diagnostics.findings.sort_by_key(|finding| finding.line);
+    diagnostics.findings.dedup();
     if diagnostics.errors.is_empty() {
-        Ok((config, diagnostics.notices))
+        Ok((config, diagnostics.findings))
     } else {
         Err(diagnostics)
     }
@@ -211,7 +211,7 @@ fn drop_superseded(
         "using the members in {}, written by the last reconfiguration, not those in {}, which could not be replaced",
         dynamic.name, sources.zoo_cfg.name
     );
-    diagnostics.general(Level::Warn, text);
+    diagnostics.general(Impact::Warning, text);
     let id = my_id(sources, &mut Diagnostics::default());
     let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&id?);
     let in_file = |file: &SourceFile| own_line(&String::from_utf8_lossy(&file.bytes));
@@ -277,14 +277,14 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
         let text = "Either no config or no quorum defined in config, running in standalone mode";
-        r.diagnostics.general(Level::Warn, text);
+        r.diagnostics.general(Impact::Harmless, text);
     }
     let first = membership.servers.values().next();
     let only = first.filter(|_| membership.servers.len() == 1 && server_id.is_none());
     let (client_address, secure_client_address) = addresses::for_clients(own, only, r);
     if let Some(address) = &client_address {
         let text = format!("clientPortAddress is {address}");
-        r.diagnostics.general(Level::Info, text);
+        r.diagnostics.general(Impact::Hint, text);
     }
     let (tick, session_timeout_min, session_timeout_max) = addresses::session_times(r);
     let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
@@ -293,12 +293,12 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
         let text = "skipACL=\"yes\", ACL checks will be skipped: every client may do everything";
-        r.diagnostics.general(Level::Warn, text);
+        r.diagnostics.general(Impact::Warning, text);
     }
     let force_sync = !r.is_word("forceSync", "no");
     if !force_sync {
         let text = "forceSync=no: writes are acknowledged before they are on the disk, and a power failure LOSES them";
-        r.diagnostics.general(Level::Warn, text);
+        r.diagnostics.general(Impact::Warning, text);
     }
     ignored::check_classes(r);
     if r.int("electionAlg", 3, INT, COUNT) != 3 {
@@ -385,7 +385,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     ignored::warn(&config, r);
     if config.admin.enabled && !config.admin.is_address_explicit {
         let text = "admin.serverAddress is not set: the AdminServer listens on 127.0.0.1 only";
-        r.diagnostics.general(Level::Info, text);
+        r.diagnostics.general(Impact::Hint, text);
     }
     config
 }

@@ -9,9 +9,8 @@ use std::time::Duration;
 use base::time::millis;
 use proto::four_letter::Command;
 
-use crate::diagnostics::Level;
 use crate::settings::{COUNT, INT, KILOBYTES, LONG, Reader};
-use crate::{Admin, Files, ListenAddress, Metrics, MetricsProvider, values};
+use crate::{Admin, Files, Impact, ListenAddress, Metrics, MetricsProvider, values};
 
 pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) -> BTreeSet<Command> {
     use Command::*;
@@ -49,7 +48,7 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
         r.warn(key, format!("Invalid {key}: {count}. Defaulting to 3"));
     } else {
         r.diagnostics
-            .general(Level::Info, format!("{key} set to {count}"));
+            .general(Impact::Hint, format!("{key} set to {count}"));
     }
     let enabled = |limit: i64| u64::try_from(limit).ok().filter(|limit| *limit > 0);
     let bytes = |kilobytes: i64| enabled(kilobytes.saturating_mul(1024));
@@ -82,7 +81,7 @@ pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
             ),
         ),
     };
-    r.diagnostics.general(Level::Info, text);
+    r.diagnostics.general(Impact::Hint, text);
     retention
 }
 

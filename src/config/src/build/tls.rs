@@ -7,11 +7,11 @@ use std::path::Path;
 use base::time::millis;
 
 use super::auth::X509_CLASS;
-use crate::diagnostics::{Diagnostics, Level};
+use crate::diagnostics::Diagnostics;
 use crate::settings::{INT, MILLISECONDS, Reader};
 use crate::{
-    CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, Secret, StoreFormat, Tls, TlsProtocols,
-    TlsStore, values,
+    CIPHER_SUITES, ClientAuth, ClientTls, Impact, QuorumTls, Secret, StoreFormat, Tls,
+    TlsProtocols, TlsStore, values,
 };
 
 const DETECTION_MS: i64 = 5000;
@@ -111,7 +111,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
         .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
     {
         let text = "fips-mode: interpreted as in ZooKeeper; this server's cryptography is not FIPS 140 validated";
-        r.diagnostics.notice(Level::Info, &setting.origin, text);
+        r.diagnostics.add(Impact::Hint, &setting.origin, text);
     }
     Some(QuorumTls {
         tls: tls?,
@@ -426,7 +426,12 @@ fn cipher_suites(
             "{key}: none of these can be used with the enabled protocols. Peers that support none of {all} cannot \
              connect"
         );
-        r.warn(key, text);
+        let impact = if key.starts_with(QUORUM.prefix) {
+            Impact::CannotJoin
+        } else {
+            Impact::Warning
+        };
+        r.report(impact, key, text);
         return Vec::new();
     }
     if !unknown.is_empty() {

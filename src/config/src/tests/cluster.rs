@@ -43,7 +43,7 @@ fn a_single_server_line_runs_standalone_on_its_client_port() {
         admin.enableServer=true\nserver.1=localhost:2888:3888;2181\n";
     let mut sources = sources(text);
     sources.my_id = file("/data/myid", "1");
-    let (config, notices) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
+    let (config, findings) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
     assert_eq!(
         config.client_address,
         Some(ListenAddress {
@@ -53,16 +53,16 @@ fn a_single_server_line_runs_standalone_on_its_client_port() {
     );
     assert_eq!(config.server_id, Some(ServerId(1)));
     assert!(!config.is_distributed());
-    let standalone: Vec<_> = notices
+    let standalone: Vec<_> = findings
         .iter()
-        .map(|notice| (notice.level, notice.text.as_str()))
+        .map(|finding| (finding.impact, finding.text.as_str()))
         .collect();
     assert!(standalone.contains(&(
-        Level::Error,
+        Impact::Warning,
         "Invalid configuration, only one server specified (ignoring)"
     )));
     assert!(standalone.contains(&(
-        Level::Warn,
+        Impact::Harmless,
         "Either no config or no quorum defined in config, running in standalone mode"
     )));
 
@@ -179,9 +179,9 @@ fn advice_about_the_size_of_an_ensemble() {
     let told = |text: &str| {
         let invalid = try_read(&format!("{BASE}{text}"), "").unwrap_err();
         invalid
-            .notices
+            .findings
             .into_iter()
-            .map(|notice| notice.text)
+            .map(|finding| finding.text)
             .collect::<Vec<_>>()
             .join("\n")
     };
@@ -299,36 +299,36 @@ fn proposed_membership_is_read_with_dynamic_file() {
     );
 }
 
-/// The errors and notices for a member of a three-server ensemble.
+/// The errors and findings for a member of a three-server ensemble.
 fn told_to_a_member(text: &str) -> (String, String) {
     let servers = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
     let mut sources = sources(&format!("{BASE}{servers}{text}"));
     sources.my_id = file("/d/myid", "1");
     let loaded = Config::from_sources(&sources, &SystemProperties::default());
-    let (errors, notices) = match loaded {
-        Ok((_, notices)) => (Vec::new(), notices),
-        Err(invalid) => (invalid.errors, invalid.notices),
+    let (errors, findings) = match loaded {
+        Ok((_, findings)) => (Vec::new(), findings),
+        Err(invalid) => (invalid.errors, invalid.findings),
     };
     let errors: Vec<String> = errors.iter().map(ConfigError::to_string).collect();
-    let notices: Vec<String> = notices.iter().map(Notice::to_string).collect();
-    (errors.join("\n"), notices.join("\n"))
+    let findings: Vec<String> = findings.iter().map(Finding::to_string).collect();
+    (errors.join("\n"), findings.join("\n"))
 }
 
 #[test]
 fn only_members_warn_of_ignored_ensemble_keys() {
     for key in keys::all().filter(|key| matches!(key.verdict, Verdict::IgnoredByMembers { .. })) {
-        let (errors, notices) = told_to_a_member(&format!("{}=1", key.name));
-        let is_told = format!("{errors}{notices}").contains(&format!("./zoo.cfg:8: {}", key.name));
-        assert!(is_told, "{}: {errors} {notices}", key.name);
+        let (errors, findings) = told_to_a_member(&format!("{}=1", key.name));
+        let is_told = format!("{errors}{findings}").contains(&format!("./zoo.cfg:8: {}", key.name));
+        assert!(is_told, "{}: {errors} {findings}", key.name);
         // A standalone server does not use the key, as in Java.
         let alone = match try_read(&format!("{BASE}{}=1", key.name), "") {
-            Ok((_, notices)) => notices,
-            Err(invalid) => invalid.notices,
+            Ok((_, findings)) => findings,
+            Err(invalid) => invalid.findings,
         };
         assert!(
             !alone
                 .iter()
-                .any(|notice| notice.text.contains("has no effect")),
+                .any(|finding| finding.text.contains("has no effect")),
             "{}",
             key.name
         );

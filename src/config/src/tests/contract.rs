@@ -76,9 +76,9 @@ fn said(key: &str, value: &str, members: bool) -> (Vec<String>, Vec<String>, usi
             line,
         ),
         Err(invalid) => {
-            let warned = invalid.notices.iter().filter(|n| n.level >= Level::Warn);
+            let warned = invalid.findings.iter().filter(|n| n.impact != Impact::Hint);
             let errors = invalid.errors.iter().map(ConfigError::to_string);
-            let warned = warned.map(Notice::to_string).filter(mine);
+            let warned = warned.map(Finding::to_string).filter(mine);
             (warned.collect(), errors.collect(), line)
         }
     }

@@ -4,8 +4,11 @@ use super::*;
 
 #[test]
 fn familiar_java_log_lines_are_emitted() {
-    let (_, notices) = read("clientPortAddress=127.0.0.1\nautopurge.purgeInterval=24");
-    let texts: Vec<&str> = notices.iter().map(|notice| notice.text.as_str()).collect();
+    let (_, findings) = read("clientPortAddress=127.0.0.1\nautopurge.purgeInterval=24");
+    let texts: Vec<&str> = findings
+        .iter()
+        .map(|finding| finding.text.as_str())
+        .collect();
     for expected in [
         "Reading configuration from: ./zoo.cfg",
         "clientPortAddress is 127.0.0.1:2181",
@@ -163,7 +166,7 @@ fn spellings() {
 
     let alias = read("connectionMaxTokens=5");
     assert_eq!(alias.0.connection_throttle.unwrap().tokens_max, 5);
-    assert!(alias.1.iter().any(|notice| notice.to_string()
+    assert!(alias.1.iter().any(|finding| finding.to_string()
         == "./zoo.cfg:3: connectionMaxTokens: taken as connection_throttle_tokens"));
 
     let both = read("connection_throttle_tokens=1\nconnectionMaxTokens=5");
@@ -229,7 +232,7 @@ fn relative_paths() {
     let loaded = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
     assert_eq!(warnings(&loaded), Vec::<String>::new());
     let told = "conf/zoo.cfg is relative. Prepend ./ to indicate that you're sure!";
-    assert!(loaded.1.iter().any(|notice| notice.text == told));
+    assert!(loaded.1.iter().any(|finding| finding.text == told));
 }
 
 #[test]
@@ -269,4 +272,24 @@ fn report_is_complete_and_hides_secrets() {
         "{}",
         report.text
     );
+}
+
+#[test]
+fn findings_about_lines_have_their_impact() {
+    for (lines, impact) in [
+        ("preAllocSize=64", Impact::Harmless),
+        (
+            "preAllocSize=64\nsnapshot.compression.method=gz",
+            Impact::Warning,
+        ),
+        ("hunter2", Impact::UnknownKey),
+        ("authProvider.1=org.example.Own", Impact::RefusesLogins),
+    ] {
+        let findings = read(lines).1.into_iter().filter(Finding::warns_of_line);
+        assert_eq!(
+            Vec::from_iter(findings.map(|finding| finding.impact)),
+            [impact],
+            "{lines}"
+        );
+    }
 }

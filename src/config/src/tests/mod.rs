@@ -1,4 +1,4 @@
-//! Tests of whole configurations: from text to `Config`, notices and errors.
+//! Tests of whole configurations: from text to `Config`, findings and errors.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
@@ -67,9 +67,12 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 fn warnings(loaded: &Loaded) -> Vec<String> {
-    let warnings = loaded.1.iter().filter(|notice| notice.level >= Level::Warn);
+    let warnings = loaded
+        .1
+        .iter()
+        .filter(|finding| finding.impact != Impact::Hint);
     warnings
-        .map(Notice::to_string)
+        .map(Finding::to_string)
         .filter(|text| !text.contains("running in standalone mode"))
         .collect()
 }

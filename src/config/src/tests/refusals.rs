@@ -95,8 +95,8 @@ fn one_warning_per_unsupported_feature() {
 #[test]
 fn default_admin_address_causes_a_notice() {
     let told = |text: &str| {
-        let notices = read(text).1.into_iter();
-        notices.filter(|n| n.text.contains("AdminServer")).count()
+        let findings = read(text).1.into_iter();
+        findings.filter(|n| n.text.contains("AdminServer")).count()
     };
     assert_eq!(told(""), 1);
     assert_eq!(told("admin.enableServer=true"), 1);

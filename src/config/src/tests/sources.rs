@@ -62,7 +62,7 @@ fn properties_without_effect_cause_a_warning() {
 #[test]
 fn starts_without_a_file() {
     let none = SystemProperties::default();
-    let (embedded, notices) = Config::embedded(&none).unwrap();
+    let (embedded, findings) = Config::embedded(&none).unwrap();
     assert_eq!(
         embedded.client_address.unwrap().to_string(),
         "127.0.0.1:2181"
@@ -71,8 +71,8 @@ fn starts_without_a_file() {
         (embedded.data_dir, embedded.tick),
         ("./data".into(), millis(2000))
     );
-    assert!(notices.iter().all(|notice| notice.line.is_none()));
-    assert!(notices[0].text.contains("./data"));
+    assert!(findings.iter().all(|finding| finding.line.is_none()));
+    assert!(findings[0].text.contains("./data"));
 
     let arguments = Positional {
         port: 2182,

@@ -117,12 +117,12 @@ fn values_reach_their_fields() {
         largeRequestMaxBytes=18\nmultiRead.maxOps=21\nmultiRead.maxResponseBytes=-1\nmaxResponseCacheSize=-5\nmaxGetChildrenResponseCacheSize=19\n\
         reconfigEnabled=true\nreadonlymode.enabled=true\ndatadir.autocreate=false\ndataLogDir=/l\n\
         autopurge.purgeInterval=90m\nautopurge.snapRetainCount=5\ncommitLogCount=1000\nnio.numSelectorThreads=6";
-    let (c, notices) = read(text);
+    let (c, findings) = read(text);
     assert!(
-        notices.iter().all(|notice| notice.level < Level::Warn
-            || notice.line.is_none()
-            || notice.text.contains(" no effect: ")),
-        "{notices:?}"
+        findings.iter().all(|finding| finding.impact == Impact::Hint
+            || finding.line.is_none()
+            || finding.text.contains(" no effect: ")),
+        "{findings:?}"
     );
     assert_eq!(c.client_address.unwrap().host.as_deref(), Some("localhost"));
     assert_eq!((c.listen_backlog, c.client_threads_min), (Some(128), 6));

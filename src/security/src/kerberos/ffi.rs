@@ -16,7 +16,7 @@ use super::Error;
 
 const LIBRARY: &str = "libgssapi_krb5.so.2";
 /// Selects `krb5.conf`. GSSAPI has no parameter for that.
-const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
+pub(super) const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
 const COMPLETE: u32 = 0;
 const CONTINUE_NEEDED: u32 = 1;
@@ -110,21 +110,13 @@ fn api() -> Result<&'static Api, Error> {
     API.as_ref().map_err(Error::clone)
 }
 
-/// Sets `KRB5_CONFIG` to `path`. Fails if the variable must change while the process has several threads.
-pub(super) fn set_config_variable(path: &Path) -> Result<(), Error> {
-    if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
-        return Ok(());
-    }
+/// Sets `KRB5_CONFIG` to `path`, unless the process has several threads.
+pub(super) fn set_config_variable(path: &Path) {
     let threads = std::fs::read_dir("/proc/self/task").map(Iterator::count);
-    if threads.ok() != Some(1) || path.as_os_str().as_encoded_bytes().contains(&0) {
-        return Err(Error::Config(format!(
-            "cannot be applied; set {CONFIG_VARIABLE}={} instead",
-            path.display()
-        )));
+    if threads.ok() == Some(1) && !path.as_os_str().as_encoded_bytes().contains(&0) {
+        // SAFETY: no other thread exists that could read the environment.
+        unsafe { std::env::set_var(CONFIG_VARIABLE, path) };
     }
-    // SAFETY: no other thread exists that could read the environment.
-    unsafe { std::env::set_var(CONFIG_VARIABLE, path) };
-    Ok(())
 }
 
 /// A security context: one side's state of an exchange.

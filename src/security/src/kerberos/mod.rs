@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
 pub(crate) use ffi::Context;
-use ffi::{Credentials, Name, Profile, Usage};
+use ffi::{CONFIG_VARIABLE, Credentials, Name, Profile, Usage};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use principal::Principal;
 
@@ -50,11 +50,22 @@ impl Error {
 /// Makes the library read `path` in place of `/etc/krb5.conf`. That changes the environment, so the first call must
 /// precede the second thread of the process. Later calls repeat the checks. Does not load the library.
 pub fn select_config(path: &Path) -> Result<(), Error> {
-    let selected = ffi::set_config_variable(path);
+    ffi::set_config_variable(path);
+    check_selected(path)
+}
+
+/// Fails unless the library would read `path`. Changes nothing, and does not load the library.
+pub fn check_selected(path: &Path) -> Result<(), Error> {
     // The library would silently skip a file that cannot be read.
     std::fs::read(path)
         .map_err(|e| Error::Config(format!("{} cannot be read: {e}", path.display())))?;
-    selected
+    if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
+        return Ok(());
+    }
+    Err(Error::Config(format!(
+        "cannot be applied; set {CONFIG_VARIABLE}={} instead",
+        path.display()
+    )))
 }
 
 /// The `default_realm` of `krb5.conf`.

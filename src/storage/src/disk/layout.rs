@@ -261,6 +261,10 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
         for needed in [own, files] {
             let existing = needed.ancestors().find(|dir| dir.exists());
             let dir = existing.unwrap_or(Path::new(".")).to_owned();
+            if dir.is_file() {
+                let source = ErrorKind::NotADirectory.into();
+                return Err(StorageError::CannotCreateDirectory { kind, dir, source });
+            }
             if let Err(errno) = access(&dir, AccessFlags::W_OK | AccessFlags::X_OK) {
                 let source = errno.into();
                 return Err(StorageError::CannotWriteDirectory { kind, dir, source });

@@ -66,8 +66,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     }
     let locks = Arc::new(layout::claim(config)?);
     let layout = Layout::of(config);
-    if config.data_log_dir.join(INITIALIZE).exists()
-        && !layout::has_files(config)
+    if is_declared_new(config)
         && (is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO))
     {
         quarantine::move_all(
@@ -140,6 +139,23 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     layout.mark_used().map_err(failed)?;
     release_memory();
     Ok((storage, tree))
+}
+
+/// Judges the files as [`open`] does, but changes nothing and loads no tree. The server may be running. Returns `None` for
+/// a new server.
+pub fn preview(config: &StorageConfig) -> Result<Option<View>, StorageError> {
+    if is_declared_new(config) {
+        Ok(None)
+    } else if is_any_there(config) {
+        View::open(config).map(Some)
+    } else {
+        // The ack mark or the epochs may remain.
+        View::attempt(config).map(|_| None)
+    }
+}
+
+fn is_declared_new(config: &StorageConfig) -> bool {
+    config.data_log_dir.join(INITIALIZE).exists() && !layout::has_files(config)
 }
 
 /// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.

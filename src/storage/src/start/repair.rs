@@ -22,13 +22,20 @@ use crate::{
 /// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that can get the data
 /// from another voter.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
+    crate::open(config).or_else(|error| {
+        let damage = repairable(config, error)?;
+        hooks::reached("self-repair");
+        open_interim(config, damage)
+    })
+}
+
+/// Returns the damage if a self-repair may follow this error, and otherwise the error that ends the start.
+pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String, StorageError> {
     let dir = Directory::for_data(&config.data_dir);
     // Deleting `version-2` is how operators reset a member.
     let is_reset = !layout::has_files(config);
-    let damage = match crate::open(config) {
-        Err(error) if is_reset || epochs::was_member(&dir) => error.damage().ok_or(error)?,
-        opened => return opened,
-    };
+    let may_repair = is_reset || epochs::was_member(&dir);
+    let damage = error.damage().filter(|_| may_repair).ok_or(error)?;
     let repairs = Repairs::read(&dir.own);
     let wait = repairs.wait();
     if !wait.is_zero() && !is_reset {
@@ -38,8 +45,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
             record: repairs.path,
         });
     }
-    hooks::reached("self-repair");
-    open_interim(config, damage)
+    Ok(damage)
 }
 
 /// Opens an empty log beside the existing files. The next install must call [`crate::Install::replace_damaged`].

@@ -5,7 +5,7 @@ mod members;
 
 use std::path::Path;
 
-use config::{Config, Finding, Impact, Level, Notice, SystemProperties};
+use config::{Config, Finding, Impact, SystemProperties};
 use jvm::Jvm;
 pub(crate) use members::Member;
 use tools::Error;
@@ -31,7 +31,7 @@ impl Installation {
         let jvm = jvm.as_ref();
         let mut flags = jvm.map_or_else(Vec::new, |jvm| jvm.flags.clone());
         flags.extend(own.iter().map(|(name, value)| format!("-D{name}={value}")));
-        let (config, notices) = match Config::load(file, &SystemProperties::of_jvm(&flags)) {
+        let (config, mut found) = match Config::load(file, &SystemProperties::of_jvm(&flags)) {
             Err(invalid) if jvm.is_some() => {
                 invalid
                     .errors
@@ -41,8 +41,10 @@ impl Installation {
             }
             loaded => loaded?,
         };
-        check_notices(notices, file, findings);
-        check_start(&config, jvm, findings)?;
+        found.extend(check_start(&config, jvm, findings)?);
+        for finding in found {
+            classify(finding, file, jvm.is_some(), findings);
+        }
         if context::settings::rules(&config).is_err() {
             return Ok(None);
         }
@@ -52,9 +54,9 @@ impl Installation {
         let wrong_class =
             jvm.and_then(|jvm| server::findings::of_main_class(&jvm.main_class, &config));
         let is_ensemble = config.is_distributed() && wrong_class.is_none();
-        findings
-            .blockers
-            .extend(wrong_class.map(|finding| finding.text));
+        if let Some(finding) = wrong_class {
+            classify(finding, file, jvm.is_some(), findings);
+        }
         let installation = Installation {
             members: members::ask_all(&config, is_ensemble, findings),
             config,
@@ -107,27 +109,31 @@ impl Installation {
     }
 }
 
-fn check_notices(notices: Vec<Notice>, file: &Path, findings: &mut Findings) {
-    // With these notices the server starts, but clients or Java's members stay out.
-    let blocking = [
-        "no client can authenticate",
-        "ssl.quorum.ciphersuites: none of these",
-    ];
-    for Notice { line, text, .. } in notices.into_iter().filter(needs_action) {
-        match line {
-            // The key may be a password that has slipped onto its own line.
-            Some(line) if text.contains("unknown key") => findings.step(format!(
-                "check line {line} of {}: unknown key",
-                file.display()
-            )),
-            _ if blocking.iter().any(|part| text.contains(part)) => findings.block(text),
-            _ => findings.step(text),
+/// Lists a finding as a step, a doubt or a blocker. `has_jvm`: the check has run as the server's user.
+fn classify(finding: Finding, file: &Path, has_jvm: bool, findings: &mut Findings) {
+    let Finding { impact, text, line } = finding;
+    match impact {
+        Impact::Hint | Impact::Harmless => {}
+        Impact::Warning => findings.step(text),
+        Impact::UnknownKey => {
+            let line = line.map_or(String::new(), |line| format!("line {line} of "));
+            findings.step(format!("check {line}{}: unknown key", file.display()))
         }
+        Impact::Unavailable if has_jvm => findings.block(format!("as the server's user: {text}")),
+        Impact::Unavailable | Impact::Unchecked => findings.doubt(text),
+        Impact::RefusesLogins | Impact::CannotJoin | Impact::CannotStart => findings.block(text),
     }
 }
 
-/// Adds what a server would find that starts in the JVM's place.
-fn check_start(config: &Config, jvm: Option<&Jvm>, findings: &mut Findings) -> Result<(), Error> {
+/// Returns what a server would find that starts in the JVM's place.
+///
+/// The JVM's `krb5.conf` is not selected. That file can name libraries to load, and this process can become root again, so
+/// root must choose the file by `KRB5_CONFIG`.
+fn check_start(
+    config: &Config,
+    jvm: Option<&Jvm>,
+    findings: &mut Findings,
+) -> Result<Vec<Finding>, Error> {
     let check = || server::findings::check(config);
     let found = if let Some(jvm) = jvm {
         jvm.in_its_place(check).map_err(|e| {
@@ -138,19 +144,7 @@ fn check_start(config: &Config, jvm: Option<&Jvm>, findings: &mut Findings) -> R
         findings.doubt("repeat the trial as root beside the running server: its flags and its user are not known");
         check()
     };
-    for Finding { impact, text } in found {
-        match impact {
-            Impact::Hint => {}
-            Impact::Warning => findings.step(text),
-            Impact::Unchecked => findings.doubt(text),
-            Impact::Unavailable if jvm.is_none() => findings.doubt(text),
-            Impact::Unavailable => findings.block(format!("as the server's user: {text}")),
-            Impact::RefusesLogins | Impact::CannotJoin | Impact::CannotStart => {
-                findings.block(text)
-            }
-        }
-    }
-    Ok(())
+    Ok(found)
 }
 
 fn check_client_tls(config: &Config, findings: &mut Findings) {
@@ -166,17 +160,6 @@ fn check_client_tls(config: &Config, findings: &mut Findings) {
             ));
         }
     }
-}
-
-/// Whether a notice of the configuration asks the operator for something. A standalone server is no mistake, and Java's
-/// members need `snapshotSizeFactor` during the switch.
-fn needs_action(notice: &Notice) -> bool {
-    let expected = [
-        "running in standalone mode",
-        "snapshotSizeFactor has no effect",
-        "preAllocSize has no effect",
-    ];
-    notice.level > Level::Info && !expected.iter().any(|text| notice.text.contains(text))
 }
 
 /// Asks for a decision wherever the installation relies on a default that is different here.

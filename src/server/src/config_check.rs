@@ -1,0 +1,170 @@
+//! What `ferrokeeper config check` finds on this machine: all of [`findings::check`], and the refusals that a start meets
+//! later, when it opens its data and its ports.
+//!
+//! The server may be running. So the check loads no tree, and does not try whether a port is free.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+
+use config::{Config, Finding, Impact, ListenAddress, MetricsProvider};
+use net::resolve::resolve;
+use storage::StorageError;
+
+use crate::findings::{self, of_error};
+use crate::{ServerError, data, sasl};
+
+/// Call before the process starts a thread.
+pub fn run(config: &Config) -> Vec<Finding> {
+    sasl::select_krb5_conf(&config.sasl.kerberos);
+    let mut found = findings::check(config);
+    for finding in of_ports(config).into_iter().chain(of_data(config)) {
+        found.retain(|earlier| earlier.text != finding.text);
+        found.push(finding);
+    }
+    found
+}
+
+fn of_data(config: &Config) -> Option<Finding> {
+    let files = data::storage_config(config);
+    // Files that this user cannot read could pass for damaged.
+    if let Err(error) = storage::check_access(&files) {
+        return Some(of_storage(error));
+    }
+    Some(match storage::preview(&files) {
+        Ok(view) => {
+            let refusal = data::check_restored(config, &view?.epochs).err()?;
+            of_error(Impact::CannotStart, refusal)
+        }
+        Err(error) if data::has_other_voter(config) => storage::repair::repairable(&files, error)
+            .map_or_else(of_storage, |damage| {
+                let text = format!(
+                    "{damage}. This member would not vote until a leader has sent it the data"
+                );
+                Finding::new(Impact::Warning, text)
+            }),
+        Err(error) => of_storage(error),
+    })
+}
+
+/// Tells what is wrong with the files themselves from what another user or another machine may not meet.
+fn of_storage(error: StorageError) -> Finding {
+    let impact = match &error {
+        StorageError::CannotCreateDirectory { source, .. }
+            if source.kind() == io::ErrorKind::NotADirectory =>
+        {
+            Impact::CannotStart
+        }
+        StorageError::MissingDirectory { .. }
+        | StorageError::CannotCreateDirectory { .. }
+        | StorageError::CannotWriteDirectory { .. }
+        | StorageError::Io { .. } => Impact::Unavailable,
+        _ => Impact::CannotStart,
+    };
+    of_error(impact, error.into())
+}
+
+/// A port that the start opens.
+struct Port {
+    name: &'static str,
+    address: ListenAddress,
+    /// Whether the start fails without this port.
+    is_required: bool,
+}
+
+/// Finds addresses that this machine lacks, and ports that the server would take from itself.
+fn of_ports(config: &Config) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut opened: Vec<(&str, SocketAddr)> = Vec::new();
+    for port in ports(config) {
+        let failure = match local_address(&port.address, config) {
+            Err(error) => of_error(Impact::Unavailable, error),
+            Ok(address) => {
+                let Some((other, _)) = opened.iter().find(|(_, at)| overlap(*at, address)) else {
+                    opened.push((port.name, address));
+                    continue;
+                };
+                let text = format!(
+                    "{other} and {} are both {}: change one of them",
+                    port.name,
+                    address.port()
+                );
+                Finding::new(Impact::CannotStart, text)
+            }
+        };
+        found.extend(port.is_required.then_some(failure));
+    }
+    found
+}
+
+/// Lists the ports in the order in which the start opens them.
+fn ports(config: &Config) -> Vec<Port> {
+    let mut ports = Vec::new();
+    let mut add = |name, address: &ListenAddress, is_required| {
+        let address = address.clone();
+        ports.push(Port {
+            name,
+            address,
+            is_required,
+        });
+    };
+    for address in election_addresses(config) {
+        add("the election port", &address, true);
+    }
+    if config.admin.enabled {
+        add(
+            "admin.serverPort",
+            &config.admin.address,
+            config.requires_admin_server(),
+        );
+    }
+    if config.metrics.provider == MetricsProvider::Prometheus {
+        add("the metrics port", &config.metrics.address, true);
+    }
+    if let Some(address) = &config.client_address {
+        add("the client port", address, true);
+    }
+    if let Some(address) = &config.secure_client_address {
+        add("the secure client port", address, true);
+    }
+    ports
+}
+
+fn election_addresses(config: &Config) -> Vec<ListenAddress> {
+    let own = config.own_line().filter(|_| config.is_distributed());
+    let mut addresses = Vec::new();
+    for at in own.iter().flat_map(|line| &line.addresses) {
+        let host = (!config.ensemble.listen_on_all_addresses).then_some(&*at.host);
+        let address = ListenAddress::new(host, at.election_port);
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    addresses
+}
+
+/// Resolves an address, and fails unless this machine has it.
+fn local_address(name: &ListenAddress, config: &Config) -> Result<SocketAddr, ServerError> {
+    let addresses = resolve(name, config.preferred_family).map_err(ServerError::config)?;
+    let bind = |mut address: SocketAddr| {
+        address.set_port(0);
+        UdpSocket::bind(address)
+    };
+    let address = addresses.preferred;
+    match bind(address) {
+        Ok(_) => Ok(address),
+        Err(error) => {
+            let other = addresses.other.filter(|other| bind(*other).is_ok());
+            other.ok_or(ServerError::Listen { address, error })
+        }
+    }
+}
+
+/// Whether one process cannot listen on both addresses. The IPv6 wildcard covers IPv4 too.
+fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
+    let covers = |wide: SocketAddr, other: SocketAddr| {
+        wide.ip().is_unspecified() && (wide.is_ipv6() || other.is_ipv4())
+    };
+    first.port() != 0
+        && first.port() == second.port()
+        && (first == second || covers(first, second) || covers(second, first))
+}
