@@ -124,6 +124,9 @@ pub struct ProcessReport {
     /// Whether the plaintext port is closed. `None` without a TLS port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_tls_only: Option<bool>,
+    /// `portUnification`: the quorum and election ports accept plaintext beside TLS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_unified_member_ports: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
     /// The dashboard's URL.

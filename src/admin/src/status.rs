@@ -181,6 +181,12 @@ impl Status {
             memory_limit_bytes: Some(memory.limit() as u64),
             alarms: self.alarms(),
             is_tls_only: has_secure.then_some(!has_plain),
+            has_unified_member_ports: self.member.is_some()
+                && self
+                    .config
+                    .quorum_tls
+                    .as_ref()
+                    .is_some_and(|tls| tls.unified),
             dashboard: None,
         };
         if let Some((member, position)) = self.member.as_ref().zip(position) {

@@ -6,7 +6,7 @@
 
 use std::ops::Deref;
 
-use crate::auth::{Acl, AclEntry, Id, Providers, perm, scheme};
+use crate::auth::{Acl, AclEntry, Id, Providers, perm, scheme, without_hash};
 use crate::tree::{Tree, path};
 
 /// Limit on the distinct ACLs that one check visits. A tree with more needs the super user.
@@ -119,10 +119,9 @@ impl User<'_> {
 /// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
 pub fn users(ids: &[Id]) -> Vec<String> {
     let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
-    let name = |id: &Id| match (&*id.scheme, id.id.split_once(':')) {
-        ("digest", Some((user, _))) => user.to_owned(),
-        (scheme::SUPER, _) => "super".to_owned(),
-        _ => id.id.to_string(),
+    let name = |id: &Id| match &*id.scheme {
+        scheme::SUPER => "super".to_owned(),
+        other => without_hash(other, &id.id).to_owned(),
     };
     let mut shown = Vec::new();
     let mut left = USERS_BYTES_MAX;

@@ -1,4 +1,8 @@
 //! Works out each member's client address from what the servers report. Knows no network.
+//!
+//! The tools log in at these addresses, so **each host is one that the operator or a `server.N` line names.** A member's
+//! announcement only adds the port, because anybody who reaches an open election port can forge one. No other host is even
+//! asked for a report, which could name further members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,19 +25,23 @@ pub(super) struct Directory {
     uses_tls: bool,
     /// The port that the operator gave.
     given_port: u16,
+    given_hosts: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Location {
     pub address: Address,
     pub is_guessed: bool,
+    /// The member is said to listen on a host that nobody has named. That is often only the address of the named host.
+    pub may_be_elsewhere: bool,
 }
 
 impl Directory {
-    pub(crate) fn new(uses_tls: bool, given_port: u16) -> Directory {
+    pub(crate) fn new(uses_tls: bool, given: &[Address]) -> Directory {
         Directory {
             uses_tls,
-            given_port,
+            given_port: given.first().map_or(0, |address| address.port),
+            given_hosts: given.iter().map(|address| address.host.clone()).collect(),
             ..Directory::default()
         }
     }
@@ -113,6 +121,7 @@ impl Directory {
             return Some(Location {
                 address,
                 is_guessed: true,
+                may_be_elsewhere: false,
             });
         };
         // Another machine's loopback address would lead to this machine.
@@ -122,14 +131,30 @@ impl Directory {
             .host
             .as_ref()
             .filter(|own| !listen.is_wildcard() && !is_elsewhere(own));
+        let named = own.filter(|own| self.is_named(id, own));
         let address = Address {
-            host: own.or(host)?.clone(),
+            host: named.or(host)?.clone(),
             port: listen.port,
         };
         Some(Location {
             address,
             is_guessed: false,
+            may_be_elsewhere: own != named,
         })
+    }
+
+    /// Whether the operator or this member's line names the host.
+    fn is_named(&self, id: ServerId, host: &str) -> bool {
+        let line = self
+            .membership
+            .as_ref()
+            .and_then(|members| members.servers.get(&id));
+        let is_in_line = line.is_some_and(|line| {
+            let mut for_clients = line.client.iter().chain(&line.secure_client);
+            line.addresses.iter().any(|at| at.host == host)
+                || for_clients.any(|at| at.host.as_deref() == Some(host))
+        });
+        is_in_line || self.given_hosts.contains(host)
     }
 
     fn listen_address(&self, id: ServerId) -> Option<&ListenAddress> {
@@ -170,7 +195,11 @@ mod tests {
 
     /// A guess is marked with `?`.
     fn located(uses_tls: bool, reports: &[&Report]) -> Vec<String> {
-        let mut directory = Directory::new(uses_tls, 7);
+        let given = Address {
+            host: "given".to_owned(),
+            port: 7,
+        };
+        let mut directory = Directory::new(uses_tls, &[given]);
         directory.learn(reports);
         let text = |id| match directory.locate(id) {
             Some(at) => format!("{}{}", at.address, if at.is_guessed { "?" } else { "" }),
@@ -187,9 +216,27 @@ mod tests {
         let report = report(1, "serving", lines, announced);
         assert_eq!(
             located(false, &[&report]),
-            ["a:11", "x:20", "c:11?", "unknown"]
+            ["a:11", "b:20", "c:11?", "unknown"]
         );
         assert_eq!(located(true, &[&report])[..2], ["a:11", "b:21"]);
+    }
+
+    #[test]
+    fn announced_host_counts_only_if_the_operator_or_the_line_names_it() {
+        for (line, host, expected) in [
+            ("b:1:2", "stranger", "b:5"),
+            ("b:1:2", "given", "given:5"),
+            ("b:1:2;5", "stranger", "b:5"),
+            ("b:1:2;clients:5", "clients", "clients:5"),
+            ("127.0.0.1:1:2", "127.0.0.9", "127.0.0.1:5"),
+            ("0.0.0.0:1:2", "stranger", "unknown"),
+        ] {
+            let announced = format!(r#"{{"id":2,"plain":"{host}:5","secure":"{host}:5"}}"#);
+            for (sender, uses_tls) in [(1, false), (1, true), (2, false), (2, true)] {
+                let report = report(sender, "serving", &format!("server.2={line}"), &announced);
+                assert_eq!(located(uses_tls, &[&report]), [expected], "{line}, {host}");
+            }
+        }
     }
 
     #[test]

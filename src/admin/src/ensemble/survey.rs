@@ -196,8 +196,7 @@ pub(crate) fn server_name(server: Option<ServerId>) -> String {
 impl Survey {
     pub fn take(probe: &impl Probe) -> Survey {
         let given = probe.given();
-        let given_port = given.addresses.first().map_or(0, |address| address.port);
-        let mut directory = Directory::new(given.uses_tls, given_port);
+        let mut directory = Directory::new(given.uses_tls, &given.addresses);
         if let Some(membership) = &given.membership {
             directory.set_membership(membership);
         }
@@ -402,6 +401,7 @@ fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
 
 fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Member {
     let location = directory.locate(id);
+    let may_be_elsewhere = location.as_ref().is_some_and(|at| at.may_be_elsewhere);
     let report = match location
         .as_ref()
         .and_then(|location| responses.get(&location.address))
@@ -412,6 +412,11 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
             Some(other) if other != id => Err(NoReport::OtherServer(other)),
             _ => Ok(report.clone()),
         },
+        Some(Err(NoReport::Unreachable(why))) if may_be_elsewhere => {
+            Err(NoReport::Unreachable(format!(
+                "{why}. If its clientPortAddress is on another network than its server.N line, add that address to --server"
+            )))
+        }
         Some(error) => error.clone(),
     };
     // The given address may be the only one that works from here, as with a forwarded port.

@@ -30,6 +30,19 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
+    /// The algorithms whose hashes have this length in Base64.
+    fn with_base64_length(length: usize) -> &'static [Algorithm] {
+        match length {
+            24 => &[Self::Md5],
+            28 => &[Self::Sha1],
+            40 => &[Self::Sha224, Self::Sha512_224, Self::Sha3_224],
+            44 => &[Self::Sha256, Self::Sha512_256, Self::Sha3_256],
+            64 => &[Self::Sha384, Self::Sha3_384],
+            88 => &[Self::Sha512, Self::Sha3_512],
+            _ => &[],
+        }
+    }
+
     /// Looks up an algorithm by its JVM name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
@@ -78,7 +91,21 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
     format!("{user}:{hash}")
 }
 
-/// The user part of an id.
+/// The user of an id, as others may see it.
+///
+/// A login without a colon is its own user, so that name is the secret. The id itself tells, because its hash is then the
+/// hash of the name. That also works for ids that come from an ACL, a log file or a Java member.
+pub(super) fn shown_user(id: &str) -> &str {
+    let (user, hash) = id.split_once(':').unwrap_or((id, ""));
+    let mut candidates = Algorithm::with_base64_length(hash.len()).iter();
+    if candidates.any(|algorithm| algorithm.base64_of(user) == hash) {
+        "(hidden)"
+    } else {
+        user
+    }
+}
+
+/// The user part of an id, which may be a secret. Outputs and logs use [`super::without_hash`].
 pub fn user_of(id: &str) -> &str {
     id.split_once(':').map_or(id, |(user, _)| user)
 }
@@ -145,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_length_matches_algorithm() {
+    fn every_algorithm_has_its_length_and_hides_a_login_without_a_colon() {
         for (name, bytes) in [
             ("MD5", 16),
             ("SHA-1", 20),
@@ -164,6 +191,8 @@ mod tests {
             let id = id_of(algorithm, "u:p");
             let hash = STANDARD.decode(&id["u:".len()..]).expect("base64");
             assert_eq!(hash.len(), bytes, "{name}");
+            assert_eq!(shown_user(&id), "u", "{name}");
+            assert_eq!(shown_user(&id_of(algorithm, "token")), "(hidden)", "{name}");
         }
         for name in ["", "SHA-3", "CRC32", "MD4", "SHA-1 "] {
             assert_eq!(Algorithm::from_name(name), None, "{name}");

@@ -111,10 +111,10 @@ pub fn acl_without_hashes(acl: &[proto::Acl<'_>]) -> String {
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }
 
-/// An id as logs may show it: a digest id loses the hash of its password.
+/// An id as logs and other users may see it: a digest id loses its hash, and also its name if that is the whole login.
 pub fn without_hash<'a>(scheme: &str, id: &'a str) -> &'a str {
     match scheme {
-        scheme::DIGEST => digest::user_of(id),
+        scheme::DIGEST => digest::shown_user(id),
         _ => id,
     }
 }

@@ -18,7 +18,7 @@ use super::members::Members;
 use super::outstanding::Effect;
 use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, LIMIT_EXCEEDED, put, set_data};
-use crate::auth::{Id, perm};
+use crate::auth::{Id, perm, without_hash};
 use crate::tree::path;
 
 /// The config znode's data version, which never changes.
@@ -95,7 +95,7 @@ fn propose(
 /// The session and its first few identities, without password hashes.
 fn requester(ctx: &WriteContext<'_>) -> String {
     const IDS_MAX: usize = 4;
-    let name = |id: &Id| format!("{}:{:.256}", id.scheme, ctx.rules.providers.user_name(id));
+    let name = |id: &Id| format!("{}:{:.256}", id.scheme, without_hash(&id.scheme, &id.id));
     let names: Vec<String> = ctx
         .ids
         .iter()

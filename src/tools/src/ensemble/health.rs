@@ -364,6 +364,11 @@ fn notes(survey: &Survey) -> Vec<Note> {
             add("warning", member.name(), text.to_owned());
         }
         if let Some(report) = member.reported() {
+            if report.process.has_unified_member_ports {
+                let text = "portUnification keeps the quorum and election ports open to plaintext \
+                            (`ferrokeeper help security close-the-plaintext-port`)";
+                add("warning", member.name(), text.to_owned());
+            }
             let pending = &report.process.pending_settings;
             for (step, keys) in [("reload", &pending.reload), ("restart", &pending.restart)] {
                 if !keys.is_empty() {

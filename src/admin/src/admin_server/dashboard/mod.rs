@@ -19,7 +19,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use datatree::auth::{AclEntry, perm};
+use datatree::auth::{AclEntry, perm, without_hash};
 use history::History;
 use jute::Text;
 use net::http::{HttpRequest, Response, StatusCode};
@@ -277,12 +277,9 @@ fn node(asked: &ViewRequest) -> Value {
     out["subtree"] = children::subtree(&tree, id);
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {
-        // For digest identities, show only the user name.
-        let id = match (&*entry.scheme, entry.id.split_once(':')) {
-            ("digest", Some((user, _))) => format!("{user}:…"),
-            _ => entry.id.to_string(),
-        };
-        format!("{}:{id}:{}", entry.scheme, perm::letters(entry.perms))
+        let id = without_hash(&entry.scheme, &entry.id);
+        let hash = if id == &*entry.id { "" } else { ":…" };
+        format!("{}:{id}{hash}:{}", entry.scheme, perm::letters(entry.perms))
     });
     let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()));
     out["acl"] = json!(list.chain(more).collect::<Vec<_>>());
