@@ -283,6 +283,32 @@ def test_cve_2026_24281(sandbox, allow_lookup):
 
 
 @pytest.mark.openssl
+@pytest.mark.parametrize(
+    "turned_off, is_accepted",
+    [([], True), (["allowReverseDnsLookup"], False), (["allowReverseDnsLookup", "clientHostnameVerification"], True)],
+)
+def test_cve_2026_24281_between_members(sandbox, turned_off, is_accepted):
+    """Here the fallback is on by default, as in ZooKeeper 3.9."""
+    authority = Authority(sandbox)
+    by_address = authority.issue("server", "IP:127.0.0.1")
+    by_name = authority.issue("by-name", f"DNS:{socket.gethostbyaddr('127.0.0.1')[0]}")
+    stores = {"keyStore.location": by_address, "trustStore.location": authority.certificate}
+    settings = {f"ssl.quorum.{key}": value for key, value in (stores | dict.fromkeys(turned_off, "false")).items()}
+    leader = start_sole_member(sandbox, settings | {"sslQuorum": "true"}, "ferrokeeper")
+
+    def accepts(store):
+        try:
+            with connect(leader.quorum_port) as plain, authority.client_context(store).wrap_socket(plain) as secure:
+                secure.sendall(peers.learner_info(99, kind=peers.OBSERVER_INFO))
+                return secure.recv(4) == struct.pack(">i", peers.LEADER_INFO)
+        except (ssl.SSLError, ConnectionError):
+            return False
+
+    assert accepts(by_address)
+    assert accepts(by_name) == is_accepted
+
+
+@pytest.mark.openssl
 def test_cve_2026_24308(sandbox, server):
     """The client logs the passwords of its configuration."""
     flags = [f"-Dzookeeper.{key}=hunter2" for key in ("ssl.keyStore.password", "ssl.trustStore.password", "superUser")]

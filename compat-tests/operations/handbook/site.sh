@@ -30,7 +30,8 @@ ip address add 10.77.0.100/24 dev br0
 for id in 1 2 3 4 5 6; do
   mkdir -p zk$id/etc zk$id/data zk$id/default
   touch zk$id/default/ferrokeeper
-  echo 10.77.0.$id zk$id >> /etc/hosts
+  # Reverse DNS gives another name than the certificates have.
+  echo 10.77.0.$id machine$id zk$id >> /etc/hosts
   ip netns add zk$id
   ip link add veth$id master br0 up type veth peer name eth0 netns zk$id
   printf '%s\n' "link set lo up" "address add 10.77.0.$id/24 dev eth0" "link set eth0 up" | ip -netns zk$id -batch -

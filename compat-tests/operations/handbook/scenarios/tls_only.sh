@@ -10,6 +10,7 @@ ferrokeeper ensemble --wait 5m | grep 'server 4: a plaintext port is open'
 
 export ids="1 2 3 4"
 follow security use-tls-between-members
+ferrokeeper ensemble --wait 5m | grep 'portUnification keeps'
 follow security close-the-plaintext-port
 ferrokeeper ensemble --wait 5m > health
 fails grep plaintext health
