@@ -13,7 +13,7 @@ use connection::client::{Client, Next, Phase, Sink};
 use connection::flow::pacer::Grants;
 use context::settings::{rules, settings};
 use datatree::ops::{WatchTable, encoded};
-use datatree::session::password::password;
+use datatree::session::password::zookeeper_password;
 use datatree::tree::{Kind, NewNode, Tree};
 use pipeline::Pipeline;
 use proto::client::{ConnectRequest, GetDataRequest, RequestHeader};
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
             last_zxid_seen: Zxid::ZERO,
             time_out: SESSION_TIMEOUT.millis_i32(),
             session_id: id,
-            passwd: Buffer::from(&password(id)),
+            passwd: Buffer::from(&zookeeper_password(id)),
             read_only: Trailing(Some(false)),
         })));
         assert_eq!(self.client.phase(), Phase::Established);

@@ -27,6 +27,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use telemetry::alarms::AlarmKind;
 
+use crate::ensemble::session_keys::KeyFingerprints;
 use crate::self_check::record::SelfCheckReport;
 
 /// Label of an `srvr` line that appears only when such znodes exist.
@@ -134,6 +135,9 @@ pub struct ProcessReport {
     pub dashboard: Option<String>,
     #[serde(skip_serializing_if = "PendingSettings::is_empty")]
     pub pending_settings: PendingSettings,
+    /// `None` up to version 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_keys: Option<KeyFingerprints>,
 }
 
 /// The keys whose values in zoo.cfg were not in force when the server last read the file, by what would apply them.
@@ -142,11 +146,14 @@ pub struct ProcessReport {
 pub struct PendingSettings {
     pub reload: BTreeSet<String>,
     pub restart: BTreeSet<String>,
+    /// The session keys after a restart, if they differ from those in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_keys: Option<KeyFingerprints>,
 }
 
 impl PendingSettings {
     fn is_empty(&self) -> bool {
-        self.reload.is_empty() && self.restart.is_empty()
+        self.reload.is_empty() && self.restart.is_empty() && self.session_keys.is_none()
     }
 }
 

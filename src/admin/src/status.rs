@@ -21,6 +21,7 @@ use telemetry::metrics::Metrics;
 use crate::access::is_public;
 use crate::backup::Backup;
 use crate::clients::RecentRequests;
+use crate::ensemble::session_keys::KeyFingerprints;
 use crate::large_nodes::LargeNodeScan;
 use crate::memory_monitor::MemoryMonitor;
 use crate::other_members::ReportRelay;
@@ -188,6 +189,7 @@ impl Status {
                     .as_ref()
                     .is_some_and(|tls| tls.unified),
             dashboard: None,
+            session_keys: Some(KeyFingerprints::of(&self.context.settings.session_keys)),
         };
         if let Some((member, position)) = self.member.as_ref().zip(position) {
             report.role = position.role;

@@ -197,6 +197,15 @@ pub struct Auth {
     /// ACL entries with this id match every SASL-authenticated user.
     pub let_any_sasl_user_do: Option<String>,
     pub allow_sasl_failed_clients: bool,
+    pub session_keys: SessionKeyFiles,
+}
+
+/// The files with the secrets for session passwords. `None` stands for ZooKeeper's passwords, which need no secret.
+#[derive(Debug, Clone)]
+pub struct SessionKeyFiles {
+    pub issue: Option<PathBuf>,
+    /// Accepted besides `issue`, and by default the same.
+    pub accept: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone)]

@@ -51,12 +51,18 @@ impl Drain {
 
     /// Classifies a handshake, or returns `None` if it is refused. Call under the connection's lock, so that a drain that
     /// begins meanwhile does not miss the connection.
-    pub fn admit(&self, request: &ConnectRequest<'_>, now: SessionTime) -> Option<DrainClass> {
+    pub fn admit(
+        &self,
+        request: &ConnectRequest<'_>,
+        is_password_valid: bool,
+        now: SessionTime,
+    ) -> Option<DrainClass> {
         let session = request.session_id;
         if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
             return Some(DrainClass::Tool);
         }
-        if session == SessionId::NONE {
+        // A stranger must not use up the owner's return, or push the owner out of `sent_away`.
+        if session == SessionId::NONE || !is_password_valid {
             return (!self.is_on()).then_some(DrainClass::Movable);
         }
         let until = self.sent_away.lock().remove(&session);
@@ -100,12 +106,17 @@ mod tests {
     #[test]
     fn drained_member_admits_only_tools_and_sessions_that_return() {
         let drain = Drain::default();
-        let admit =
-            |session, ms| drain.admit(&request(session, &[0; 16]), SessionTime::from_millis(ms));
+        let admit = |session, ms| {
+            drain.admit(
+                &request(session, &[0; 16]),
+                true,
+                SessionTime::from_millis(ms),
+            )
+        };
         assert_eq!(admit(0, 0), Some(DrainClass::Movable));
         drain.is_on.store(true, Ordering::Relaxed);
         assert_eq!([admit(0, 0), admit(0, 1)], [None, None]);
-        let of_tool = drain.admit(&request(0, TOOL_PASSWORD), SessionTime::ZERO);
+        let of_tool = drain.admit(&request(0, TOOL_PASSWORD), false, SessionTime::ZERO);
         assert_eq!(of_tool, Some(DrainClass::Tool));
         assert_eq!([admit(7, 0), admit(8, 0)], [None, None]);
         assert_eq!(admit(7, 1000), Some(DrainClass::Returned));

@@ -7,7 +7,7 @@ use base::ids::SessionId;
 use base::time::AsMillis;
 use context::{Context, Role};
 use datatree::ops::put_frame;
-use datatree::session::{Owner, Session, password};
+use datatree::session::{Owner, Session};
 use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
 use telemetry::client_log::ClientEvent;
@@ -69,7 +69,7 @@ fn put_response(
     terms: SessionTerms,
 ) {
     state.end_handshake();
-    let password = session.map_or([0; 16], password::password);
+    let password = session.map_or([0; 16], |id| context.settings.session_keys.password(id));
     let response = ConnectResponse {
         protocol_version: 0,
         time_out: session.map_or(0, |_| terms.timeout.millis_i32()),

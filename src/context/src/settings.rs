@@ -16,6 +16,7 @@ use datatree::auth::{AuthConfigError, AuthSettings, Providers, SuperUsers};
 use datatree::ops::Rules;
 use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
+use datatree::session::password::SessionKeys;
 
 /// How long a handshake waits for an election. That suffices beside Java members too, which take 200 ms longer.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
@@ -25,6 +26,7 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
 pub struct Settings {
     /// Top byte of the session ids that this server generates. Unique within an ensemble.
     pub session_id_byte: u8,
+    pub session_keys: SessionKeys,
     pub tick: Duration,
     pub session_timeout_min: Duration,
     pub session_timeout_max: Duration,
@@ -143,9 +145,11 @@ pub(crate) fn super_users(settings: &Reloadable) -> SuperUsers {
     }
 }
 
+/// The settings that need no further file. A server replaces `session_keys` with those of its key files.
 pub fn settings(config: &Config) -> Settings {
     Settings {
         session_id_byte: session_id_byte(config.member_id()),
+        session_keys: SessionKeys::default(),
         tick: config.tick,
         session_timeout_min: config.session_timeout_min,
         session_timeout_max: config.session_timeout_max,

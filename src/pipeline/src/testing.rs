@@ -86,6 +86,7 @@ pub fn pipeline_with(tree: Tree, settings: Settings) -> Arc<Pipeline> {
 pub fn settings() -> Settings {
     Settings {
         session_id_byte: 0x5e,
+        session_keys: Default::default(),
         tick: millis(1000),
         session_timeout_min: millis(2000),
         session_timeout_max: millis(20_000),
@@ -228,7 +229,7 @@ pub fn greeting(session: SessionId, time_out: i32, read_only: bool) -> Vec<u8> {
                 last_zxid_seen: Zxid::ZERO,
                 time_out,
                 session_id: session,
-                passwd: Buffer::from(&datatree::session::password::password(session)),
+                passwd: Buffer::from(&datatree::session::password::zookeeper_password(session)),
                 read_only: Trailing(Some(read_only)),
             },
         );

@@ -3,4 +3,5 @@
 pub mod dns;
 pub mod kerberos;
 pub mod sasl;
+pub mod session_key;
 pub mod tls;

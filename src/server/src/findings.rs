@@ -15,6 +15,7 @@ use security::kerberos;
 use security::sasl::jaas::{Jaas, Section};
 use security::tls::store;
 
+use crate::session_keys::SessionSecrets;
 use crate::tls::TlsContexts;
 use crate::{ServerError, ports, sasl, storage_config};
 
@@ -28,6 +29,7 @@ pub fn check(config: &Config) -> Vec<Finding> {
         findings.push(Finding::new(Impact::CannotStart, e));
     }
     of_enforcement(config, &mut findings);
+    findings.extend(SessionSecrets::read(config).err());
     if let Some(finding) = unavailable_for_sasl(&config.sasl) {
         findings.push(finding);
     } else if let Err(e) = sasl::accounts(&config.sasl, &mut findings) {

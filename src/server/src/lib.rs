@@ -17,6 +17,7 @@ mod reload;
 mod restart;
 mod sasl;
 mod sasl_pool;
+mod session_keys;
 mod signals;
 mod systemd;
 mod thread_counts;
@@ -32,7 +33,7 @@ use admin::Status;
 use admin::self_check::SelfCheck;
 use base::hooks;
 use config::{Config, SystemProperties};
-use context::settings::{rules, settings};
+use context::settings::{Settings, rules, settings};
 use net::descriptors;
 use net::election::ElectionInbox;
 use net::peer_auth::PeerAuth;
@@ -46,6 +47,7 @@ use tokio::runtime::{Builder, Runtime};
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
 use crate::reload::ConfigFile;
+use crate::session_keys::SessionSecrets;
 use crate::signals::Hangup;
 use crate::systemd::Notifier;
 use crate::thread_counts::ThreadCounts;
@@ -97,7 +99,11 @@ fn serve<Stop: Future<Output = ()>>(
     let rules = rules(config).map_err(ServerError::config)?;
     findings::logged(|found| findings::of_enforcement(config, found));
     let sasl = findings::logged(|found| sasl::accounts(&config.sasl, found))?;
-    let settings = settings(config);
+    let secrets = SessionSecrets::read(config).map_err(|found| ServerError::config(found.text))?;
+    let settings = Settings {
+        session_keys: secrets.derive_keys(),
+        ..settings(config)
+    };
     let tls = findings::logged(|found| TlsContexts::new(config, found))?;
     let listen = findings::logged(|found| ports::client_addresses(config, found))?;
 

@@ -6,12 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use admin::Status;
+use admin::ensemble::session_keys::KeyFingerprints;
 use admin::report::PendingSettings;
 use base::locks::{Mutex, Rank};
 use config::{Config, Invalid, Loaded, SystemProperties};
 use connection::sasl::Mechanism;
 use telemetry::events::{ServerEvent, Text};
 
+use crate::session_keys::NextKeys;
 use crate::{findings, sasl};
 
 /// The zoo.cfg of a running server.
@@ -21,6 +23,7 @@ pub(crate) struct ConfigFile {
     properties: SystemProperties,
     /// Locked from before the files are read, so that an older read never replaces a newer one.
     in_force: Mutex<Config>,
+    next_keys: Mutex<NextKeys>,
     status: Arc<Status>,
 }
 
@@ -35,6 +38,7 @@ impl ConfigFile {
             path: config.source.path.clone().filter(|path| path.is_file())?,
             properties: properties.clone(),
             in_force: Rank::AboveLeaves.mutex(config.clone()),
+            next_keys: Mutex::default(),
             status: status.clone(),
         }))
     }
@@ -127,9 +131,12 @@ impl ConfigFile {
     }
 
     fn report_pending(&self, in_force: &Config, on_disk: &Config) {
+        let keys = KeyFingerprints::of(&self.status.context.settings.session_keys);
+        let next_keys = self.next_keys.lock().read(on_disk);
         *self.status.pending_settings.lock() = PendingSettings {
             reload: in_force.keys_awaiting_reload(on_disk),
             restart: in_force.keys_awaiting_restart(on_disk),
+            session_keys: next_keys.filter(|next| *next != keys),
         };
     }
 }

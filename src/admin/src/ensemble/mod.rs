@@ -3,6 +3,7 @@
 
 mod directory;
 pub mod restarts;
+pub mod session_keys;
 pub mod survey;
 pub mod verdict;
 

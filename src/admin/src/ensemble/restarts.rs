@@ -24,6 +24,8 @@ base::named_enum! {
         Essential = "essential",
         LosesQuorum = "loses quorum",
         StaysOut = "stays out",
+        /// The member would come back with incompatible session keys.
+        ExpiresSessions = "expires sessions",
         /// A voter does not serve, or the checks are not complete.
         Unknown = "unknown",
     }
@@ -75,7 +77,9 @@ impl Survey {
         };
         let members = self.serving().filter_map(|member| member.id);
         Restarts {
-            outlooks: members.map(|id| (id, checks.outlook(id))).collect(),
+            outlooks: members
+                .map(|id| (id, self.with_session_keys(id, checks.outlook(id))))
+                .collect(),
             voters: checks.quorum.voters().to_vec(),
             faults: checks.faults(),
         }

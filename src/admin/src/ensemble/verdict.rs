@@ -22,7 +22,7 @@ base::named_enum! {
     /// From the best to the worst.
     pub enum Health {
         /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm. No
-        /// voter's restart is known to fail.
+        /// voter's restart is known to fail, and the session keys are compatible.
         Healthy = "healthy",
         /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not
         /// enough.
@@ -42,7 +42,8 @@ pub struct Verdict {
 impl Survey {
     pub fn verdict(&self) -> Verdict {
         let mut verdict = self.judge_present();
-        if let Some(risk) = self.restarts().risk() {
+        let risks = [self.restarts().risk(), self.session_key_risk()];
+        for risk in risks.into_iter().flatten() {
             verdict.health = verdict.health.max(Health::Degraded);
             verdict.summary += &format!(" {risk}");
         }

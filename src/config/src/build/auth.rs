@@ -3,7 +3,7 @@
 //! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
 use crate::settings::Reader;
-use crate::{Auth, Impact, values};
+use crate::{Auth, Impact, SessionKeyFiles, values};
 
 /// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[
@@ -62,6 +62,18 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
         ensemble_names: r.nonempty("ensembleAuthName"),
         let_any_sasl_user_do: r.nonempty("letAnySaslUserDoX"),
         allow_sasl_failed_clients: r.boolean("allowSaslFailedClients", false),
+        session_keys: session_keys(r),
+    }
+}
+
+fn session_keys(r: &mut Reader<'_>) -> SessionKeyFiles {
+    const NO_SECRET: &str = "zookeeper";
+    let issue = r.nonempty_or("sessionKey.issue", NO_SECRET);
+    let accept = r.nonempty_or("sessionKey.accept", &issue);
+    let file = |value: String| (value != NO_SECRET).then(|| value.into());
+    SessionKeyFiles {
+        issue: file(issue),
+        accept: file(accept),
     }
 }
 

@@ -188,6 +188,8 @@ pub(crate) static SECTIONS: &[(&str, &[Key])] = &[
         prop("enforce.auth.enabled").reload(OnChange),
         prop("enforce.auth.schemes").reload(OnChange),
         prop("ensembleAuthName"),
+        direct("sessionKey.issue"),
+        direct("sessionKey.accept"),
         prop("X509AuthenticationProvider.superUser").reload(OnChangeOrRemoval),
         prop("IPAuthenticationProvider.usexforwardedfor"),
         prop("audit.enable"),

@@ -51,6 +51,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("peerType", "participant"),
     ("observerMasterPort", ""),
     ("skipACL", "no"),
+    ("sessionKey.issue", "zookeeper"),
     ("DigestAuthenticationProvider.digestAlg", "SHA1"),
     ("sasl.serverconfig", "Server"),
     ("security.auth_to_local", "DEFAULT"),

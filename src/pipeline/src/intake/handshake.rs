@@ -17,7 +17,7 @@ use connection::request_queue::Waiting;
 use connection::welcome::{refuse_session, session_opened, welcome};
 use context::{Context, Role};
 use datatree::ops::Write;
-use datatree::session::{Session, password};
+use datatree::session::Session;
 use proto::OpCode;
 use proto::client::ConnectRequest;
 use telemetry::client_log::{ClientEvent, ConnectionState};
@@ -54,11 +54,14 @@ pub(crate) fn connect(
         state.finish();
         return None;
     }
-    let Some(drain_class) = batch
-        .stages
-        .connections
-        .drain
-        .admit(&request, context.now())
+    let settings = &context.settings;
+    let is_password_valid = settings.session_keys.accepts(id, request.passwd.or_empty());
+    let Some(drain_class) =
+        batch
+            .stages
+            .connections
+            .drain
+            .admit(&request, is_password_valid, context.now())
     else {
         tracing::debug!(remote = %client.remote, "refusing a session: this server is drained");
         state.finish();
@@ -68,7 +71,6 @@ pub(crate) fn connect(
     if id == SessionId::NONE && drain_class != DrainClass::Tool {
         warn_of_keeper_password(client, request.passwd.or_empty());
     }
-    let settings = &context.settings;
     let terms = SessionTerms {
         timeout: millis(request.time_out)
             .max(batch.stages.connections.gate.timeout_min())
@@ -77,7 +79,7 @@ pub(crate) fn connect(
     };
     let pending = PendingHandshake {
         session: id,
-        is_password_valid: password::matches(id, request.passwd.or_empty()),
+        is_password_valid,
         allows_read_only: request.read_only.0 == Some(true),
         zxid_seen: request.last_zxid_seen,
         terms,

@@ -101,9 +101,10 @@ pub(super) fn run(
 fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
     let restarts = survey.restarts();
     let Some(id) = stopping else {
-        return restarts.risk();
+        return restarts.risk().or_else(|| survey.session_key_risk());
     };
     let why = match restarts.of(id) {
+        Outlook::ExpiresSessions => "its next session keys would expire sessions",
         Outlook::MayStop | Outlook::Unchecked => return None,
         Outlook::Essential => "the quorum needs it",
         Outlook::LosesQuorum => "the others might not form a quorum",
@@ -377,6 +378,9 @@ fn notes(survey: &Survey) -> Vec<Note> {
                     add("warning", member.name(), text);
                 }
             }
+        }
+        if let Some(text) = survey.session_key_warning(member) {
+            add("warning", member.name(), text);
         }
         if let Some(via) = member.relayed_by {
             let text = format!(
