@@ -71,7 +71,9 @@ def address_of(port):
 class Connection:
     """A connection with its session: a new one, or the one given. Any end of the connection raises Lost."""
 
-    def __init__(self, port, timeout_ms=None, session=None, last_zxid=0, patience=PATIENCE, transport=None):
+    def __init__(
+        self, port, timeout_ms=None, session=None, last_zxid=0, patience=PATIENCE, transport=None, read_only=False
+    ):
         """`transport(address, patience)` returns the connected socket."""
         wanted = session or Session(0, bytes(16), timeout_ms)
         self.xid = 0
@@ -82,7 +84,8 @@ class Connection:
         except OSError as error:
             raise Lost(str(error)) from error
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.write(struct.pack(">iqiq", 0, last_zxid, wanted.timeout, wanted.id) + blob(wanted.password) + b"\0")
+        head = struct.pack(">iqiq", 0, last_zxid, wanted.timeout, wanted.id)
+        self.write(head + blob(wanted.password) + bytes([read_only]))
         reply = Reader(self.frame())
         _, timeout, session_id = reply.take(">iiq")
         if timeout <= 0:

@@ -18,8 +18,9 @@ from pathlib import Path
 
 from harness import session
 from harness.waiting import PATIENCE
-from harness.wire import BAD_VERSION, Lost, blob, text
+from harness.wire import BAD_VERSION, CLOSE, Lost, Refused, blob, text
 from security import calls, digest_md5, peers
+from security.session_keys import guessed
 
 HOST = os.environ["MACHINE"]
 ZNODES = Path("znodes").read_text().split()
@@ -61,6 +62,20 @@ def as_client(port, transport):
     return False
 
 
+def as_session_thief(port, transport):
+    """Whether a computed password resumes a session. The intruder tries its own, so as not to disturb the applications."""
+    connect = functools.partial(session.Connection, (HOST, port), PATIENCE, transport=transport)
+    try:
+        own = connect(timeout_ms=30_000)
+        with own.socket:
+            stolen = connect(session=guessed(own.session))
+    except (Lost, Refused):
+        return False
+    with stolen.socket, contextlib.suppress(Lost):
+        stolen.call(CLOSE)
+    return True
+
+
 def as_member(greeting, port, transport):
     """Whether the port responds in the members' protocol. Its messages begin with a zero byte, unlike a TLS alert."""
     try:
@@ -96,7 +111,7 @@ JOIN = peers.learner_info(ANY_OBSERVER, kind=peers.OBSERVER_INFO)
 VOTE = peers.initial_message(ANY_OBSERVER, "127.0.0.1:1") + peers.notification(peers.LOOKING, ANY_OBSERVER)
 ATTACKS = {
     2181: {"client": by_any_transport(as_client)},
-    2182: {"secure-client": by_any_transport(as_client)},
+    2182: {"secure-client": by_any_transport(as_client), "session": by_any_transport(as_session_thief)},
     2888: {"quorum": by_any_transport(as_member, JOIN)},
     3888: {"election": by_any_transport(as_member, VOTE)},
     8080: {

@@ -94,7 +94,7 @@ follow security use-tls-between-members
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=operator -keyout forged.pem -out forged.crt
 cat forged.crt >> forged.pem
 breaches > found
-[ "$(cat found)" = "admin children client dashboard election quorum secure-client" ]
+[ "$(cat found)" = "admin children client dashboard election quorum secure-client session" ]
 ferrokeeper tree find / --open | diff - znodes
 while_alive "${pid[orders]}" all_are_left_behind
 

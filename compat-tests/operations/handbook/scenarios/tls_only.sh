@@ -5,6 +5,7 @@ follow operations set-up-an-ensemble
 follow security secure-a-running-ensemble
 ids="1 2 3 4 5" follow security issue-certificates-and-passwords
 follow security offer-tls-and-logins
+cp zk1/etc/session.key zk4/etc
 follow operations add-a-member
 ferrokeeper ensemble --wait 5m | grep 'server 4: a plaintext port is open'
 
@@ -14,6 +15,7 @@ ferrokeeper ensemble --wait 5m | grep 'portUnification keeps'
 follow security close-the-plaintext-port
 ferrokeeper ensemble --wait 5m > health
 fails grep plaintext health
+fails grep 'session key' health
 for host in zk{1..4}; do fails listens "$host" 2181; done
 
 follow security secure-the-adminserver
