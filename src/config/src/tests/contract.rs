@@ -245,6 +245,8 @@ fn contract_covers_the_key_table() {
             "java.net.preferIPv6Addresses",
             "election.failureTimeoutMs",
             "election.seamless",
+            "sessionKey.issue",
+            "sessionKey.accept",
             "java.security.auth.login.config",
             "java.security.krb5.conf",
             "java.security.krb5.realm",
