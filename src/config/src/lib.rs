@@ -19,6 +19,7 @@ pub mod properties;
 mod redact;
 mod reload;
 pub mod report;
+mod restart;
 mod sasl;
 mod settings;
 mod system_properties;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use proto::four_letter::Command;
 
 use crate::diagnostics::{Diagnostics, Invalid};
-use crate::keys::Reload;
+use crate::keys::{Key, Reload, Restart};
 use crate::settings::{Reader, Setting, Settings};
 use crate::{Config, ConfigSource, Secret, build, dynamic, redact};
 
@@ -46,6 +46,7 @@ impl Reloadable {
 pub struct SettingChange<'a> {
     /// As in the table of keys, so `superUser.*` for each key of that family.
     pub key: &'static str,
+    pub(crate) restart: Restart,
     new: Option<&'a Setting>,
 }
 
@@ -117,9 +118,11 @@ impl Config {
 impl ConfigSource {
     pub fn changes_to<'a>(&'a self, new: &'a ConfigSource) -> Vec<SettingChange<'a>> {
         let changes = self.pairs(new).filter_map(|(_, old, new)| {
-            let key = old.or(new)?.key.name;
+            let &Key {
+                name: key, restart, ..
+            } = old.or(new)?.key;
             let differs = old.map(|old| &old.value) != new.map(|new| &new.value);
-            differs.then_some(SettingChange { key, new })
+            differs.then_some(SettingChange { key, restart, new })
         });
         changes.collect()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Secret;
 
 /// One set of TLS settings. Client and quorum connections each have their own.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
     pub key_store: TlsStore,
     /// `None` only if no peer certificate is verified against this store.
@@ -46,7 +46,7 @@ impl Tls {
 }
 
 /// A key store or trust store file.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsStore {
     /// The prefix of the store's configuration keys, such as `ssl.keyStore`.
     pub key: &'static str,

@@ -16,7 +16,7 @@ use security::sasl::jaas::{Jaas, Section};
 use security::tls::store;
 
 use crate::session_keys::SessionSecrets;
-use crate::tls::TlsContexts;
+use crate::tls::{ContextCache, TlsContexts};
 use crate::{ServerError, ports, sasl, storage_config};
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
@@ -24,6 +24,10 @@ const JAAS_FILE: &str = "java.security.auth.login.config";
 /// What a server with this process's user would find if it started now. Logs nothing, writes nothing, and blocks on
 /// files and DNS. Neither reads the data nor tries whether the ports are free.
 pub fn check(config: &Config) -> Vec<Finding> {
+    check_with(config, &ContextCache::default())
+}
+
+pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(e) = rules(config) {
         findings.push(Finding::new(Impact::CannotStart, e));
@@ -39,7 +43,7 @@ pub fn check(config: &Config) -> Vec<Finding> {
         ));
     }
     let available = without_unavailable_stores(config.clone(), &mut findings);
-    if let Err(e) = TlsContexts::new(&available, &mut findings) {
+    if let Err(e) = TlsContexts::with_cache(&available, contexts, &mut findings) {
         findings.push(of_error(Impact::CannotStart, e));
     }
     if let Err(e) = ports::client_addresses(config, &mut findings) {

@@ -128,8 +128,8 @@ fn serve<Stop: Future<Output = ()>>(
     let file = properties.and_then(|properties| ConfigFile::new(config, properties, &status));
     let self_check = file
         .clone()
-        .zip(config.member_id())
-        .map(|(file, id)| SelfCheck::new(move || next_start::read(&file, id)));
+        .and_then(|file| next_start::Examiner::new(file, &status, &tls))
+        .map(|examiner| SelfCheck::new(move || examiner.examine()));
     let stop_signal = listen_for_stop(Hangup {
         certificates: tls.certificates.clone(),
         file,

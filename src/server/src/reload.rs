@@ -43,6 +43,10 @@ impl ConfigFile {
         }))
     }
 
+    pub(crate) fn in_force(&self) -> Config {
+        self.in_force.lock().clone()
+    }
+
     /// Reads the file as a start would, and reports which of its settings are not in force. Blocks.
     pub(crate) fn read(&self) -> Result<Loaded, Invalid> {
         let in_force = self.in_force.lock();

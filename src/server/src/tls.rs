@@ -1,6 +1,7 @@
 //! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or trust store changes,
 //! or on SIGHUP.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -8,11 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use base::locks::Mutex;
 use config::{Config, Finding, Impact, QuorumTls};
 use net::fair_semaphore::FairSemaphore;
 use net::peer_stream::PeerSecurity;
 use net::slots::ConnectionSlots;
-use security::tls::context::TlsContext;
+use rustls::pki_types::UnixTime;
+use security::tls::context::{Dates, TlsContext};
 
 use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
 use crate::error::ServerError;
@@ -20,6 +23,8 @@ use crate::findings::log;
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+const MEMBERS: &str = "other servers";
 
 /// The TLS settings of all ports.
 pub(crate) struct TlsContexts {
@@ -67,15 +72,43 @@ impl Certificates {
     }
 }
 
+/// The context that was last opened for each port, so that repeated checks load only the stores that have changed.
+#[derive(Default)]
+pub(crate) struct ContextCache(Mutex<BTreeMap<&'static str, Arc<TlsContext>>>);
+
+impl ContextCache {
+    pub(crate) fn of(running: &Certificates) -> ContextCache {
+        ContextCache(Mutex::new(running.0.iter().cloned().collect()))
+    }
+
+    fn open(&self, what: &'static str, tls: &config::Tls) -> Result<Arc<TlsContext>, ServerError> {
+        let last = self.0.lock().get(what).cloned();
+        let context = match last {
+            Some(last) => last.reopen(tls.clone()),
+            None => TlsContext::new(tls.clone()),
+        };
+        let context = Arc::new(context.map_err(ServerError::config)?);
+        self.0.lock().insert(what, context.clone());
+        Ok(context)
+    }
+}
+
 impl TlsContexts {
     pub(crate) fn new(
         config: &Config,
         findings: &mut Vec<Finding>,
     ) -> Result<TlsContexts, ServerError> {
+        TlsContexts::with_cache(config, &ContextCache::default(), findings)
+    }
+
+    pub(crate) fn with_cache(
+        config: &Config,
+        cache: &ContextCache,
+        findings: &mut Vec<Finding>,
+    ) -> Result<TlsContexts, ServerError> {
         let mut all = Vec::new();
         let mut context = |what, tls: &config::Tls| {
-            let context = TlsContext::new(tls.clone()).map_err(ServerError::config)?;
-            let context = Arc::new(context);
+            let context = cache.open(what, tls)?;
             all.push((what, context.clone()));
             Ok::<_, ServerError>(context)
         };
@@ -99,7 +132,7 @@ impl TlsContexts {
             None => PeerSecurity::default(),
             Some(own) => {
                 findings.extend(quorum_mode(own));
-                let context = context("other servers", &own.tls)?;
+                let context = context(MEMBERS, &own.tls)?;
                 findings.extend(refusal_by_members(config, own, &context));
                 PeerSecurity::new(context, own.dials, own.unified)
             }
@@ -118,14 +151,61 @@ impl TlsContexts {
         let metrics = config.metrics.tls.as_ref();
         let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
         findings.extend(all.iter().flat_map(|(_, context)| warnings(context)));
-        Ok(TlsContexts {
+        let contexts = TlsContexts {
             clients,
             peers,
             admin,
             admin_users,
             metrics,
             certificates: Arc::new(Certificates(all)),
-        })
+        };
+        let outdated = contexts.outdated(config);
+        findings.extend(
+            outdated
+                .iter()
+                .map(|(_, text)| Finding::new(Impact::Warning, text)),
+        );
+        Ok(contexts)
+    }
+
+    /// Describes each key store in use that has a certificate outside its dates. The texts name no file.
+    pub(crate) fn outdated(&self, config: &Config) -> Vec<(Dates, String)> {
+        let now = UnixTime::now();
+        let mut all = Vec::new();
+        if let Some(clients) = &self.clients
+            && config.client_tls.as_ref().is_some_and(|own| !own.is_spare)
+        {
+            all.push(("clients", clients.context.current().server_dates(now)));
+        }
+        // Members accept an expired certificate that is in their trust store.
+        if let Some((_, context)) = self
+            .certificates
+            .0
+            .iter()
+            .find(|(what, _)| *what == MEMBERS)
+            && config.quorum_tls.as_ref().is_some_and(|own| own.dials)
+            && context.check_own_chains().is_err()
+        {
+            let current = context.current();
+            all.push((
+                MEMBERS,
+                current.server_dates(now).max(current.client_dates(now)),
+            ));
+        }
+        for (what, context) in [("the AdminServer", &self.admin), ("metrics", &self.metrics)] {
+            // Probes and scrapers often verify nothing.
+            let dates = context
+                .as_ref()
+                .map(|context| context.current().server_dates(now));
+            all.extend(dates.map(|dates| (what, dates.min(Dates::Doubtful))));
+        }
+        all.retain(|(_, dates)| *dates != Dates::Valid);
+        let text = |what| {
+            format!("the key store for {what} has a certificate that is expired or not yet valid")
+        };
+        all.into_iter()
+            .map(|(what, dates)| (dates, text(what)))
+            .collect()
     }
 
     /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has reloading enabled.

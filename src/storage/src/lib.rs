@@ -84,7 +84,7 @@ use base::ids::{SessionId, Zxid};
 use datatree::tree::Tree;
 use datatree::tree::stored::StoredNode;
 pub use disk::budget::{Headroom, disk_space};
-pub use disk::layout::{Contents, Locks, check_access, is_any_there};
+pub use disk::layout::{Contents, Locks, check_access, is_any_there, try_writes};
 pub use disk::quarantine;
 pub use epochs::Epochs;
 pub use error::{

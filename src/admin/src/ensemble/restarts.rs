@@ -2,7 +2,8 @@
 //!
 //! A member **may stop** if the others would form a quorum without it, and it would come back. Only new connections
 //! count. When a follower stops, the leader stays. When the leader stops, any voter may succeed it, so all must be able
-//! to. A connection that nobody can probe, as with a Java member, is assumed to work.
+//! to. A connection that nobody can probe, as with a Java member, is assumed to work. Anything else for which the
+//! checks have no evidence makes the outlook **unknown**, which forbids the stop and raises no alarm.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use zab::quorum::Quorum;
 
 use super::survey::{Member, Survey};
 use crate::report::Report;
-use crate::self_check::record::{Check, Ports, SelfCheckReport};
+use crate::self_check::record::{Check, Ports, REFUSED, SelfCheckReport};
 
 base::named_enum! {
     /// What a member's restart would lead to.
@@ -26,7 +27,7 @@ base::named_enum! {
         StaysOut = "stays out",
         /// The member would come back with incompatible session keys.
         ExpiresSessions = "expires sessions",
-        /// A voter does not serve, or the checks are not complete.
+        /// A voter does not serve, the checks are not complete, or they leave a doubt.
         Unknown = "unknown",
     }
 }
@@ -38,6 +39,8 @@ pub struct Restarts {
     voters: Vec<ServerId>,
     /// All that the members have found, harmful or not. Each text is a predicate for the member.
     pub faults: Vec<(ServerId, String)>,
+    /// For each member whose outlook is unknown although the checks are complete, the reason.
+    pub doubts: BTreeMap<ServerId, String>,
 }
 
 impl Restarts {
@@ -76,13 +79,33 @@ impl Survey {
             return Restarts::default();
         };
         let members = self.serving().filter_map(|member| member.id);
+        let outlook = |id| self.with_session_keys(id, checks.outlook(id));
+        let outlooks = BTreeMap::from_iter(members.map(|id| (id, outlook(id))));
+        let unknown = outlooks
+            .iter()
+            .filter(|(id, outlook)| **outlook == Outlook::Unknown && checks.are_complete_for(**id));
         Restarts {
-            outlooks: members
-                .map(|id| (id, self.with_session_keys(id, checks.outlook(id))))
+            doubts: unknown
+                .filter_map(|(id, _)| Some((*id, checks.doubt(*id)?)))
                 .collect(),
+            outlooks,
             voters: checks.quorum.voters().to_vec(),
             faults: checks.faults(),
         }
+    }
+
+    /// This survey without the members that the stop of `stopping` need not wait for. A voter needs no observer.
+    pub fn relevant_to(&self, stopping: Option<ServerId>) -> Survey {
+        let mut survey = self.clone();
+        if stopping
+            .and_then(|id| self.member(id))
+            .is_some_and(|member| member.is_voter)
+        {
+            survey
+                .members
+                .retain(|member| member.is_voter || member.is_in_quorum());
+        }
+        survey
     }
 
     /// The members whose self-check a prediction still needs. A check must have begun within `slack` before `since`, or later.
@@ -150,25 +173,57 @@ impl<'a> Checks<'a> {
     }
 
     fn outlook(&self, member: ServerId) -> Outlook {
-        let voters = self.quorum.voters().iter().copied();
-        let mut leaders = voters.clone().filter(|id| {
-            let may_succeed = member == self.leader && self.quorum.has_weight(*id);
-            *id != member && (*id == self.leader || may_succeed)
-        });
-        let can_lead = |leader| self.is_quorum_without(member, |id| self.follows(id, leader, None));
-        if !self.is_quorum_without(member, |_| true) {
+        let can_lead = |leader| {
+            self.check(leader).is_none_or(|check| check.lead.is_none())
+                && self.is_quorum_without(member, |id| self.follows(id, leader, None))
+        };
+        if !self.quorum.met(|id| id != member) {
             Outlook::Essential
-        } else if !leaders.clone().all(can_lead) {
+        } else if !self.leaders_after(member).all(can_lead) {
             Outlook::LosesQuorum
-        } else if !leaders.all(|leader| self.comes_back(member, leader)) {
+        } else if !self
+            .leaders_after(member)
+            .all(|leader| self.comes_back(member, leader))
+        {
             Outlook::StaysOut
-        } else if !voters.chain([member]).all(|id| self.is_complete(id)) {
+        } else if !self.are_complete_for(member) || self.doubt(member).is_some() {
             Outlook::Unknown
-        } else if self.has_probed_all(member) {
+        } else if self.has_checked_all(member) {
             Outlook::MayStop
         } else {
             Outlook::Unchecked
         }
+    }
+
+    /// The voters that may lead after the member has stopped.
+    fn leaders_after(&self, member: ServerId) -> impl Iterator<Item = ServerId> {
+        self.quorum.voters().iter().copied().filter(move |id| {
+            let may_succeed = member == self.leader && self.quorum.has_weight(*id);
+            *id != member && (*id == self.leader || may_succeed)
+        })
+    }
+
+    /// Says what evidence for the member's restart is missing, if any.
+    fn doubt(&self, member: ServerId) -> Option<String> {
+        let own = self.check(member).and_then(|check| check.doubts.clone());
+        let mut doubts = own.unwrap_or_default();
+        let is_reachable = |leader| {
+            self.is_quorum_without(member, |id| {
+                id == leader || self.follows(id, leader, None) && !self.is_refused_by_leader(id)
+            })
+        };
+        if !self.leaders_after(member).all(is_reachable) {
+            let text = "its open quorum port refuses connections, so a firewall may reject those to its successor too";
+            doubts.push(text.to_owned());
+        }
+        (!doubts.is_empty()).then(|| doubts.join(", and "))
+    }
+
+    /// A follower's quorum port is closed, so a refusal there normally shows that packets arrive. It shows nothing to a
+    /// member that is also refused at the leader's open port.
+    fn is_refused_by_leader(&self, member: ServerId) -> bool {
+        let ports = self.ports(member, self.leader, None);
+        ports.is_some_and(|ports| ports.quorum.as_deref() == Some(REFUSED))
     }
 
     /// A member that starts follows a leader only after it has heard of that leader from a quorum.
@@ -178,8 +233,11 @@ impl<'a> Checks<'a> {
             && self.follows(member, leader, Some(member))
     }
 
+    /// A voter that could not take part in an election never counts.
     fn is_quorum_without(&self, member: ServerId, counts: impl Fn(ServerId) -> bool) -> bool {
-        self.quorum.met(|id| id != member && counts(id))
+        let can_vote = |id| self.check(id).is_none_or(|check| check.vote.is_none());
+        self.quorum
+            .met(|id| id != member && can_vote(id) && counts(id))
     }
 
     fn follows(&self, learner: ServerId, leader: ServerId, restarted: Option<ServerId>) -> bool {
@@ -215,14 +273,21 @@ impl<'a> Checks<'a> {
         self.check(member).is_some() || !self.reports.contains_key(&member)
     }
 
-    /// Among Java members, a member may have nobody to probe, or may not know that another checks itself.
-    fn has_probed_all(&self, member: ServerId) -> bool {
-        let is_exempt = |id| !self.reports.contains_key(id);
-        self.check(member)
-            .is_some_and(|check| !check.probes.is_empty() && check.skipped.iter().all(is_exempt))
+    fn are_complete_for(&self, member: ServerId) -> bool {
+        self.is_complete(member) && self.quorum.voters().iter().all(|id| self.is_complete(*id))
     }
 
-    /// Names at most one fault for each start, and one for each direction between two members.
+    /// Among Java members, a member may have nobody to probe, or may not know that another checks itself.
+    fn has_checked_all(&self, member: ServerId) -> bool {
+        let is_exempt = |id| !self.reports.contains_key(id);
+        self.check(member).is_some_and(|check| {
+            check.doubts.is_some()
+                && !check.probes.is_empty()
+                && check.skipped.iter().all(is_exempt)
+        })
+    }
+
+    /// Names the faults on each machine, and then at most one for each direction between two members.
     fn faults(&self) -> Vec<(ServerId, String)> {
         let mut starts = Vec::new();
         let mut connections = Vec::new();
@@ -230,8 +295,21 @@ impl<'a> Checks<'a> {
             let Some(check) = self.check(id) else {
                 continue;
             };
+            for (action, fault) in [
+                ("take part in an election", &check.vote),
+                ("lead", &check.lead),
+            ] {
+                starts.extend(
+                    fault
+                        .iter()
+                        .map(|why| (id, format!("could not {action}: {why}"))),
+                );
+            }
             if let Some(why) = &check.start {
-                starts.push((id, format!("would not start: {why} (see its log)")));
+                starts.push((
+                    id,
+                    format!("would not start, or not serve: {why} (see its log)"),
+                ));
             }
             for probe in &check.probes {
                 let cases = [
@@ -271,6 +349,7 @@ mod tests {
             };
             let check = Check {
                 probes: (1..=voters).filter(|to| *to != id).map(probe).collect(),
+                doubts: Some(Vec::new()),
                 ..Check::default()
             };
             let mut report = Report {
@@ -347,6 +426,54 @@ mod tests {
         assert_eq!(outlooks(&three), [Unchecked, MayStop, MayStop]);
         report(&mut three, 3).member.self_check = None;
         assert_eq!(outlooks(&three), [MayStop, MayStop, Unchecked]);
+    }
+
+    #[test]
+    fn member_that_compares_no_files_is_unchecked() {
+        let mut three = ensemble(3);
+        check(&mut three, 2).doubts = None;
+        assert_eq!(outlooks(&three), [MayStop, Unchecked, MayStop]);
+    }
+
+    #[test]
+    fn doubt_forbids_one_stop_raises_no_alarm_and_hides_no_fault() {
+        let mut three = ensemble(3);
+        check(&mut three, 2).doubts = Some(vec!["dataDir".to_owned()]);
+        assert_eq!(outlooks(&three), [MayStop, Unknown, MayStop]);
+        assert_eq!(three.restarts().doubts[&ServerId(2)], "dataDir");
+        assert_eq!(three.verdict().health, Health::Healthy);
+        check(&mut three, 2).start = Some("invalid".to_owned());
+        assert_eq!(outlooks(&three), [MayStop, StaysOut, MayStop]);
+    }
+
+    #[test]
+    fn member_may_stop_exactly_if_a_majority_without_it_could_vote() {
+        for voters in 3..=6 {
+            for faulty in 0..1 << voters {
+                let is_faulty = |id: &usize| faulty & (1 << (id - 1)) != 0;
+                let mut survey = ensemble(voters as i64);
+                for id in (1..=voters).filter(is_faulty) {
+                    check(&mut survey, id).vote = Some("read-only".to_owned());
+                }
+                for (outlook, id) in outlooks(&survey).into_iter().zip(1..) {
+                    let left = (1..=voters).filter(|other| *other != id && !is_faulty(other));
+                    assert_eq!(outlook == MayStop, left.count() > voters / 2, "{faulty:b}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn refusals_are_no_evidence_while_the_leader_refuses_too() {
+        for (voters, fault, expected) in [
+            (3, REFUSED, Unknown),
+            (3, "no response", MayStop),
+            (5, REFUSED, MayStop),
+        ] {
+            let mut survey = ensemble(voters);
+            check(&mut survey, 2).probes[0].now.quorum = Some(fault.to_owned());
+            assert_eq!(outlooks(&survey)[0], expected);
+        }
     }
 
     #[test]

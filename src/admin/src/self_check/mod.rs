@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
 use base::locks::Mutex;
+use config::{Finding, Impact};
 use net::election::ElectionNetConfig;
 use quorum::QuorumPeer;
-use record::{Check, SelfCheckReport};
+use record::{Check, Fault, SelfCheckReport};
 use telemetry::alarms::AlarmKind;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -39,22 +40,44 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Anybody can ask for a rehearsal, so those share the files that were read this recently.
 const READ_REUSE: Duration = Duration::from_millis(250);
 
-/// The settings with which the member would dial and accept others after a restart.
-pub type NextStart = Result<Arc<ElectionNetConfig>, StartFault>;
+/// The settings with which the member would dial and accept others after a restart, or why there are none.
+pub type NextSettings = Result<Arc<ElectionNetConfig>, Finding>;
 
-/// Why the member would not start.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StartFault {
-    /// For the report.
-    pub summary: &'static str,
-    /// For the log, because it may name files and values.
-    pub details: String,
+/// What a member finds on its own machine. The fields other than `settings` become those of its [`Check`].
+#[derive(Clone)]
+pub struct NextStart {
+    pub settings: NextSettings,
+    pub doubts: Vec<String>,
+    pub vote: Fault,
+    pub lead: Fault,
 }
 
-impl StartFault {
-    pub fn new(summary: &'static str, details: impl ToString) -> StartFault {
-        let details = details.to_string();
-        StartFault { summary, details }
+impl NextStart {
+    fn into_check(mut self) -> Check {
+        let impact = self.settings.err().map(|finding| finding.impact);
+        let mut start = impact.map(|impact| summary(impact).to_owned());
+        self.doubts
+            .extend(start.take_if(|_| impact == Some(Impact::Unchecked)));
+        Check {
+            start,
+            vote: self.vote,
+            lead: self.lead,
+            doubts: Some(self.doubts),
+            ..Check::default()
+        }
+    }
+}
+
+/// Stands for a finding in the report. The finding's own text is only logged, because it may name files and values.
+fn summary(impact: Impact) -> &'static str {
+    match impact {
+        Impact::Unchecked => "only a new process can try its Kerberos settings",
+        Impact::RefusesLogins => "a TLS certificate is expired or not yet valid",
+        Impact::Unavailable => {
+            "a file, a directory, an address or a port is missing, misplaced, forbidden or taken"
+        }
+        Impact::CannotJoin => "its myid or its server.N lines describe another server",
+        _ => "its configuration, its myid, a key store or its JAAS file is unreadable or invalid",
     }
 }
 
@@ -92,7 +115,7 @@ impl SelfCheck {
         let own = status.self_check.get_or_init(|| self.clone()).clone();
         member.election_net().rehearse_with(Box::new(move || {
             let own = own.clone();
-            Box::pin(async move { own.next_start(READ_REUSE).await.ok() })
+            Box::pin(async move { own.next_start(READ_REUSE).await.settings.ok() })
         }));
         let checker = Checker {
             shared: self,
@@ -133,7 +156,15 @@ impl SelfCheck {
             Ok(tokio::task::spawn_blocking(read).await?)
         };
         let read = net::within(READ_TIMEOUT, reading).await;
-        read.map_err(|e| StartFault::new("reading its files, or resolving its name, hangs", e))?
+        read.unwrap_or_else(|e| {
+            let why = "reading its files, or resolving its name, hangs";
+            NextStart {
+                settings: Err(Finding::new(Impact::Unavailable, format!("{why}: {e}"))),
+                doubts: Vec::new(),
+                vote: Some(why.to_owned()),
+                lead: None,
+            }
+        })
     }
 }
 
@@ -158,7 +189,7 @@ struct Checker {
     member: Arc<QuorumPeer>,
     /// The voters' responses in the latest check.
     reports: BTreeMap<ServerId, Report>,
-    logged: Option<StartFault>,
+    logged: Option<Finding>,
     at_risk_since: Option<Instant>,
 }
 
@@ -186,10 +217,8 @@ impl Checker {
         let next = self.next_start().await;
         let net = self.member.election_net();
         let running = Arc::new(net.running_settings(position.membership));
-        let mut check = Check {
-            start: next.as_ref().err().map(|fault| fault.summary.to_owned()),
-            ..Check::default()
-        };
+        let settings = next.settings.clone().ok();
+        let mut check = next.into_check();
         let others = running.committed.voter_ids().filter(|id| *id != running.id);
         let offers = self.member.probe_offers();
         let is_certain = |id: &ServerId| offers.contains(id) && net.is_connected(*id);
@@ -201,7 +230,7 @@ impl Checker {
                 if self.accepts_probes(voter) {
                     let leads = position.leader == Some(voter);
                     let target = probes::Target { voter, leads };
-                    tasks.spawn(target.probe(running.clone(), next.clone().ok()));
+                    tasks.spawn(target.probe(running.clone(), settings.clone()));
                 } else {
                     check.skipped.push(voter);
                 }
@@ -213,6 +242,14 @@ impl Checker {
                 check.probes.push(probe);
             }
         }
+        if self.status.role() == Some(Role::Observer) {
+            // Nobody probes an observer's own port, which the voters with higher ids dial, or `observerMasterPort`.
+            let has_masters = self.status.config.ensemble.observer_master_port.is_some();
+            let voters = check.probes.iter().map(|probe| probe.voter);
+            check
+                .skipped
+                .extend(voters.filter(|id| has_masters || *id > running.id));
+        }
         check.probes.sort_by_key(|probe| probe.voter);
         (self.member.position().epoch == Some(epoch)).then_some(check)
     }
@@ -220,17 +257,25 @@ impl Checker {
     /// Rereads the files, and logs a fault once.
     async fn next_start(&mut self) -> NextStart {
         let mut next = self.shared.clone().next_start(Duration::ZERO).await;
-        if let Ok(settings) = &next
+        if let Ok(settings) = &next.settings
             && let Err(e) = settings.check_own_hosts().await
         {
-            let summary = "the host of its server.N line does not resolve to its machine";
-            next = Err(StartFault::new(summary, e));
+            let text =
+                format!("the host of its server.N line does not resolve to its machine: {e}");
+            next.settings = Err(Finding::new(Impact::Unavailable, text));
         }
-        let fault = next.clone().err();
-        if let Some(StartFault { summary, details }) = &fault
+        let fault = next
+            .settings
+            .clone()
+            .err()
+            .filter(|finding| finding.impact != Impact::Unchecked);
+        if let Some(Finding { impact, text, .. }) = &fault
             && fault != self.logged
         {
-            tracing::warn!("this member would not start again, because {summary}: {details}");
+            let summary = summary(*impact);
+            tracing::warn!(
+                "this member would not start again, or not serve, because {summary}: {text}"
+            );
         }
         self.logged = fault;
         next

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use base::ids::ServerId;
 use net::election::ElectionNetConfig;
+use proto::membership::PeerAddress;
 
-use super::record::{Ports, Probe};
+use super::record::{Ports, Probe, REFUSED};
 use crate::report::Report;
 
 #[derive(Clone, Copy)]
@@ -22,6 +23,8 @@ impl Target {
         running: Arc<ElectionNetConfig>,
         next: Option<Arc<ElectionNetConfig>>,
     ) -> (Probe, Option<Report>) {
+        // A changed line makes the outlook unknown. Its address may work only after the voter's own restart.
+        let next = next.filter(|next| self.addresses(next) == self.addresses(&running));
         let ((now, report), after_own_restart, rehearsal) = tokio::join!(
             self.dial(&running),
             self.dial_as_new_process(next.as_deref()),
@@ -40,19 +43,19 @@ impl Target {
         (probe, report)
     }
 
+    fn addresses(self, settings: &ElectionNetConfig) -> Option<&[PeerAddress]> {
+        Some(&settings.committed.servers.get(&self.voter)?.addresses)
+    }
+
     async fn dial_as_new_process(self, next: Option<&ElectionNetConfig>) -> Ports {
         let Some(next) = next else {
             return Ports::default();
         };
-        let why = if !next.committed.servers.contains_key(&self.voter) {
-            "the server.N line is missing"
-        } else if !next.resolves(self.voter).await {
-            "the name does not resolve"
-        } else {
+        if next.resolves(self.voter).await {
             return self.dial(next).await.0;
-        };
+        }
         Ports {
-            election: Some(why.to_owned()),
+            election: Some("the name does not resolve".to_owned()),
             quorum: None,
         }
     }
@@ -80,7 +83,7 @@ impl Target {
 fn describe(error: io::Error) -> String {
     match error.kind() {
         ErrorKind::TimedOut => "no response".to_owned(),
-        ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        ErrorKind::ConnectionRefused => REFUSED.to_owned(),
         // The errors of Kerberos and of revocation lists may name files.
         ErrorKind::PermissionDenied
         | ErrorKind::UnexpectedEof

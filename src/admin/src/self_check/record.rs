@@ -6,8 +6,11 @@ use base::ids::ServerId;
 use base::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// Why a connection fails, or `None` if it works.
+/// Why something fails, or `None` if it works.
 pub type Fault = Option<String>;
+
+/// The fault of a connection that is refused. Members of all versions send this text.
+pub(crate) const REFUSED: &str = "connection refused";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,8 +31,15 @@ pub struct Check {
     pub age: Millis,
     /// Why the member would not start.
     pub start: Fault,
+    /// Why the running member could not take part in an election.
+    pub vote: Fault,
+    /// Why the running member could not lead.
+    pub lead: Fault,
+    /// Why the member cannot tell whether it would come back. `None` from version 0.2.0, which does not compare its
+    /// files with what it runs with.
+    pub doubts: Option<Vec<String>>,
     pub probes: Vec<Probe>,
-    /// The voters that are not known to accept probes.
+    /// The voters that are not known to accept probes, or with which the probes leave a connection untried.
     pub skipped: Vec<ServerId>,
 }
 

@@ -7,6 +7,8 @@ mod table;
 
 pub(crate) use table::{JAVA_FILES, RESPONSE_CACHE, SECTIONS, THROTTLE_SHUTDOWN};
 
+use crate::Config;
+
 pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     SECTIONS.iter().flat_map(|(_, keys)| *keys)
 }
@@ -39,6 +41,23 @@ pub(crate) enum Reload {
     OnChangeOrRemoval,
 }
 
+/// How a running member finds out whether it would come back from a restart with another value of a key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Restart {
+    /// The self-check reads the value and its files as a start does. No value that passes keeps a member out.
+    Loaded,
+    /// The self-check also tries the value on connections to the other members, or compares it with theirs.
+    Probed,
+    /// The self-check also tries the value on this machine: it binds a port, and compares a memory limit with the tree.
+    Tried,
+    /// The membership that results must be the one in force.
+    Members,
+    /// As `Loaded` if this holds for the running and the new configuration, and otherwise `Unverified`.
+    SafeIf(fn(&Config, &Config) -> bool),
+    /// Only the restart would tell, so the member's outlook is `unknown`.
+    Unverified,
+}
+
 /// Whether a key can also be a Java system property, and under which name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Property {
@@ -50,7 +69,7 @@ pub(crate) enum Property {
     Named(&'static [&'static str]),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Key {
     /// The spelling in zoo.cfg. `x.*` means every key that begins with `x.`.
     pub name: &'static str,
@@ -59,6 +78,7 @@ pub(crate) struct Key {
     pub aliases: &'static [&'static str],
     pub verdict: Verdict,
     pub reload: Reload,
+    pub restart: Restart,
 }
 
 impl Key {
@@ -100,7 +120,7 @@ impl Key {
 }
 
 /// A known key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Found {
     pub key: &'static Key,
     /// The canonical spelling, which `build` uses.
@@ -198,9 +218,9 @@ mod tests {
             "authProvider.sasl"
         );
         // These are only read from the file, or have another prefix.
-        assert_eq!(find_property("zookeeper.tickTime"), None);
-        assert_eq!(find_property("tickTime"), None);
-        assert_eq!(find_property("zookeeper.server.1"), None);
+        assert!(find_property("zookeeper.tickTime").is_none());
+        assert!(find_property("tickTime").is_none());
+        assert!(find_property("zookeeper.server.1").is_none());
     }
 
     #[test]

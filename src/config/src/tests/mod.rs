@@ -7,6 +7,7 @@ mod messages;
 mod reference;
 mod refusals;
 mod reload;
+mod restart;
 mod sasl;
 mod sources;
 mod tls;

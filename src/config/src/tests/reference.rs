@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::*;
-use crate::keys::{Key, Property, Reload, SECTIONS};
+use crate::keys::{Key, Property, Reload, Restart, SECTIONS};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../handbook/settings.md");
 
@@ -20,6 +20,8 @@ others need a restart. Check the file first: `ferrokeeper config check zoo.cfg`.
 Most settings also work as Java system properties, on the command line or in `JVMFLAGS`: `-Dzookeeper.NAME=VALUE`. The
 file takes precedence. Settings marked (file) work only in the file, and those marked (-D) are properties without the
 prefix `zookeeper.`.
+
+After a change of a setting marked (unverified), a member cannot tell whether it [may stop](monitoring.md#changed-files).
 ";
 
 /// The defaults that the value which `build` passes to the reader would not explain.
@@ -135,6 +137,10 @@ fn generate(old_page: &str) -> String {
                 Reload::Never => "",
                 Reload::OnChange | Reload::OnChangeOrRemoval => " (reload)",
             };
+            let restart = match key.restart {
+                Restart::Members | Restart::Unverified => " (unverified)",
+                Restart::Loaded | Restart::Probed | Restart::Tried | Restart::SafeIf(_) => "",
+            };
             let aliases: String = key
                 .aliases
                 .iter()
@@ -142,7 +148,7 @@ fn generate(old_page: &str) -> String {
                 .collect();
             writeln!(
                 page,
-                "| `{}`{mark}{reload} | {default} | {}{aliases} |",
+                "| `{}`{mark}{reload}{restart} | {default} | {}{aliases} |",
                 key.name,
                 meaning(key, old_page).unwrap_or(UNDESCRIBED)
             )

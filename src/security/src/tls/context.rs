@@ -48,9 +48,31 @@ pub struct Current {
     pub warnings: Vec<String>,
     keys: Arc<Keys>,
     client_keys: Arc<Keys>,
+    /// Stamps of the files from which this was loaded.
+    stamps: Vec<Stamp>,
+}
+
+/// What the dates of a server's own certificates mean for its peers, from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Dates {
+    Valid,
+    /// A certificate is outside its dates, but a peer may have stored it as trusted, or may not need it.
+    Doubtful,
+    /// The certificate of every key comes from a CA, and is outside its dates.
+    Invalid,
 }
 
 impl Current {
+    /// Judges the chains for inbound connections.
+    pub fn server_dates(&self, now: UnixTime) -> Dates {
+        self.keys.dates(now)
+    }
+
+    /// Judges the chains for outbound connections.
+    pub fn client_dates(&self, now: UnixTime) -> Dates {
+        self.client_keys.dates(now)
+    }
+
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
     /// certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
@@ -77,14 +99,26 @@ type Stamp = Option<(u64, u64, u64, (i64, i64))>;
 
 impl TlsContext {
     pub fn new(settings: Tls) -> Result<TlsContext, StoreError> {
-        let stamps = stamps(&settings);
-        let current = load(&settings)?;
-        Ok(TlsContext {
-            current: RwLock::new(Arc::new(current)),
-            stamps: Rank::AboveLeaves.mutex(stamps),
-            lists: Arc::default(),
+        let current = Arc::new(load(&settings)?);
+        Ok(TlsContext::of(settings, current, CrlCache::default()))
+    }
+
+    /// Like [`TlsContext::new`], but shares with this context the stores and CRLs that have not changed.
+    pub fn reopen(&self, settings: Tls) -> Result<TlsContext, StoreError> {
+        let mut current = self.current();
+        if settings != self.settings || stamps(&settings) != current.stamps {
+            current = Arc::new(load(&settings)?);
+        }
+        Ok(TlsContext::of(settings, current, self.lists.reopen()))
+    }
+
+    fn of(settings: Tls, current: Arc<Current>, lists: CrlCache) -> TlsContext {
+        TlsContext {
+            stamps: Rank::AboveLeaves.mutex(current.stamps.clone()),
+            current: RwLock::new(current),
+            lists: Arc::new(lists),
             settings,
-        })
+        }
     }
 
     pub fn settings(&self) -> &Tls {
@@ -228,6 +262,7 @@ fn stamps(settings: &Tls) -> Vec<Stamp> {
 }
 
 fn load(settings: &Tls) -> Result<Current, StoreError> {
+    let stamps = stamps(settings);
     let mut warnings = Vec::new();
     let keys = Keys::read(&settings.key_store, &mut warnings)?;
     let client_keys = match &settings.client_key_store {
@@ -292,6 +327,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         warnings,
         keys,
         client_keys,
+        stamps,
     })
 }
 
@@ -416,6 +452,28 @@ impl Keys {
             Err(store::error(store, why.join("; ")))
         } else {
             Ok(Arc::new(Keys(keys)))
+        }
+    }
+
+    fn dates(&self, now: UnixTime) -> Dates {
+        let is_outdated =
+            |one: &Certificate<'_>| !one.validity.contains(&now.as_secs().cast_signed());
+        let mut leaves = self
+            .0
+            .iter()
+            .map(|key| Certificate::parse(key.cert.first()?));
+        let all = self.0.iter().flat_map(|key| &key.cert);
+        if leaves
+            .all(|leaf| leaf.is_some_and(|own| is_outdated(&own) && own.issuer != own.subject.der))
+        {
+            Dates::Invalid
+        } else if all
+            .filter_map(|der| Certificate::parse(der))
+            .any(|one| is_outdated(&one))
+        {
+            Dates::Doubtful
+        } else {
+            Dates::Valid
         }
     }
 

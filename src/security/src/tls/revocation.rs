@@ -10,7 +10,8 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use base::locks::Mutex;
+use aws_lc_rs::digest::{Digest, SHA256, digest};
+use base::locks::{Mutex, Rank};
 use hashbrown::HashMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
@@ -46,6 +47,30 @@ type Loaded = Result<Arc<Crl>, String>;
 #[derive(Default)]
 pub(crate) struct CrlCache {
     cached: Mutex<HashMap<String, DistributionPoint>>,
+    parsed: Arc<ParsedLists>,
+}
+
+/// The CRL that each distribution point has last sent, with its hash. A parsed CRL takes ten times its size, so an
+/// unchanged one is shared.
+#[derive(Default)]
+struct ParsedLists(Mutex<HashMap<String, (Digest, Arc<Crl>)>>);
+
+impl ParsedLists {
+    fn parse(&self, place: &str, der: &[u8]) -> Loaded {
+        let hash = digest(&SHA256, der);
+        if let Some((known, list)) = self.0.lock().get(place)
+            && known.as_ref() == hash.as_ref()
+        {
+            return Ok(list.clone());
+        }
+        let list = Arc::new(Crl::parse(der).ok_or(NO_LIST)?);
+        let mut all = self.0.lock();
+        if all.len() >= LISTS_MAX {
+            all.clear();
+        }
+        all.insert(place.to_owned(), (hash, list.clone()));
+        Ok(list)
+    }
 }
 
 #[derive(Clone)]
@@ -68,6 +93,14 @@ struct FetchState {
 }
 
 impl CrlCache {
+    /// An empty cache, as in a new process. It must fetch each CRL, but parses only those that have changed.
+    pub(crate) fn reopen(&self) -> CrlCache {
+        CrlCache {
+            cached: Mutex::default(),
+            parsed: self.parsed.clone(),
+        }
+    }
+
     /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
     pub(crate) fn check(
         &self,
@@ -186,8 +219,8 @@ impl CrlCache {
             .asked
             .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
         if !is_answered {
-            match fetch(place, Instant::now() + TIMEOUT) {
-                Ok(list) => cached.list = Some(list.into()),
+            match fetch(place, Instant::now() + TIMEOUT, &self.parsed) {
+                Ok(list) => cached.list = Some(list),
                 // The old CRL stays in use until it expires.
                 Err(e) => cached.why = e,
             }
@@ -206,7 +239,7 @@ impl CrlCache {
         }
         let place = all.entry_ref(name).or_insert_with(|| DistributionPoint {
             last_used: now,
-            list: Arc::default(),
+            list: Arc::new(Rank::AboveLeaves.mutex(FetchState::default())),
             last_valid: None,
             latest: None,
         });
@@ -226,7 +259,7 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
     aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
 }
 
-fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
+fn fetch(place: &str, until: Instant, parsed: &ParsedLists) -> Loaded {
     let bytes = if let Some(path) = place.strip_prefix("file:") {
         let path = path.strip_prefix("//").unwrap_or(path);
         // A device or a pipe could block the thread forever.
@@ -250,7 +283,7 @@ fn fetch(place: &str, until: Instant) -> Result<Crl, String> {
             list.ok_or(NO_LIST)?.1
         }
     };
-    Crl::parse(&list).ok_or_else(|| NO_LIST.to_owned())
+    parsed.parse(place, &list)
 }
 
 fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
@@ -590,7 +623,11 @@ mod tests {
             paths
         });
         let until = Instant::now() + Duration::from_secs(3600);
-        if let Err(why) = fetch(&format!("http://{address}/a/b"), until) {
+        if let Err(why) = fetch(
+            &format!("http://{address}/a/b"),
+            until,
+            &ParsedLists::default(),
+        ) {
             // Stops the host's thread.
             drop(TcpStream::connect(&address));
             return Err(why);
@@ -618,7 +655,25 @@ mod tests {
     #[test]
     fn java_style_file_url_is_accepted() {
         let place = format!("file:{}", data("chains/none.crl").display());
-        assert_eq!(fetch(&place, Instant::now()).err(), None);
+        assert_eq!(
+            fetch(&place, Instant::now(), &ParsedLists::default()).err(),
+            None
+        );
+    }
+
+    #[test]
+    fn reopened_cache_shares_an_unchanged_crl_but_must_fetch_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let place = format!("file:{}", file.path().display());
+        let get = |cache: &CrlCache| cache.get(&place, Instant::now(), true);
+        std::fs::copy(data("chains/none.crl"), &file).unwrap();
+        let running = CrlCache::default();
+        let first = get(&running).unwrap();
+        assert!(Arc::ptr_eq(&first, &get(&running.reopen()).unwrap()));
+        std::fs::copy(data("chains/revoking.crl"), &file).unwrap();
+        assert!(!Arc::ptr_eq(&first, &get(&running.reopen()).unwrap()));
+        drop(file);
+        assert!(get(&running).is_ok() && get(&running.reopen()).is_err());
     }
 
     #[test]
@@ -630,7 +685,12 @@ mod tests {
         for (label, error) in [("X509 CRL", None), ("CERTIFICATE", Some(NO_LIST))] {
             let text = format!("-----BEGIN {label}-----\n{encoded}\n-----END {label}-----\n");
             std::fs::write(&file, text).unwrap();
-            assert_eq!(fetch(&place, Instant::now()).err().as_deref(), error);
+            assert_eq!(
+                fetch(&place, Instant::now(), &ParsedLists::default())
+                    .err()
+                    .as_deref(),
+                error
+            );
         }
     }
 
@@ -663,7 +723,7 @@ mod tests {
 
     #[test]
     fn a_device_is_not_read() {
-        let told = fetch("file:///dev/null", Instant::now());
+        let told = fetch("file:///dev/null", Instant::now(), &ParsedLists::default());
         assert_eq!(told.unwrap_err(), "not a regular file");
     }
 

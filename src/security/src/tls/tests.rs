@@ -15,7 +15,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::aws_lc::{self, Crl};
-use super::context::{Current, TlsContext};
+use super::context::{Current, Dates, TlsContext};
 use super::session::{Handshake, Session};
 use super::trust::Trust;
 use super::{names, pem, store};
@@ -775,4 +775,50 @@ pub(super) fn written(tag: u8, contents: &[&[u8]]) -> Vec<u8> {
         _ => [&[0x80 | digits.len() as u8], digits].concat(),
     };
     [&[tag], &length[..], &contents].concat()
+}
+
+#[test]
+fn reopened_context_loads_only_what_has_changed() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::copy(data("server.pem"), &file).unwrap();
+    let mut own = settings("server.pem", "ca.pem");
+    own.key_store.path = file.path().to_owned();
+    let running = TlsContext::new(own.clone()).unwrap();
+    let is_shared = |settings| {
+        Arc::ptr_eq(
+            &running.current(),
+            &running.reopen(settings).unwrap().current(),
+        )
+    };
+    assert!(is_shared(own.clone()));
+    assert!(!is_shared(Tls {
+        client_auth: ClientAuth::Want,
+        ..own.clone()
+    }));
+    std::fs::write(&file, "no key").unwrap();
+    assert!(running.force_reload().is_err() && running.reopen(own).is_err());
+}
+
+#[test]
+fn only_an_outdated_leaf_is_certain_to_be_refused() {
+    let dates = |own, now| TlsContext::new(own).unwrap().current().server_dates(now);
+    let now = UnixTime::now();
+    let mut own = settings("server.pem", "ca.pem");
+    assert_eq!(dates(own.clone(), now), Dates::Valid);
+    assert_eq!(
+        dates(own.clone(), UnixTime::since_unix_epoch(Duration::ZERO)),
+        Dates::Invalid
+    );
+    assert_eq!(
+        dates(settings("expired.pem", "ca.pem"), now),
+        Dates::Invalid
+    );
+
+    let [valid, expired] =
+        ["server.pem", "expired.pem"].map(|name| std::fs::read_to_string(data(name)).unwrap());
+    let extra = &expired[expired.find("-----BEGIN CERTIFICATE").unwrap()..];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, valid + extra).unwrap();
+    own.key_store.path = file.path().to_owned();
+    assert_eq!(dates(own, now), Dates::Doubtful);
 }

@@ -13,7 +13,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
@@ -272,6 +272,36 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
         }
     }
     check(config)
+}
+
+/// Creates and writes a file in each `version-2` that exists, as an election does for an epoch and for the log. Does not
+/// sync, because the running server watches its own syncs.
+pub fn try_writes(config: &StorageConfig) -> Result<(), StorageError> {
+    let Layout { data, log } = Layout::of(config);
+    for (kind, dir) in [
+        (DirectoryKind::Log, log.files),
+        (DirectoryKind::State, data.files),
+    ] {
+        if let Err(source) = create_unnamed(&dir).and_then(|mut file| file.write_all(&[1; 4096]))
+            && source.kind() != ErrorKind::NotFound
+        {
+            return Err(StorageError::CannotWriteDirectory { kind, dir, source });
+        }
+    }
+    Ok(())
+}
+
+/// Creates a file without a name, because a name that vanishes makes `cp` and `tar` fail. Not all file systems can.
+fn create_unnamed(dir: &Path) -> io::Result<File> {
+    let unnamed = File::options()
+        .write(true)
+        .custom_flags(nix::libc::O_TMPFILE)
+        .open(dir);
+    unnamed.or_else(|_| {
+        let path = dir.join("next-check.tmp");
+        let file = File::create(&path)?;
+        fs::remove_file(path).map(|()| file)
+    })
 }
 
 /// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open file.

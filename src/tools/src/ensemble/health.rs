@@ -56,7 +56,9 @@ pub(super) fn run(
         }
         let survey = earlier.again(remote);
         let awaited = survey.awaited_checks(began, slack);
-        let has_passed = survey.has_settled_since(&earlier)
+        let has_passed = survey
+            .relevant_to(stopping)
+            .has_settled_since(&earlier.relevant_to(stopping))
             && awaited.is_empty()
             && objection(&survey, stopping).is_none();
         let is_too_early = survey.lacks_visible_quorum() && began.elapsed() < LOSS_DETECTION
@@ -103,6 +105,12 @@ fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
     let Some(id) = stopping else {
         return restarts.risk().or_else(|| survey.session_key_risk());
     };
+    if let Some(doubt) = restarts.doubts.get(&id) {
+        return Some(format!(
+            "it is unknown whether server {id} may stop: {doubt}. To go on deliberately, verify that yourself, and \
+             leave out --may-stop (`ferrokeeper help monitoring changed-files`)"
+        ));
+    }
     let why = match restarts.of(id) {
         Outlook::ExpiresSessions => "its next session keys would expire sessions",
         Outlook::MayStop | Outlook::Unchecked => return None,
@@ -117,6 +125,7 @@ fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
 
 /// What `--wait` is waiting for.
 fn obstacle(survey: &Survey, stopping: Option<ServerId>) -> String {
+    let survey = &survey.relevant_to(stopping);
     let states = survey.members.iter().filter_map(|member| {
         let state = state_with_progress(survey, member);
         (state != ServerState::Serving.name()).then(|| format!("{}: {state}", member.name()))
@@ -188,7 +197,9 @@ fn stoppable(survey: &Survey) -> Option<String> {
         match restarts.of(member.id?) {
             Outlook::MayStop => names.push(member.name()),
             Outlook::Unchecked => names.push(format!("{} (unchecked)", member.name())),
-            Outlook::Unknown if member.is_voter => return None,
+            Outlook::Unknown if member.is_voter && !restarts.doubts.contains_key(&member.id?) => {
+                return None;
+            }
             _ => {}
         }
     }
@@ -398,6 +409,12 @@ fn notes(survey: &Survey) -> Vec<Note> {
         let text = format!("{fault} (`ferrokeeper help alarms restart_unsafe`)");
         add("warning", format!("server {id}"), text);
     }
+    for (id, doubt) in &restarts.doubts {
+        let text = format!(
+            "the outcome of a restart is unknown: {doubt} (`ferrokeeper help monitoring changed-files`)"
+        );
+        add("warning", format!("server {id}"), text);
+    }
     for (outlook, text) in [
         (
             Outlook::Essential,
@@ -405,7 +422,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         ),
         (
             Outlook::Unchecked,
-            "a restart is unchecked, because Java and version 0.1.0 take no part in self-checks",
+            "a restart is unchecked, as with Java, versions up to 0.2.0 and some observers (`ferrokeeper help monitoring who-may-stop`)",
         ),
     ] {
         for id in restarts.with(outlook) {

@@ -28,7 +28,7 @@ const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
 quorum. MEMORY is the share of the limit for znodes, and DISK the free space. LAG counts transactions behind the leader.
 WRITE and FSYNC are the mean latencies of the last second that had any.
-MAY STOP lists the members for which the self-checks found nothing that would make a restart fail.
+MAY STOP lists the members whose files are in force or differ in a way that was checked, and that the others can spare.
 `ferrokeeper help monitoring` says what those checks cannot see.
 
 Exit codes:
@@ -50,7 +50,7 @@ pub struct EnsembleArgs {
     /// Wait this long for the ensemble to be healthy, as between two restarts: 90s, 5m
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     wait: Option<Duration>,
-    /// Succeed if all members serve and this one may stop, even if others may not
+    /// Succeed if all members serve and this one may stop, even if others may not. A voter does not wait for stopped observers
     #[arg(long, value_name = "ID", value_parser = change::server_id)]
     may_stop: Option<ServerId>,
     #[command(flatten)]
