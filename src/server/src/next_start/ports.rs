@@ -63,7 +63,10 @@ impl<'a> OwnPorts<'a> {
                         doubtful.push(key);
                     }
                 }
-                (Err(_), _) if key == ADMIN => doubtful.push(key),
+                (Err(e), _) if key == ADMIN => doubtful.push(match e.kind() {
+                    ErrorKind::AddrInUse | ErrorKind::PermissionDenied => key,
+                    _ => "admin.serverAddress",
+                }),
                 (Err(e), _) => return Err(fault(e.to_string())),
             }
             claimed.push((key, address));
