@@ -287,7 +287,8 @@ fn fetch(place: &str, until: Instant, parsed: &ParsedLists) -> Loaded {
 }
 
 fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+    // A growing buffer would leave each thread of the pool with an allocator page for every size on the way.
+    let mut bytes = Vec::with_capacity(LIST_BYTES_MAX as usize + 1);
     if from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > LIST_BYTES_MAX {
         let why = format!("the CRL is larger than {} MiB", LIST_BYTES_MAX >> 20);
         return Err(io::Error::other(why));
