@@ -56,10 +56,17 @@ class Machines(Ensemble):
     member = Machine
 
 
-def start(sandbox, count, settings):
+def start(sandbox, count, settings, is_on_tmpfs):
     Network(range(1, count + 1))
     settings = {"sslQuorum": "true"} | SASL | settings
-    return sandbox.ensemble(["ferrokeeper"] * count, settings=settings, cls=Machines, authority=Authority(sandbox))
+    kinds = ["ferrokeeper"] * count
+    ensemble = sandbox.ensemble(kinds, settings=settings, start=False, cls=Machines, authority=Authority(sandbox))
+    if is_on_tmpfs:
+        ensemble[1].data.mkdir()
+        sandbox.run(["mount", "-t", "tmpfs", "-o", "nr_inodes=200", "tmpfs", ensemble[1].data])
+        sandbox.on_close(sandbox.run, ["umount", "--lazy", ensemble[1].data])
+        sandbox.on_close(ensemble.kill)
+    return ensemble.start()
 
 
 def verdict(sandbox, ensemble, *options):
@@ -67,6 +74,10 @@ def verdict(sandbox, ensemble, *options):
     command = [FERROKEEPER, "ensemble", "--server", ensemble.connect_string, "--output", "json", *options]
     done = sandbox.run(command, check=False)
     return done.returncode == 0, json.loads(done.stdout)
+
+
+def notes(output):
+    return "\n".join(f"{note['severity']} {', '.join(note['about'])}: {note['text']}" for note in output["notes"])
 
 
 def may_stop(output):

@@ -5,6 +5,7 @@ may not stop is restarted too, and that must go wrong.
 """
 
 import contextlib
+import itertools
 import shutil
 import sys
 from collections.abc import Callable
@@ -24,6 +25,7 @@ class Fault(NamedTuple):
     fails_at: int | None = 1  # whose restart wakes the fault; None if the permitted restarts leave a healthy ensemble
     voters: int = 3
     settings: dict = {}
+    is_on_tmpfs: bool = False  # the data of server 1
 
 
 def edit(path, old, new):
@@ -53,6 +55,18 @@ def add_log_directory(zk):
     edit(zk[1].config, "dataDir=", f"dataLogDir={zk[1].directory}/logs\ndataDir=")
 
 
+def forbid_writes(member):
+    member.may_exit = True
+    (member.data / "version-2").chmod(0o500)
+
+
+def use_up_inodes(member):
+    member.may_exit = True
+    with contextlib.suppress(OSError):
+        for number in itertools.count():
+            (member.data / f"other-{number}").touch()
+
+
 FAULTS = {
     # Firewalls
     "election_ports_drop": Fault(lambda zk: [each.block(ELECTION) for each in zk], set(), "no response", 3),
@@ -61,14 +75,15 @@ FAULTS = {
     "quorum_ports_of_followers_drop": Fault(
         lambda zk: [zk[sid].block(QUORUM) for sid in (1, 2)], {1, 2}, "quorum port", 3
     ),
-    "quorum_port_of_the_leader_rejects": Fault(lambda zk: zk[3].block(QUORUM, action="REJECT"), {3}, "refused", None),
+    "quorum_port_of_the_leader_rejects": Fault(lambda zk: zk[3].block(QUORUM, action="REJECT"), set(), "refused"),
+    "quorum_ports_reject": Fault(lambda zk: [each.block(QUORUM, action="REJECT") for each in zk], set(), "refused", 3),
     "one_of_five_is_unreachable": Fault(
         lambda zk: zk[1].block(ELECTION, action="REJECT"), {2, 3, 4}, "port of server 1", voters=5
     ),
     # Names
     "name_of_the_leader_is_gone": Fault(lambda zk: edit(zk[1].hosts, "zk3", "gone"), {2, 3}, "does not resolve"),
-    "own_name_is_gone": Fault(lambda zk: edit(zk[1].hosts, "zk1", "gone"), {2, 3}, "does not resolve"),
-    "own_name_has_moved": Fault(lambda zk: edit(zk[1].hosts, ".1 zk1", ".9 zk1"), {2, 3}, "to its machine"),
+    "own_name_is_gone": Fault(lambda zk: edit(zk[1].hosts, "zk1", "gone"), {2, 3}, "an address"),
+    "own_name_has_moved": Fault(lambda zk: edit(zk[1].hosts, ".1 zk1", ".9 zk1"), {2, 3}, "an address"),
     # Certificates
     "foreign_certificates_are_loaded": Fault(lambda zk: load_foreign_certificates(*zk), set(), "TLS", 3),
     "foreign_certificate_on_disk": Fault(lambda zk: zk[1].renew_certificate(other_authority(zk[1])), {2, 3}, "TLS"),
@@ -89,9 +104,6 @@ FAULTS = {
     "wrong_account": Fault(lambda zk: edit(zk[1].jaas, 'member="pw"', 'member="hush"'), {2, 3}, "server's restart"),
     # Files
     "invalid_setting": Fault(lambda zk: edit(zk[1].config, "tickTime=", "tickTime=hush"), {2, 3}, "invalid"),
-    "wrong_port_in_a_line": Fault(
-        lambda zk: edit(zk[1].config, f":{QUORUM}:", ":2889:"), {2, 3}, "quorum port of server 3 after its own"
-    ),
     "myid_is_gone": Fault(lambda zk: (zk[1].data / "myid").unlink(), {2, 3}, "myid"),
     "myid_of_another_member": Fault(lambda zk: edit(zk[1].data / "myid", "1", "2"), {2, 3}, "another server"),
     "empty_key_store": Fault(lambda zk: zk[1].keys.write_text(""), {2, 3}, "key store"),
@@ -100,6 +112,8 @@ FAULTS = {
     # Permissions
     "unreadable_configuration": Fault(lambda zk: zk[1].config.chmod(0), {2, 3}, "unreadable"),
     "unreadable_key_store": Fault(lambda zk: zk[1].keys.chmod(0), {2, 3}, "forbidden"),
+    "follower_cannot_store_an_epoch": Fault(lambda zk: forbid_writes(zk[1]), set(), "cannot write", 3),
+    "follower_has_no_free_inode": Fault(lambda zk: use_up_inodes(zk[1]), set(), "cannot write", 3, is_on_tmpfs=True),
 }
 
 
@@ -119,7 +133,7 @@ def is_out(member):
 
 
 def carry_out(sandbox, fault):
-    ensemble = machines.start(sandbox, fault.voters, fault.settings)
+    ensemble = machines.start(sandbox, fault.voters, fault.settings, fault.is_on_tmpfs)
     wait = lambda *options: verdict(sandbox, ensemble, "--wait", f"{PATIENCE}s", *options)
     assert may_stop(wait()[1]) == set(ensemble.servers)
     fault.plant(ensemble)

@@ -10,17 +10,13 @@ from harness.authority import Authority
 from harness.needs import UNSHARE
 from harness.project import TESTS
 from harness.waiting import PATIENCE, eventually
-from operations.restarts.machines import SASL, may_stop, verdict
+from operations.restarts.machines import SASL, may_stop, notes, verdict
 from operations.restarts.sleeping_faults import FAULTS
 
 pytestmark = pytest.mark.extended
 
 OURS = ["ferrokeeper"] * 3
 WAIT = ("--wait", f"{PATIENCE}s")
-
-
-def notes(output):
-    return "\n".join(f"{note['severity']} {', '.join(note['about'])}: {note['text']}" for note in output["notes"])
 
 
 @pytest.mark.namespaces
