@@ -217,22 +217,39 @@ impl ActiveFile {
         let end = self.end + buffer.len() as u64;
         let is_large = end - start >= LARGE_GROUP_BYTES as u64;
         let padded = end + ENTRY_HEAD_BYTES as u64;
-        if padded > self.len {
-            let step = if start > 0 && !is_large {
-                hooks::scaled(ZEROED_BYTES).max(BLOCK_BYTES)
-            } else {
-                BLOCK_BYTES
-            };
-            self.len = padded.next_multiple_of(step as u64);
+        let grows = padded > self.len;
+        if grows {
+            self.len = padded.next_multiple_of(BLOCK_BYTES as u64);
             buffer.resize((self.len - self.end) as usize, 0);
         }
         self.file.write_all_at(buffer, self.end)?;
+        if grows && start > 0 && !is_large {
+            self.zero_ahead(end - start)?;
+        }
         self.end = end;
         buffer.clear();
         if is_large && end / CACHED_BYTES > start / CACHED_BYTES {
             memory::evict(&self.file, start.saturating_sub(CACHED_BYTES));
         }
         Ok(last)
+    }
+
+    /// Extends the file with zeros, for more groups of about this size.
+    ///
+    /// Linux caches one write in one folio, and accounts the whole folio as written whenever an append changes a part of
+    /// it. So each write of zeros is only as large as a group, or a block.
+    fn zero_ahead(&mut self, group_bytes: u64) -> io::Result<()> {
+        static ZEROS: [u8; LARGE_GROUP_BYTES] = [0; LARGE_GROUP_BYTES];
+        let piece = group_bytes.next_power_of_two().max(BLOCK_BYTES as u64);
+        let step = hooks::scaled(ZEROED_BYTES).max(BLOCK_BYTES);
+        let len = self.len.next_multiple_of(step as u64);
+        while self.len < len {
+            let end = (self.len + 1).next_multiple_of(piece).min(len);
+            let zeros = &ZEROS[..(end - self.len) as usize];
+            self.file.write_all_at(zeros, self.len)?;
+            self.len = end;
+        }
+        Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {

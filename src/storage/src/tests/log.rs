@@ -38,6 +38,24 @@ fn each_start_epoch_snapshot_and_full_file_begins_a_linked_file() {
     );
 }
 
+/// This is the figure that `iotop` shows. Only a file system with large folios can inflate it.
+#[test]
+fn small_append_is_accounted_as_a_few_pages() {
+    const APPENDS: i64 = 200;
+    let accounted = || base::proc_file::number("/proc/thread-self/io", "write_bytes:", 0).unwrap();
+    let page_bytes =
+        base::proc_file::number("/proc/self/smaps", "KernelPageSize:", 0).unwrap() << 10;
+    let mut server = Server::new();
+    server.config.force_sync = true;
+    let mut storage = server.open();
+    let before = accounted();
+    for zxid in 1..=APPENDS {
+        storage.append_sized([zxid], 1000).unwrap();
+    }
+    let each = (accounted() - before) / APPENDS as u64;
+    assert!(each <= 4 * page_bytes, "{each} bytes");
+}
+
 /// A file that ends with an entry would count as cut on purpose.
 #[test]
 fn file_is_padded_even_if_an_entry_ends_with_a_block() {
