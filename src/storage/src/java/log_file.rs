@@ -250,11 +250,11 @@ fn ends_earlier(torn: &[u8]) -> bool {
     let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
         return false;
     };
-    let mut sum = adler2::Adler32::new();
+    let mut sum = simd_adler32::Adler32::new();
     bytes.iter().any(|byte| {
         let ends =
-            *byte == END_OF_ENTRY && head.starts_with(&u64::from(sum.checksum()).to_be_bytes());
-        sum.write_slice(&[*byte]);
+            *byte == END_OF_ENTRY && head.starts_with(&u64::from(sum.finish()).to_be_bytes());
+        sum.write(&[*byte]);
         ends
     })
 }

@@ -101,8 +101,8 @@ struct Seal<'a> {
     end: Text<'a>,
 }
 
-fn put_seal(out: &mut Vec<u8>, sum: &adler2::Adler32) {
-    let sum = sum.checksum().into();
+fn put_seal(out: &mut Vec<u8>, sum: &simd_adler32::Adler32) {
+    let sum = sum.finish().into();
     let end = END.into();
     put(out, &Seal { sum, end });
 }

@@ -75,7 +75,7 @@ pub struct SnapshotReader {
     carry: Vec<u8>,
     /// The offset of the next item.
     offset: u64,
-    sum: adler2::Adler32,
+    sum: simd_adler32::Adler32,
     digest: Option<(Zxid, u64)>,
     /// The zxid in a file's trailer.
     last: Option<Zxid>,
@@ -105,7 +105,7 @@ impl SnapshotReader {
             numbers,
             carry: Vec::new(),
             offset: 0,
-            sum: adler2::Adler32::new(),
+            sum: simd_adler32::Adler32::new(),
             digest: None,
             last: None,
             has_root: false,
@@ -205,7 +205,7 @@ impl SnapshotReader {
         }
         let taken = bytes.len() - rest.len();
         if self.is_file {
-            self.sum.write_slice(&bytes[..taken]);
+            self.sum.write(&bytes[..taken]);
         }
         Ok(taken)
     }
@@ -355,7 +355,7 @@ impl SnapshotReader {
     }
 
     fn take_seal(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
-        let sum = i64::from(self.sum.checksum());
+        let sum = i64::from(self.sum.finish());
         let before = self.offset;
         let seal: Seal<'_> = self.part(rest)?;
         if seal.sum != sum || seal.end != END {
@@ -372,7 +372,7 @@ impl SnapshotReader {
         let before = *rest;
         let part = jute::read(rest).map_err(|e| self.error(e.to_string()))?;
         let bytes = &before[..before.len() - rest.len()];
-        self.sum.write_slice(bytes);
+        self.sum.write(bytes);
         self.offset += bytes.len() as u64;
         Ok(part)
     }

@@ -15,7 +15,7 @@ use crate::{RecordError, StateVisitor};
 /// Encodes the records of the state as a snapshot file.
 pub struct StateWriter<W> {
     out: W,
-    sum: adler2::Adler32,
+    sum: simd_adler32::Adler32,
     /// Buffered output.
     piece: Vec<u8>,
     sessions: Vec<SessionRecord>,
@@ -30,7 +30,7 @@ impl<W: Write> StateWriter<W> {
     pub fn new(out: W) -> StateWriter<W> {
         StateWriter {
             out,
-            sum: adler2::Adler32::new(),
+            sum: simd_adler32::Adler32::new(),
             piece: Vec::new(),
             sessions: Vec::new(),
             acls: Vec::new(),
@@ -55,7 +55,7 @@ impl<W: Write> StateWriter<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.sum.write_slice(&self.piece);
+        self.sum.write(&self.piece);
         self.out.write_all(&self.piece)?;
         self.piece.clear();
         Ok(())

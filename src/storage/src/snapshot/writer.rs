@@ -44,7 +44,7 @@ pub struct SnapshotWriter {
     keys: HashMap<AclList, i64, RandomState>,
     /// The key of a deny-all ACL, used for nodes whose ACL was created after the ACL table was written.
     closed_key: i64,
-    sum: adler2::Adler32,
+    sum: simd_adler32::Adler32,
 }
 
 impl SnapshotWriter {
@@ -116,7 +116,7 @@ impl SnapshotWriter {
             acls,
             keys,
             closed_key,
-            sum: adler2::Adler32::new(),
+            sum: simd_adler32::Adler32::new(),
         }
     }
 
@@ -139,7 +139,7 @@ impl SnapshotWriter {
 
     fn add_to_sum(&mut self, bytes: &[u8]) {
         if self.form != Form::Packet {
-            self.sum.write_slice(bytes);
+            self.sum.write(bytes);
         }
     }
 
