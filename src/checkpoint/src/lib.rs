@@ -9,6 +9,11 @@
 //! the live tree, so they are fuzzy like Java's and do not depend on the state. Only a snapshot lets the log be purged, so
 //! the disk budget reserves space for the next one. On a tight disk, old history and the state are deleted.
 //!
+//! A start ignores a state that is older than the newest snapshot, so a checkpoint normally accompanies each snapshot. If
+//! most of a large tree has changed, that checkpoint would cost more than the snapshot, and save no replay. The snapshot
+//! then **supersedes** the state, and the next checkpoint that is due writes a new state. So under sustained writes
+//! snapshots and checkpoints take turns, and nothing is compacted.
+//!
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
 //! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the log or an I/O error in a
@@ -44,8 +49,8 @@ use storage::{
 };
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
-/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
-/// large tree is slow to load anyway.
+/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the stored tree: such
+/// a log takes about as long to replay as the tree takes to load, or to write.
 const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
 /// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the tree, up to
 /// `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values. Large multis then replay longer.
@@ -55,8 +60,11 @@ const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(60);
-/// How often the thread checks whether a checkpoint is due.
+/// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST` without writes.
 const LOOK: Duration = Duration::from_millis(250);
+const LOOK_AT_REST: Duration = Duration::from_secs(1);
+/// A snapshot never supersedes the state of a smaller tree, whose checkpoints are cheap.
+const SUPERSEDED_BYTES_MIN: usize = 8 << 20;
 /// How often the thread looks for files that have vanished.
 const CHECK_FILES: Duration = Duration::from_secs(2);
 /// After failed work, and between the snapshots that settings ask for, the disk rests this many times as long as that took.
@@ -191,7 +199,7 @@ impl Checkpointer<'_> {
         while !is_last {
             is_verified = is_verified || self.verify(stop);
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
-            is_last = stop.stops_within(LOOK);
+            is_last = stop.stops_within(worker.due.next_look());
             worker.round(is_last)?;
         }
         // The last checkpoint may have found damage.
@@ -248,16 +256,29 @@ impl Checkpointer<'_> {
         if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
             return true;
         }
-        let behind = self.state.log_bytes_behind();
+        let marker = self.state.durable_zxid();
+        let replayed_after = marker.max(self.state.files().newest_snapshot().unwrap_or_default());
+        let behind = self.log.bytes_from(replayed_after.next());
         let tree = self.context.tree.read();
         // A new epoch counts as many transactions.
-        let txns = tree.applied_zxid().0 - self.state.durable_zxid().0;
-        let is_new = txns > 0 || tree.change_count() > 0;
-        let log_bytes = log_bytes_max(tree.data_bytes(), txns);
+        let txns = tree.applied_zxid().0 - replayed_after.0;
+        let is_new = tree.applied_zxid() > marker || tree.change_count() > 0;
+        let log_bytes = log_bytes_max(tree.stored_bytes(), txns);
         let holds_much =
             tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART;
         drop(tree);
         is_new && (behind >= log_bytes || due.by_age || holds_much) && !self.state.is_behind()
+    }
+
+    /// Whether writing a new state later is cheaper than updating this one.
+    fn is_state_worth_replacing(&self) -> bool {
+        // Scaled twice, because a simulated tree has only a few KiB.
+        let bytes_min = hooks::scaled(hooks::scaled(SUPERSEDED_BYTES_MIN));
+        let tree = self.context.tree.read();
+        let is_large = tree.stored_bytes() >= bytes_min as u64;
+        let has_mostly_changed = 2 * tree.change_count() > tree.node_count();
+        drop(tree);
+        is_large && has_mostly_changed && self.state.fits_anew()
     }
 
     /// Gives up the state, on a disk that only has space for `version-2`.
@@ -322,6 +343,10 @@ impl Checkpointer<'_> {
 
     fn checkpoint(&self, batch: &mut CheckpointBatch, mut pace: Pace<'_>) {
         let began = Instant::now();
+        if self.state.is_superseded() {
+            hooks::reached("superseded state");
+            self.state.start_over();
+        }
         let Some((mut image, installs)) = self.begin_image(&mut pace) else {
             return;
         };
@@ -374,6 +399,7 @@ impl Checkpointer<'_> {
         if !self.await_log(image.zxid, installs) {
             return Ok(false);
         }
+        image.sort();
         batch.renew(zxid);
         let table_bytes = table_bytes(self.context.tree.read().data_bytes())
             .min(self.context.settings.memory.rocksdb.limit() / TABLE_MEMORY_PART);
@@ -576,6 +602,14 @@ impl Due {
             self.grew = now;
         }
         self.by_age = self.is_at_rest() || now - self.since >= AGE_MAX;
+    }
+
+    fn next_look(&self) -> Duration {
+        if self.is_at_rest() {
+            LOOK_AT_REST
+        } else {
+            LOOK
+        }
     }
 
     fn is_at_rest(&self) -> bool {

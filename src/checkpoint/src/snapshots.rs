@@ -171,11 +171,15 @@ impl<'a> Snapshots<'a> {
         else {
             return;
         };
+        let is_too_large = || attempt(PURGE, self.files.is_history_too_large(newest));
+        if !is_too_large() {
+            return;
+        }
         for oldest_kept in attempt(PURGE, self.files.snapshots()) {
-            if !attempt(PURGE, self.files.is_history_too_large(newest)) {
+            self.purge(oldest_kept, log_generation, || false);
+            if !is_too_large() {
                 break;
             }
-            self.purge(oldest_kept, log_generation, || false);
         }
     }
 
@@ -262,7 +266,7 @@ impl<'a> Snapshots<'a> {
             return Ok(false);
         };
         // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
-        if !self.checkpointer.state.is_empty() {
+        if !self.checkpointer.state.is_empty() && !self.checkpointer.is_state_worth_replacing() {
             self.checkpointer.checkpoint(batch, Pace::new(self.stop));
         }
         // A released tree may be reloading, from the files that this snapshot would make obsolete.

@@ -64,6 +64,7 @@ fn servers_as_they_ship_lose_nothing() {
         "accident: deleted files",
         "accident: lost state",
         "start from a fuzzy snapshot",
+        "superseded state",
         "purge",
     ];
     widen_until_reached(&SEARCH, seeds, found, &branches, seeds / 100);

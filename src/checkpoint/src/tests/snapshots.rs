@@ -52,6 +52,54 @@ fn snapshot_is_due_by_count_or_size_only_if_set() {
     }
 }
 
+/// A tree of 9 MB whose state is current, then sets of `changed` of its 30 znodes, a delete, and a snapshot.
+fn after_snapshot_of_changes(dir: &Path, changed: usize) -> Standalone {
+    let server = Standalone::at(dir);
+    for n in 0..30 {
+        server.write(Write::Create, &format!("/{n}"), &[1; 300_000]);
+    }
+    assert_eq!(server.checkpoint(), 30);
+    for n in 0..changed {
+        server.write(Write::SetData, &format!("/{n}"), &[2; 300_000]);
+    }
+    server.write(Write::Delete, "/29", &[]);
+    server.snapshot();
+    server
+}
+
+#[test]
+fn snapshot_supersedes_only_a_state_of_which_most_has_changed() {
+    for (changed, marker) in [(10, 41), (20, 30)] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = after_snapshot_of_changes(dir.path(), changed);
+        assert_eq!(server.state.durable_zxid(), Zxid(marker));
+        assert_eq!(server.restart().opened.replayed, 0);
+    }
+}
+
+#[test]
+fn superseded_state_is_replaced_and_compacted_only_once_it_grows() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = after_snapshot_of_changes(dir.path(), 20);
+    let db = dir.path().join("ferrokeeper/state/db");
+    let compacts = || {
+        let files = fs::read_dir(&db).unwrap().map(|file| file.unwrap().path());
+        let options = files.filter(|path| path.to_string_lossy().contains("/OPTIONS-"));
+        let newest = fs::read_to_string(options.max().unwrap()).unwrap();
+        newest.contains("disable_auto_compactions=false")
+    };
+    let [(_, old_bytes), ..] = server.state.metrics();
+    assert_eq!(server.checkpoint(), 51);
+    let [(_, new_bytes), ..] = server.state.metrics();
+    assert!(new_bytes < old_bytes, "{old_bytes} became {new_bytes}");
+    assert!(!compacts());
+    server.write(Write::Delete, "/28", &[]);
+    assert_eq!(server.checkpoint(), 52);
+    assert!(compacts());
+    assert!(!server.has_alarm());
+    assert_eq!(server.restart().state.durable_zxid(), Zxid(52));
+}
+
 #[test]
 fn each_start_writes_one_snapshot_and_purges_nothing() {
     let dir = tempfile::tempdir().unwrap();

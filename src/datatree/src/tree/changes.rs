@@ -104,6 +104,18 @@ pub struct Image {
     generation: usize,
 }
 
+impl Image {
+    /// Orders the nodes by their place in memory, which takes no lock. Reading them then causes fewer cache misses, and
+    /// siblings tend to stay together. Call before the first [`Tree::take_nodes`].
+    pub fn sort(&mut self) {
+        assert_eq!(self.taken, 0, "the image is being read");
+        let blocks = std::mem::take(&mut self.nodes.blocks);
+        let mut ids = Vec::from_iter(blocks.into_iter().flatten());
+        ids.sort_unstable();
+        self.nodes.blocks = ids.chunks(BLOCK_NODES).map(Vec::from).collect();
+    }
+}
+
 impl Tree {
     /// The number of changes that a checkpoint starting now would write.
     pub fn change_count(&self) -> usize {
@@ -295,9 +307,11 @@ mod tests {
 
     impl ImageInProgress {
         fn begin(tree: &mut Tree) -> ImageInProgress {
+            let mut image = tree.begin_image();
+            image.sort();
             ImageInProgress {
                 expected: live(tree),
-                image: tree.begin_image(),
+                image,
                 nodes: Vec::new(),
             }
         }

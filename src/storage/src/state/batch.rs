@@ -152,7 +152,9 @@ impl CheckpointBatch {
     pub(super) fn sort(&mut self) {
         sort_from_depth(0, &mut self.changes, &self.bytes);
         let key = |change: &KeyChange| &self.bytes[change.start..change.key_end];
-        self.changes.dedup_by(|b, a| key(a) == key(b));
+        // Equal keys have equal words, and comparing those causes no cache miss.
+        self.changes
+            .dedup_by(|b, a| a.word == b.word && key(a) == key(b));
     }
 
     /// Iterates over keys and values. A delete has no value.
@@ -186,7 +188,8 @@ fn sort_from_depth(depth: usize, changes: &mut [KeyChange], bytes: &[u8]) {
         change.word = first_word(rest(change));
     }
     // If two keys tie on a zero-padded word, the shorter key is a prefix of the other.
-    let known = |change: &KeyChange| (change.word, rest(change).len().min(WORD_BYTES));
+    let len = |change: &KeyChange| change.key_end - change.start - depth;
+    let known = |change: &KeyChange| (change.word, len(change).min(WORD_BYTES));
     changes.sort_unstable_by_key(known);
     for alike in changes.chunk_by_mut(|a, b| known(a) == known(b)) {
         if known(&alike[0]).1 == WORD_BYTES {
@@ -199,10 +202,8 @@ fn sort_from_depth(depth: usize, changes: &mut [KeyChange], bytes: &[u8]) {
 
 /// The first eight bytes, zero-padded, as an integer with the same sort order.
 fn first_word(bytes: &[u8]) -> u64 {
-    let mut word = [0; WORD_BYTES];
-    let len = bytes.len().min(WORD_BYTES);
-    word[..len].copy_from_slice(&bytes[..len]);
-    u64::from_be_bytes(word)
+    let padded = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded))
 }
 
 #[cfg(test)]

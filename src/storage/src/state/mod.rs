@@ -10,7 +10,8 @@
 //! Java has no counterpart.
 //!
 //! `version-2` has all data without the state. So a state that is damaged, outdated or short of disk space is simply
-//! discarded, and a later checkpoint writes the whole tree.
+//! discarded, and a later checkpoint writes the whole tree. That is also cheaper than compacting a state of which most has
+//! changed: see [`StateStore::start_over`].
 
 mod batch;
 mod db;
@@ -22,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use base::atomic_file;
+use base::atomics::{AtomicBool, Ordering};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank, RwLock};
 pub use batch::CheckpointBatch;
@@ -110,6 +112,8 @@ pub struct StateStore {
     store: RwLock<Database>,
     /// The zxid of the last durable checkpoint. `None` while the state is empty.
     marker: Mutex<Option<Zxid>>,
+    /// Compaction is off, from [`StateStore::start_over`] until a checkpoint adds to the new state.
+    defers_compaction: AtomicBool,
     options: Options,
     dir: PathBuf,
     /// Where tables are written before ingestion.
@@ -132,6 +136,7 @@ impl StateStore {
         Ok(StateStore {
             store: Rank::Store.rw_lock(Database::default()),
             marker: Mutex::new(marker),
+            defers_compaction: AtomicBool::new(false),
             options: db::options(),
             dir: data.db(),
             tables_dir: data.own.join("tables"),
@@ -169,7 +174,8 @@ impl StateStore {
 
     /// Whether the next checkpoint should wait, because compaction is lagging.
     pub fn is_behind(&self) -> bool {
-        self.property(&properties::num_files_at_level(0)) > WAITING_TABLES_MAX
+        !self.defers_compaction.load(Ordering::Relaxed)
+            && self.property(&properties::num_files_at_level(0)) > WAITING_TABLES_MAX
     }
 
     /// Whether RocksDB can write to this file system.
@@ -185,14 +191,20 @@ impl StateStore {
         }
         let tree_bytes = self.files.tree_bytes();
         let margin = self.files.data_disk().unit_bytes();
-        let needed = if self.is_empty() {
-            2 * (tree_bytes + margin)
-        } else if self.property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
-            margin
-        } else {
+        let compaction_bytes = || match self.property(properties::NUM_RUNNING_COMPACTIONS) {
             // A compaction writes no more than it reads.
-            tree_bytes.min(self.property(properties::TOTAL_SST_FILES_SIZE)) + margin
+            0 => tree_bytes.min(self.property(properties::TOTAL_SST_FILES_SIZE)),
+            _ => 0,
         };
+        self.fits_anew() || (!self.is_empty() && self.has_space_for(compaction_bytes() + margin))
+    }
+
+    /// Whether the disk has spare space for a new state and its compaction.
+    pub fn fits_anew(&self) -> bool {
+        self.has_space_for(2 * (self.files.tree_bytes() + self.files.data_disk().unit_bytes()))
+    }
+
+    fn has_space_for(&self, needed: u64) -> bool {
         match &self.files.0.state_disk {
             Some(disk) => disk.has_space_for(needed),
             None => self.files.spare_bytes() >= needed,
@@ -245,7 +257,11 @@ impl StateStore {
                 self.log().last_zxid()
             );
             self.log().state_reached(zxid);
-            self.open(&store)?;
+            let db = self.open(&store)?;
+            if !self.is_empty() && self.defers_compaction.swap(false, Ordering::Relaxed) {
+                db.set_options(&[("disable_auto_compactions", "false")])
+                    .map_err(|e| failed("resuming compaction", &self.dir, &e))?;
+            }
         }
         Ok(Checkpoint {
             state: self,
@@ -266,6 +282,20 @@ impl StateStore {
         let mut store = self.store.write();
         store.db.take();
         *self.marker.lock() = None;
+    }
+
+    /// Whether a start would ignore the state, in favour of a newer snapshot.
+    pub fn is_superseded(&self) -> bool {
+        !self.is_empty()
+            && self.files.is_complete()
+            && self.files.newest_snapshot() > Some(self.durable_zxid())
+    }
+
+    /// Makes the next checkpoint replace the state. Its tables have each key once, and are likely to be replaced in turn,
+    /// so they are not compacted until a checkpoint adds to them.
+    pub fn start_over(&self) {
+        self.close();
+        self.defers_compaction.store(true, Ordering::Relaxed);
     }
 
     /// Whether deleting the files would free much space, and enough for a snapshot.
@@ -329,6 +359,7 @@ impl StateStore {
         manifest::check(&self.dir)?;
         let mut options = self.options.clone();
         options.create_if_missing(self.is_empty());
+        options.set_disable_auto_compactions(self.defers_compaction.load(Ordering::Relaxed));
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
         if !self.is_empty() && StateMarker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
