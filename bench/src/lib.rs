@@ -30,7 +30,7 @@ pub use engine::SCRATCH_BYTES;
 use progress::{Progress, print};
 use report::Meter;
 pub use requests::random_data;
-use requests::{Fill, Multi, Numbered, ReadWrite, Repeated, SetFilled, create_numbered};
+use requests::{Fill, Multi, Numbered, ReadWrite, ReadWriteFilled, Repeated, create_numbered};
 pub use server::{Server, address};
 use tracepoint::Tracepoint;
 use wire::op;
@@ -67,6 +67,8 @@ enum Kind {
     Fill,
     /// setData of random nodes that `fill --nodes N` made
     SetFilled,
+    /// getData and setData of those nodes, --reads percent of getData
+    MixedFilled,
     /// remove everything that an interrupted run left
     Clean,
 }
@@ -118,7 +120,7 @@ pub struct Load {
     reads: u64,
     #[arg(long)]
     batch: Option<u64>,
-    /// The node under which everything happens; removed afterwards. `fill` and `set-filled` always use /zkload-fill0
+    /// The node under which everything happens; removed afterwards. `fill` and `*-filled` always use /zkload-fill0
     #[arg(long, default_value = "/zkload")]
     root: String,
     /// Leave the nodes
@@ -141,7 +143,10 @@ impl Load {
     /// Applies a chroot.
     pub fn move_below(&mut self, chroot: &str) -> Result<()> {
         ensure!(
-            !matches!(self.kind, Kind::Fill | Kind::SetFilled | Kind::Clean),
+            !matches!(
+                self.kind,
+                Kind::Fill | Kind::SetFilled | Kind::MixedFilled | Kind::Clean
+            ),
             "this workload has fixed paths: leave out the chroot"
         );
         self.root.insert_str(0, chroot);
@@ -214,20 +219,20 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
     let data = random_data(args.size);
     let own_root = !matches!(
         args.kind,
-        Kind::Sync | Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled
+        Kind::Sync | Kind::Churn | Kind::Idle | Kind::Fill | Kind::SetFilled | Kind::MixedFilled
     );
     if own_root {
         clean(args, servers, &[root])?;
     }
     let nodes = args.nodes.unwrap_or(1000);
+    let reads = match args.kind {
+        Kind::Mixed | Kind::MixedFilled => args.reads,
+        Kind::Set | Kind::SetFilled => 0,
+        _ => 100,
+    };
     match args.kind {
         Kind::Get | Kind::Exists | Kind::Set | Kind::Mixed => {
             create_numbered(&limits, root, nodes, &data)?;
-            let reads = match args.kind {
-                Kind::Mixed => args.reads,
-                Kind::Set => 0,
-                _ => 100,
-            };
             let read_op = if args.kind == Kind::Exists {
                 op::EXISTS
             } else {
@@ -280,11 +285,11 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
             limits.measured = None;
             engine::run(&limits, work, meter)
         }
-        Kind::SetFilled => {
+        Kind::SetFilled | Kind::MixedFilled => {
             let nodes = args
                 .nodes
-                .context("set-filled needs the --nodes of the fill")?;
-            engine::run(&limits, SetFilled::new(nodes, data), meter)
+                .context("this workload needs the --nodes of the fill")?;
+            engine::run(&limits, ReadWriteFilled::new(reads, nodes, data), meter)
         }
         Kind::Clean => bail!("handled before"),
     }?;

@@ -20,8 +20,8 @@ pub(crate) struct Progress {
     /// Of the seconds that have ended.
     longest_pause: Duration,
     errors: u64,
-    /// The operations in each second of the measurement.
-    pub each_second: Vec<u64>,
+    /// The seconds of the measurement.
+    pub each_second: Vec<Second>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -34,9 +34,11 @@ enum Phase {
     Draining,
 }
 
-#[derive(Default)]
-struct Second {
-    done: u64,
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Second {
+    pub done: u64,
+    /// The highest latency of the operations that ended in this second.
+    pub slowest: Duration,
     errors: u64,
     /// The longest pause that ended in this second.
     pause: Duration,
@@ -62,7 +64,7 @@ impl Progress {
     pub(crate) fn stop(&mut self, now: Duration) {
         self.tick(now + SLACK);
         if self.second.done > 0 {
-            self.each_second.push(self.second.done);
+            self.each_second.push(self.second);
         }
         self.phase = Phase::Draining;
     }
@@ -71,6 +73,7 @@ impl Progress {
     pub(crate) fn record(&mut self, begun: Duration, now: Duration, weight: u64) {
         let pause = now.saturating_sub(begun.max(self.last_reply));
         self.second.pause = self.second.pause.max(pause);
+        self.second.slowest = self.second.slowest.max(now.saturating_sub(begun));
         self.second.done += weight;
         self.last_reply = now;
     }
@@ -100,7 +103,7 @@ impl Progress {
             Phase::WarmingUp => "warm-up".to_owned(),
             Phase::Measuring => {
                 self.longest_pause = self.longest_pause.max(self.second.pause);
-                self.each_second.push(self.second.done);
+                self.each_second.push(self.second);
                 format!("{} s", self.each_second.len())
             }
             Phase::Draining => return,
@@ -177,7 +180,8 @@ mod tests {
         progress.stop(1999 * MS);
         progress.tick(4000 * MS);
         progress.record(MS, 5001 * MS, 10);
-        assert_eq!(progress.each_second, [10, 0]);
+        let seconds = progress.each_second.iter().map(|s| (s.done, s.slowest));
+        assert_eq!(Vec::from_iter(seconds), [(10, MS), (0, Duration::ZERO)]);
         assert_eq!(progress.longest_pause(), Duration::from_secs(5));
     }
 }

@@ -266,13 +266,11 @@ impl Meter {
         for (name, count) in self.counts_per_op() {
             fields.push(format!("\"{name}_per_op\":{count:.3}"));
         }
-        let seconds: Vec<String> = self
-            .progress
-            .each_second
-            .iter()
-            .map(u64::to_string)
-            .collect();
-        fields.push(format!("\"each_second\":[{}]", seconds.join(",")));
+        let seconds = &self.progress.each_second;
+        let done = Vec::from_iter(seconds.iter().map(|s| s.done.to_string()));
+        fields.push(format!("\"each_second\":[{}]", done.join(",")));
+        let slowest = Vec::from_iter(seconds.iter().map(|s| s.slowest.as_micros().to_string()));
+        fields.push(format!("\"max_us_each_second\":[{}]", slowest.join(",")));
         format!("{{{}}}", fields.join(","))
     }
 }

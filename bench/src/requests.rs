@@ -276,27 +276,35 @@ impl Workload for Fill {
     }
 }
 
-/// setData of random leaves in a tree that `fill` made.
-pub(crate) struct SetFilled {
+/// Reads and writes in a fixed ratio, on random leaves of a tree that `fill` made.
+pub(crate) struct ReadWriteFilled {
     tree: FillTree,
+    reads_percent: u64,
     data: Vec<u8>,
     random: SplitMix64,
 }
 
-impl SetFilled {
-    pub(crate) fn new(leaves: u64, data: Vec<u8>) -> SetFilled {
-        SetFilled {
+impl ReadWriteFilled {
+    pub(crate) fn new(reads_percent: u64, leaves: u64, data: Vec<u8>) -> ReadWriteFilled {
+        ReadWriteFilled {
             tree: FillTree::new(leaves),
+            reads_percent,
             data,
             random: SplitMix64::seed_from_u64(5),
         }
     }
 }
 
-impl Workload for SetFilled {
+impl Workload for ReadWriteFilled {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
-        let leaf = below(&mut self.random, self.tree.leaves());
-        wire::set(out, xid, &self.tree.leaf(leaf), &self.data);
+        let path = self.tree.leaf(below(&mut self.random, self.tree.leaves()));
+        if below(&mut self.random, 100) < self.reads_percent {
+            wire::read(out, xid, op::GET_DATA, &path, false);
+        } else {
+            // A tree of equal values could be compressed.
+            self.random.fill_bytes(&mut self.data);
+            wire::set(out, xid, &path, &self.data);
+        }
         Some(1)
     }
 }
