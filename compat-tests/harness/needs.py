@@ -70,10 +70,9 @@ NEEDS = {
     "root": [ROOT],
     "mounts": [succeeds("the right to create a mount namespace", " ".join([*UNSHARE_MOUNTS, "true"]))],
     "tracepoints": [
-        program("readelf", "binutils"),
         succeeds(
-            "root, and a kernel with uprobes and tracepoints for system calls",
-            "unshare --mount sh -c 'mount -t tracefs none /mnt && ls /mnt/uprobe_events /mnt/events/syscalls'",
+            "root, and a kernel with tracepoints for system calls",
+            "unshare --mount sh -c 'mount -t tracefs none /mnt && ls /mnt/events/syscalls'",
         ),
     ],
     "namespaces": [

@@ -26,7 +26,7 @@ use ferrokeeper_bench::{SCRATCH_BYTES, address, random_data};
 use log::Log;
 use replica::Replica;
 
-/// The server's allocator, whose calls `bench/counts` counts.
+/// The server's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

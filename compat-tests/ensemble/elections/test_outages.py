@@ -1,4 +1,4 @@
-"""Short outages of the network between members. `bench/outages` measures them."""
+"""Short outages of the network between members."""
 
 import contextlib
 import select

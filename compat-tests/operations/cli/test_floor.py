@@ -6,12 +6,11 @@ import json
 import signal
 import socket
 import struct
-import sys
 
 import pytest
 
 from harness.ports import free_ports
-from harness.project import BINARIES, FERROKEEPER, ROOT
+from harness.project import BINARIES, FERROKEEPER
 from harness.server import disk_library
 from harness.waiting import eventually
 
@@ -69,16 +68,13 @@ def test_sigint_ends_the_measurement(sandbox):
     assert json.loads((sandbox.path / "result.json").read_text())["done"] > 0
 
 
-@pytest.mark.java
 @pytest.mark.tracepoints
-def test_counts(sandbox):
-    options = "--servers floor ferrokeeper --ops 300 --warmup 0 --dir .".split()
-    binaries = {"FERROKEEPER": FERROKEEPER, "FLOOR": FLOOR}
-    done = sandbox.run([sys.executable, ROOT / "bench/counts", *options], env=binaries)
-    rows = [line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:]]
-    floor, ferrokeeper = ({row[0]: float(row[column]) for row in rows} for column in (1, 2))
-    # The client sends the ninth message. A follower that lags behind syncs and acknowledges several writes at once.
-    assert 7 < floor["- send"] < 8.1
-    assert 2 < floor["- fsync"] < 3.1
-    assert floor["allocations in Rust"] < 0.1 < ferrokeeper["allocations in Rust"]
-    assert ferrokeeper["wake-ups"] > 0 and ferrokeeper["allocations in C and C++"] > 0
+def test_counts_one_sync_for_each_write(sandbox):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    floor = sandbox.spawn([FLOOR, "--server", address, "--dir", sandbox.directory("bare")])
+    load = [*BENCH, "set", "--server", address, *"--connections 1 --ops 300 --seconds 3000 --warmup 0 --json -".split()]
+    eventually("the floor to serve", lambda: sandbox.run(load, check=False).returncode == 0)
+    mount = 'cd /sys/kernel/tracing; [ -d events ] || mount -t tracefs none "$PWD"; exec "$@"'
+    count = ["--pid", floor.pid, "--count", "syncs=syscalls:sys_enter_fdatasync"]
+    done = sandbox.run(["unshare", "--mount", "sh", "-c", mount, "sh", *load, *count])
+    assert json.loads(done.stdout)["syncs_per_op"] == pytest.approx(1, abs=0.02)
