@@ -212,14 +212,15 @@ class Solr(Product):
 <field name="id" type="string"/><field name="_version_" type="long"/></schema>""",
     }
 
-    def __init__(self, sandbox, connect_string, session_ms=60000, flags=()):
+    def __init__(self, sandbox, connect_string, session_ms=60000, flags=(), settings=None):
         super().__init__(sandbox)
         self.port = free_port()
         self.has_config = False
+        more = "".join(f'<str name="{key}">{value}</str>' for key, value in (settings or {}).items())
         self.write(
             "solr.xml",
             f"""<solr><solrcloud><str name="host">127.0.0.1</str><int name="hostPort">{self.port}</int>
-<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int></solrcloud></solr>""",
+<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int>{more}</solrcloud></solr>""",
         )
         jetty = [f"org.eclipse.jetty:jetty-{part}:10.0.26" for part in ("servlet", "server")]
         classpath = maven_classpath(f"solr-{SOLR_VERSION}", f"org.apache.solr:solr-core:{SOLR_VERSION}", *jetty)
@@ -238,6 +239,14 @@ class Solr(Product):
     def request(self, path, body=None, **parameters):
         return json.loads(http(f"http://127.0.0.1:{self.port}/solr/{path}?{urllib.parse.urlencode(parameters)}", body))
 
+    def upload_config(self):
+        packed = io.BytesIO()
+        with zipfile.ZipFile(packed, "w") as archive:
+            for file, text in self.CONFIG.items():
+                archive.writestr(file, text)
+        self.request("admin/configs", packed.getvalue(), action="UPLOAD", name="plain", overwrite="true")
+        self.has_config = True
+
     def create_collection(self, name, **options):
         options |= {"numShards": 1, "collection.configName": "plain", "waitForFinalState": "true"}
         self.request("admin/collections", action="CREATE", name=name, **options)
@@ -250,12 +259,7 @@ class Solr(Product):
     def keep(self, value, collection="kept"):
         """Adds a document to a collection that stays, and returns all documents."""
         if not self.has_config:
-            packed = io.BytesIO()
-            with zipfile.ZipFile(packed, "w") as archive:
-                for file, text in self.CONFIG.items():
-                    archive.writestr(file, text)
-            self.request("admin/configs", packed.getvalue(), action="UPLOAD", name="plain", overwrite="true")
-            self.has_config = True
+            self.upload_config()
         if collection not in self.request("admin/collections", action="LIST")["collections"]:
             self.create_collection(collection)
         self.request(f"{collection}/update/json/docs", json.dumps({"id": value}).encode(), commit="true")
