@@ -64,6 +64,9 @@ class Comparison(contextlib.AbstractContextManager):
         self.end_running()
         shutil.rmtree(self.trees, ignore_errors=True)
 
+    def in_order(self, rows):
+        return rows
+
     def measure(self, row):
         """The results of each kind of server, and the reasons for those that are missing."""
         measured = {}
@@ -316,7 +319,8 @@ def brief(result):
     keys = (
         "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes "
         "probed_ms jit_percent steal_percent away expired disconnects unharmed elections pause_s back_s "
-        "servers_cpu_s clients_cpu_s peak_rss_bytes session_bytes watch_bytes"
+        "servers_cpu_s clients_cpu_s peak_rss_bytes session_bytes watch_bytes "
+        "max_us server_cores background_percent peak_disk_bytes"
     )
     figures = [f"{key} {result[key]:,}" for key in keys.split() if result.get(key)]
     return ", ".join([result["event"], *figures, str(result["spread"])] if "event" in result else figures)

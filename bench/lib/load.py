@@ -1,12 +1,13 @@
 """Runs the load generators, and records what the machine does meanwhile.
 
-zkload measures its servers itself. The generators for the Java client and for etcd take the same arguments, print the
+zkload measures its servers itself. The generators for Java, Go and etcd take the same arguments, print the
 lines `start` and `stop` around the measured time, and then their throughput and latencies as JSON.
 """
 
 import contextlib
 import json
 import os
+import select
 import socket
 import struct
 import subprocess
@@ -82,12 +83,13 @@ def zkload(programs, cluster, args, warmup, seconds):
     with start_zkload(programs, cluster, args, warmup, seconds) as process:
         time.sleep(warmup)
         usage = Usage(cluster, process)
-        time.sleep(seconds)
+        # Ends early if the generator fails, which closes its output.
+        select.select([process.stdout], [], [], seconds)
         return usage.result() | finish(process)
 
 
 def client_load(command, cluster, warmup, seconds):
-    """Runs the generator for the Java client or for etcd."""
+    """Runs the generator for the Java client, the Go client or etcd."""
     with generator(command, cluster, warmup, seconds) as process:
         # Unbuffered, because `finish` reads the descriptor.
         read_line = process.stdout.buffer.raw.readline

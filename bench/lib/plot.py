@@ -1,4 +1,4 @@
-"""Draws the README's bar chart and the plot of latency against offered load, as SVG."""
+"""Draws the README's bar chart and the plots of latency, as SVG."""
 
 from math import ceil, floor, log10
 from typing import NamedTuple
@@ -26,7 +26,7 @@ def bar_chart(columns, names):
         'font-family="sans-serif">',
         # For pages with a dark theme.
         f'<rect width="{width}" height="{height}" rx="8" fill="#f6f8fa"/>',
-        text(width - PADDING, 30, "Medians. Each pair has its own scale, from zero.", "end", 12, "#59636e"),
+        text(width - PADDING, 30, "Each pair has its own scale, from zero.", "end", 12, "#59636e"),
     ]
     for index, kind in enumerate((FERRO, JAVA)):
         left = PADDING + 130 * index
@@ -50,14 +50,7 @@ def latency_plot(curves, names):
     points = [point for curve in curves.values() for point in curve]
     rates = decades([point["rate"] for point in points])
     latencies = decades([point[key] for point in points for key in PANELS])
-    width, height = len(PANELS) * (WIDTH + MARGIN) + 30, TOP + HEIGHT + 50
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="sans-serif">',
-        # For pages with a dark theme.
-        f'<rect width="{width}" height="{height}" fill="#ffffff"/>',
-    ]
-    for index, kind in enumerate(curves):
-        parts.append(text(MARGIN + 200 * index, 25, f"&#9679; {names[kind]}", size=14, colour=COLOURS[kind]))
+    parts = canvas(len(PANELS), curves, names)
     for index, (key, title) in enumerate(PANELS.items()):
         left, bottom = MARGIN + index * (WIDTH + MARGIN), TOP + HEIGHT
         x = lambda rate: left + WIDTH * position(rate, rates)
@@ -75,6 +68,40 @@ def latency_plot(curves, names):
             parts.append(line(path, COLOURS[kind], 2))
             parts += (f'<circle cx="{cx:.1f}" cy="{cy:.1f}" r="3" fill="{COLOURS[kind]}"/>' for cx, cy in path)
     return "\n".join([*parts, "</svg>\n"])
+
+
+def time_plot(panels, names):
+    """`panels` has each second's worst latency, by title and kind of server. It is 0 in a second without a response."""
+    latencies = decades([us for curves in panels.values() for curve in curves.values() for us in curve if us])
+    parts = canvas(len(panels), [kind for kind in COLOURS if any(kind in each for each in panels.values())], names)
+    for index, (title, curves) in enumerate(panels.items()):
+        left, bottom = MARGIN + index * (WIDTH + MARGIN), TOP + HEIGHT
+        length = max(map(len, curves.values()))
+        x = lambda second: left + WIDTH * second / length
+        y = lambda us: bottom - HEIGHT * position(us, latencies)
+        parts.append(text(left, TOP - 12, f"Worst latency: {title}", size=13))
+        parts.append(text(left + WIDTH / 2, bottom + 36, "seconds", "middle"))
+        for second in range(0, length + 1, 60):
+            parts += [line([(x(second), TOP), (x(second), bottom)]), text(x(second), bottom + 16, second, "middle")]
+        for us in latencies:
+            parts.append(line([(left, y(us)), (left + WIDTH, y(us))]))
+            parts.append(text(left - 6, y(us) + 4, f"{us / 1000:g} ms", "end"))
+        for kind, curve in curves.items():
+            parts.append(line([(x(second), y(us)) for second, us in enumerate(curve, 1) if us], COLOURS[kind]))
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def canvas(panels, kinds, names):
+    """The background and the legend of a plot with this many panels."""
+    width, height = panels * (WIDTH + MARGIN) + 30, TOP + HEIGHT + 50
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="sans-serif">',
+        # For pages with a dark theme.
+        f'<rect width="{width}" height="{height}" fill="#ffffff"/>',
+    ]
+    for index, kind in enumerate(kinds):
+        parts.append(text(MARGIN + 200 * index, 25, f"&#9679; {names[kind]}", size=14, colour=COLOURS[kind]))
+    return parts
 
 
 def decades(values):

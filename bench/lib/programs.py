@@ -39,18 +39,11 @@ class Programs:
 
     @cached_property
     def fleet(self):
-        """The clients of a fleet. The library allocates 1.5 MB for each session and again for each connection, and no
-        option prevents the first. One process with thousands of clients would do little but collect garbage."""
+        return go_clients("fleet")
 
-        def build(directory):
-            shutil.copytree(BENCH / "fleet", directory, dirs_exist_ok=True)
-            subprocess.run(["go", "mod", "vendor"], cwd=directory, check=True)
-            library = directory / "vendor/github.com/go-zookeeper/zk/conn.go"
-            library.write_text(library.read_text().replace("1536 * 1024", "1024"))
-            subprocess.run(["go", "build", "-buildvcs=false", "."], cwd=directory, check=True)
-
-        sources = [path.read_text() for path in sorted((BENCH / "fleet").iterdir())]
-        return cached("fleet", sources, build) / "fleet"
+    @cached_property
+    def recipes(self):
+        return go_clients("recipes")
 
     def command(self, kind, heap_gib=1):
         """The command of a server, without the arguments that differ between members."""
@@ -64,6 +57,21 @@ class Programs:
             BEFORE: [self.before, "server"],
             FLOOR: [self.floor],
         }[kind]
+
+
+def go_clients(name):
+    """Builds a program with many Go clients. The library allocates 1.5 MB for each session and again for each connection,
+    and no option prevents the first. One process with thousands of clients would do little but collect garbage."""
+
+    def build(directory):
+        shutil.copytree(BENCH / name, directory, dirs_exist_ok=True)
+        subprocess.run(["go", "mod", "vendor"], cwd=directory, check=True)
+        library = directory / "vendor/github.com/go-zookeeper/zk/conn.go"
+        library.write_text(library.read_text().replace("1536 * 1024", "1024"))
+        subprocess.run(["go", "build", "-buildvcs=false", "."], cwd=directory, check=True)
+
+    sources = [path.read_text() for path in sorted((BENCH / name).iterdir())]
+    return cached(name, sources, build) / name
 
 
 def setup():

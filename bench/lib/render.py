@@ -5,7 +5,7 @@ import re
 import textwrap
 from operator import itemgetter
 
-from plot import Bar, bar_chart, latency_plot
+from plot import Bar, bar_chart, latency_plot, time_plot
 from rows import (
     CPU,
     EARLY,
@@ -19,9 +19,13 @@ from rows import (
     JIT_CORES,
     MEMORY_PER_ZNODE,
     P50,
+    P50_MS,
     P99,
+    P99_MS,
     ROWS,
     SERVES,
+    SUSTAINED_RATE,
+    SUSTAINED_ROWS,
     SUSTAINED_SHARE,
     SYNC_AT_LEADER,
     THROUGHPUT,
@@ -34,7 +38,6 @@ STEAL = Metric("steal", " %", itemgetter("steal_percent"))
 GENERATOR_CORES = Metric("generator", " cores", itemgetter("generator_cores"))
 OTHER_CORES = Metric("other", " cores", itemgetter("others_cores"))
 LIVE_HEAP = Metric("live heap", " B", lambda result: result["live_heap_bytes"] / result["znodes"])
-P50_MS = Metric("median latency", " ms", lambda result: result["p50_us"] / 1000)
 JIT = Metric("JIT", " %", itemgetter("jit_percent"))
 PROBED = Metric("measured delay", " ms", itemgetter("probed_ms"))
 DELAYER_CORES = Metric("cost of delaying", " cores", itemgetter("delayer_cores"))
@@ -54,6 +57,11 @@ CHART = {
         ("standalone/start", MEMORY_PER_ZNODE, "Memory per znode, standalone"),
     ],
 }
+# The workloads of `--sustained` that replace short ones in the chart.
+SUSTAINED_CHART = {
+    "ensemble/set": ("sustained/set", THROUGHPUT, "Pipelined writes, sustained"),
+    "ensemble/steady": ("sustained/steady", P99_MS, f"p99 latency at {SUSTAINED_RATE:,} requests/s, sustained"),
+}
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
 
@@ -63,12 +71,18 @@ def files(directory, root=None):
     saved = json.loads((directory / "results.json").read_text())
     if any(row.name in saved["rows"] for row in FLEET_ROWS):
         return {directory / "README.md": Fleets(saved).page()}
-    results = Results(saved)
+    if any(row.name in saved["rows"] for row in SUSTAINED_ROWS):
+        return SustainedResults(saved).files(directory)
+    saved_sustained = load(directory / "sustained/results.json")
+    sustained = saved_sustained and SustainedResults(saved_sustained)
+    results = Results(saved, sustained)
     saved_fleets = load(directory / "fleet/results.json")
     fleets = saved_fleets and Fleets(saved_fleets)
     wanted = {directory / "README.md": results.page(fleets), directory / "latency.svg": results.plot()}
     if fleets:
         wanted[directory / "fleet/README.md"] = fleets.page()
+    if sustained:
+        wanted |= sustained.files(directory / "sustained")
     if root:
         elections = json.loads((directory / "elections.json").read_text())
         zones = load(directory / "zones/results.json")
@@ -82,12 +96,14 @@ def files(directory, root=None):
             root / "src/handbook/quick-start.md": {"chart": results.chart_block("")},
             root / "src/handbook/performance.md": {
                 "results": results.handbook(),
+                "sustained": paragraphs(sustained and sustained.handbook()),
                 "elections": paragraphs(elections_block(elections), stalls and stalls_block(stalls)),
                 "early": paragraphs(is_newer and Results(zones).excerpt(), freshness and freshness_block(freshness)),
             },
         }
         wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
         wanted[root / "src/handbook/pictures/comparison.svg"] = bar_chart(results.chart(), results.names)
+        wanted[root / "src/handbook/pictures/sustained.svg"] = sustained and sustained.plot()
     return wanted
 
 
@@ -126,9 +142,10 @@ def server_names(setup):
 
 
 class Results:
-    def __init__(self, saved):
+    def __init__(self, saved, sustained=None):
+        self.sustained = sustained
         self.setup, self.date, self.measured = saved["setup"], saved["date"], saved["rows"]
-        self.rows = [row for row in ROWS if row.name in self.measured]
+        self.rows = [row for row in ROWS + SUSTAINED_ROWS if row.name in self.measured]
         self.names = server_names(self.setup)
 
     def rounds(self, name, kind):
@@ -188,12 +205,26 @@ class Results:
         """For each column of the chart, the bars of each workload that both servers completed."""
         return {
             heading: {
-                self.title(name, title): [self.bar(name, metric, kind) for kind in (FERRO, JAVA)]
-                for name, metric, title in workloads
-                if self.rounds(name, FERRO) and self.rounds(name, JAVA)
+                self.title(name, title): [run.bar(name, metric, kind) for kind in (FERRO, JAVA)]
+                for run, (name, metric, title) in map(self.longest_run, workloads)
+                if run.has_both(name)
             }
             for heading, workloads in CHART.items()
         }
+
+    def longest_run(self, workload):
+        """The results and the workload that the chart shows for this workload."""
+        longer = SUSTAINED_CHART.get(workload[0])
+        if longer and self.sustained and self.sustained.has_both(longer[0]):
+            return self.sustained, longer
+        return self, workload
+
+    def has_both(self, name):
+        return self.rounds(name, FERRO) and self.rounds(name, JAVA)
+
+    def is_optimised(self):
+        # Only `docker/compile` puts the commit and the date into the version.
+        return "(" in self.setup.get("program", "")
 
     def bar(self, name, metric, kind):
         note = ""
@@ -211,15 +242,15 @@ class Results:
             for title, (own, java) in column.items()
         )
         cores = self.setup["cpu"].partition(" x ")[0]
-        # Only `docker/compile` puts the commit and the date into the version.
-        if "(" in self.setup.get("program", ""):
+        subject = f"{self.sustained.summary()}\nThe others" if self.sustained else "These figures"
+        if self.is_optimised():
             version = self.setup["program"].split()[1]
             build = (
-                f"These figures are from the fully optimised build of {version}. The quick start saves compile time,\n"
+                f"{subject} are from the fully optimised build of {version}. The quick start saves compile time,\n"
                 f"and makes a server that is [somewhat slower]({handbook}performance.md#the-quick-build)."
             )
         else:
-            build = "These figures are from the build that the quick start makes."
+            build = f"{subject} are from the build that the quick start makes."
         # Not wrapped, because `ferrokeeper help` needs each link on one line.
         caption = (
             f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n{build}\n"
@@ -300,7 +331,7 @@ class Results:
         ]
         behind = [line for row in compared if (line := self.behind_java(row))]
         count = f"{len(compared) - len(behind)} of {len(compared)}"
-        title = "every row of the ensemble, except a sync at the leader"
+        title = "every row of the ensemble" + (", except a sync at the leader" if SYNC_AT_LEADER in self.rows else "")
         if compared:
             body += [[title, "the first", "not behind Java", count, "see below" if behind else "yes"], *behind]
         return table(["workload", "metric", "target", "measured", "met"], body, labels=3)
@@ -366,6 +397,60 @@ class Results:
             for rate, rounds in curve.items()
         ]
         return table(["server", "offered", *(metric.label for metric in metrics)], body)
+
+
+class SustainedResults(Results):
+    """The results of `--sustained`."""
+
+    def files(self, directory):
+        page = paragraphs(
+            "<!-- Generated by `bench/compare --render` from results.json. -->\n# Sustained load",
+            self.report("latency.svg", with_steal=True),
+            "[The method](../../README.md#sustained-load) explains the rows.",
+            *("## Targets", self.targets(), "## Conditions", self.conditions(), self.collectors()),
+        )
+        return {directory / "README.md": page + "\n", directory / "latency.svg": self.plot()}
+
+    def handbook(self):
+        return paragraphs("## Sustained load", self.report("pictures/sustained.svg"))
+
+    def summary(self):
+        build = "fully optimised" if self.is_optimised() else "quick"
+        return (
+            f"The sustained figures are from one run of {self.setup['seconds']:g} s on {self.setup['znodes']:,} znodes, "
+            f"with the {build} build of commit {self.setup['commit']}."
+        )
+
+    def report(self, picture, with_steal=False):
+        setup = self.setup
+        method = (
+            f"{self.summary()} The Go clients are measured for {setup['recipe_seconds']:g} s. Measured on {self.date} by "
+            f"`bench/compare --sustained`. Three members and the clients share one machine ({setup['cpu']}, "
+            f"{setup['memory']}) and one disk, with fsync on. Java ({setup['java']}) has the better of G1 and ZGC in a "
+            f"short pilot, and a heap of {setup['heap_gib']} GiB, which determines its memory. Both servers keep three "
+            "snapshots."
+        )
+        plot = self.plot() and f"![The worst latency in each second]({picture})"
+        return paragraphs(wrap(method), self.figures(self.rows, with_steal), self.notes(self.rows), plot)
+
+    def plot(self):
+        panels = {
+            row.title: {kind: self.rounds(row.name, kind)[0]["max_us_each_second"] for kind in kinds}
+            for row in self.rows
+            if row.method != "recipe" and (kinds := self.kinds([row.name]))
+        }
+        return time_plot(panels, self.names) if panels else None
+
+    def collectors(self):
+        def cell(pilot):
+            return f"{with_range(THROUGHPUT, [pilot])}, {with_range(P99_MS, [pilot])}"
+
+        body = [
+            [row.name, result["collector"], cell(result["pilots"]["G1"]), cell(result["pilots"]["ZGC"])]
+            for row in self.rows
+            for result in self.rounds(row.name, JAVA)
+        ]
+        return body and table(["row", "collector", "G1's pilot: writes, p99 at the fixed rate", "ZGC's"], body, labels=2)
 
 
 class Fleets:

@@ -41,6 +41,15 @@ MEMORY_PER_ZNODE = Metric("resident memory per znode", " B", lambda result: resu
 SERVES = Metric("time until it serves", " s", itemgetter("start_s"))
 P99_QUIET = Metric("p99 without a join", " us", itemgetter("quiet_p99_us"))
 P99_JOIN = Metric("p99 during the join", " us", itemgetter("p99_us"))
+P50_MS = Metric("median latency", " ms", lambda result: result["p50_us"] / 1000)
+P99_MS = Metric("p99 latency", " ms", lambda result: result["p99_us"] / 1000)
+WORST_MS = Metric("worst latency", " ms", lambda result: result["max_us"] / 1000)
+CORES = Metric("CPU use", " cores", itemgetter("server_cores"))
+CPU_PER_CHANGE = Metric("CPU time per change", " ms", lambda result: result["cpu_us_per_op"] / 1000)
+BACKGROUND = Metric("CPU share of checkpoints, snapshots and compactions", " %", itemgetter("background_percent"))
+PEAK_MEMORY = Metric("peak memory of a member", " MB", lambda result: result["peak_rss_bytes"] / 1e6)
+PEAK_DISK = Metric("peak disk use of a member", " MB", lambda result: result["peak_disk_bytes"] / 1e6)
+RESTART = Metric("start of a follower after a crash", " s", itemgetter("start_s"))
 
 
 @dataclass(frozen=True)
@@ -83,7 +92,7 @@ class Row:
 
     @property
     def members(self):
-        return 3 if self.name.startswith("ensemble/") else 1
+        return 1 if self.name.startswith("standalone/") else 3
 
 
 def load(workload, connections, depth, *more):
@@ -132,8 +141,8 @@ def across_zones(name, workload, role):
     )
 
 
-def large_values(name, title, args):
-    bounds = (Bound(THROUGHPUT, JAVA, at_least=1.5), Bound(CPU, JAVA, at_most=0.6), Bound(P99, JAVA, at_most=1))
+def large_values(name, title, args, *more_bounds):
+    bounds = (*more_bounds, Bound(CPU, JAVA, at_most=0.6), Bound(P99, JAVA, at_most=1))
     # Longer, so that a round includes several checkpoints.
     return Row(f"ensemble/{name}", title, args, bounds=bounds, kinds=(*WITH_ETCD, FLOOR), length=2)
 
@@ -179,7 +188,8 @@ ROWS = [
         bounds=(Bound(THROUGHPUT, JAVA, at_least=3),),
         kinds=(*WITH_ETCD, FLOOR),
     ),
-    large_values("set-100kB", "set of 100 kB, 10 x 1", SET_100_KB),
+    large_values("set-100kB", "set of 100 kB, 10 x 1", SET_100_KB, Bound(THROUGHPUT, JAVA, at_least=1.5)),
+    # The throughput has no target, because the disk holds even the floor near Java's.
     large_values("set-900kB", "set of 900 kB, 2 x 1", SET_900_KB),
     *common_rows("ensemble"),
     Row("ensemble/steady", f"{STEADY_RATE:,} requests/s, half writes", open_loop(STEADY_RATE), (CPU, P50, P99)),
@@ -213,6 +223,43 @@ OPTIONAL = (
     "standalone/get-tls",
     *(f"standalone/{name}" for name in ("create", "java-client", "lock", "one-write-slow", "one-read", "multi")),
 )
+
+# At this rate Java takes at most one of two cores, so its latency is not that of an overloaded machine.
+SUSTAINED_RATE = 1000
+SUSTAINED_STEADY = Row(
+    "sustained/steady",
+    f"{SUSTAINED_RATE:,} requests/s, half writes",
+    load("mixed-filled", 50, 1, "--reads", "50", "--rate", str(SUSTAINED_RATE)),
+    (P99_MS, P50_MS, WORST_MS, CORES),
+    method="steady",
+)
+SUSTAINED_WRITES = Row(
+    "sustained/set",
+    "set, 50 x 20",
+    load("set-filled", 50, 20),
+    (THROUGHPUT, CPU, P99_MS, WORST_MS, BACKGROUND, PEAK_MEMORY, PEAK_DISK, RESTART),
+    (Bound(THROUGHPUT, JAVA, at_least=10), Bound(BACKGROUND, at_most=10), Bound(RESTART, JAVA, at_most=1 / 3)),
+    method="writes",
+)
+# The rows of `--sustained`. Their methods are those of `Sustained`.
+SUSTAINED_ROWS = [
+    Row(
+        "sustained/watched",
+        "1,000 Go clients watch a value, 2 changes/s",
+        ("--recipe=value", "--watchers=1000", "--rate=2"),
+        (CPU_PER_CHANGE, P50_MS, P99_MS),
+        method="recipe",
+    ),
+    Row(
+        "sustained/registry",
+        "100 Go clients watch a registry of 200 instances, 5 replaced/s",
+        ("--recipe=registry", "--watchers=100", "--instances=200", "--rate=5"),
+        (CPU_PER_CHANGE, P50_MS, P99_MS),
+        method="recipe",
+    ),
+    SUSTAINED_STEADY,
+    SUSTAINED_WRITES,
+]
 
 
 @dataclass(frozen=True)

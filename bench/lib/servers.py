@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import time
+from collections import Counter
 from pathlib import Path
 
 from rows import ETCD, FLOOR
@@ -239,10 +240,13 @@ class Cluster:
 
     def jit_seconds(self):
         """The CPU time of the JVMs' compiler threads."""
-        total = 0
+        return sum(seconds for name, seconds in self.thread_seconds().items() if "CompilerThre" in name)
+
+    def thread_seconds(self):
+        """The CPU time of the living threads, by name."""
+        seconds = Counter()
         for member in self.launched():
             for thread in Path(f"/proc/{member.process.pid}/task").iterdir():
-                with contextlib.suppress(OSError):  # Other threads come and go.
-                    if "CompilerThre" in (thread / "comm").read_text():
-                        total += cpu_seconds(thread / "stat")
-        return total
+                with contextlib.suppress(OSError):  # Threads come and go.
+                    seconds[(thread / "comm").read_text().strip()] += cpu_seconds(thread / "stat")
+        return seconds

@@ -63,6 +63,24 @@ def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
     assert "| 1,234 not back after 90 s |" in files[tmp_path / "fleet/README.md"]
 
 
+def test_chart_prefers_sustained_figures_and_names_their_build(render, tmp_path):
+    for name in ("results.json", "elections.json"):
+        shutil.copy(RESULTS / name, tmp_path)
+    saved = json.loads((RESULTS / "results.json").read_text())
+    saved["setup"] |= {"commit": "0123abcd", "program": "ferrokeeper 1.0.0", "recipe_seconds": 1, "heap_gib": 1}
+    own = {"per_second": 4321, "max_us_each_second": [900, 0, 2_000_000]}
+    java = own | {"per_second": 1234, "heap_gib": 1, "collector": "G1", "pilots": {"G1": own, "ZGC": own}}
+    saved["rows"] = {"sustained/set": {"ferrokeeper": [own], "java": [java]}}
+    (tmp_path / "sustained").mkdir()
+    (tmp_path / "sustained/results.json").write_text(json.dumps(saved))
+    files = render.files(tmp_path, ROOT)
+    readme = files[ROOT / "README.md"]
+    assert "Pipelined writes, sustained: 4,320/s against 1,230/s" in readme and "Pipelined writes:" not in readme
+    assert "quick build of commit 0123abcd" in readme
+    assert "(pictures/sustained.svg)" in files[HANDBOOK / "performance.md"]
+    assert "10000 ms" in ElementTree.fromstring(files[HANDBOOK / "pictures/sustained.svg"]).itertext()
+
+
 def test_readme_has_no_figure_outside_the_generated_blocks():
     text = re.sub(r"<!-- bench:\w+: .*?<!-- bench:end -->", "", (ROOT / "README.md").read_text(), flags=re.DOTALL)
     assert not re.findall(r"[\d,.]*\d(?:/s| us| ms| MB|x faster| times faster)\b", text)
