@@ -1,15 +1,17 @@
 //! Measures how reads scale with threads, without sockets, and prints a table in Markdown. See `bench/README.md`.
 
 mod reader;
+mod server;
+mod writer;
 
 use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use pipeline::Pipeline;
 
-use crate::reader::{Load, Reader, server};
+use crate::reader::{Load, Paths, Reader};
+use crate::server::server;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -23,37 +25,67 @@ struct Options {
     /// The length of one measurement.
     #[arg(long, default_value_t = 200)]
     millis: u64,
+    /// Measures only the rows whose names contain this text.
+    #[arg(long, default_value = "")]
+    only: String,
 }
 
-/// The reads per second in one round.
-struct Rates {
-    one_thread: f64,
-    two_threads: f64,
-    two_servers: f64,
+struct Round {
+    one_thread: Measurement,
+    two_threads: Measurement,
+    two_servers: Measurement,
+}
+
+struct Measurement {
+    /// The reads per second of all threads.
+    rate: f64,
+    write_latencies: Vec<Duration>,
 }
 
 fn main() {
     let options = Options::parse();
     let plain = Load {
         batch: 20,
+        paths: Paths::Common,
         watch: false,
+        has_writer: false,
+    };
+    let watching = |paths| Load {
+        paths,
+        watch: true,
+        ..plain
+    };
+    let singly = |load| Load { batch: 1, ..load };
+    let with_writer = |load| Load {
+        has_writer: true,
+        ..load
     };
     println!(
-        "| reads | one thread, million a second | two threads / one | two servers / one | two threads / two servers |"
+        "| reads | one thread, million a second | two threads / one | two servers / one | two threads / two servers \
+         | a write beside two threads, µs: median; p90 |"
     );
-    println!("|---|---:|---:|---:|---:|");
-    print_row("batches of 20", plain, &options);
+    println!("|---|---:|---:|---:|---:|---:|");
+    let row = |name: &str, load| {
+        if name.contains(&options.only) {
+            print_row(name, load, &options);
+        }
+    };
+    row("batches of 20", plain);
     after_other_threads(30, plain, || {
-        print_row("the same on the last two of 32 threads", plain, &options);
+        row("the same on the last two of 32 threads", plain);
     });
-    print_row("batches of one", Load { batch: 1, ..plain }, &options);
-    print_row(
-        "batches of 20 that set watches",
-        Load {
-            watch: true,
-            ..plain
-        },
-        &options,
+    row("batches of one", singly(plain));
+    row("batches of 20, beside a writer", with_writer(plain));
+    row("watches on common paths", watching(Paths::Common));
+    row("watches on distinct paths", watching(Paths::Distinct));
+    row("watches on one popular path", watching(Paths::Popular));
+    row(
+        "watches on one popular path, batches of one",
+        singly(watching(Paths::Popular)),
+    );
+    row(
+        "watches on distinct paths, beside a writer",
+        with_writer(watching(Paths::Distinct)),
     );
 }
 
@@ -64,7 +96,7 @@ fn after_other_threads(count: usize, load: Load, measure: impl FnOnce()) {
     thread::scope(|scope| {
         for _ in 0..count {
             scope.spawn(|| {
-                Reader::connect(&server, load).read_all();
+                Reader::connect(&server, 0, load).read_all();
                 barrier.wait();
                 barrier.wait();
             });
@@ -77,47 +109,58 @@ fn after_other_threads(count: usize, load: Load, measure: impl FnOnce()) {
 
 fn print_row(name: &str, load: Load, options: &Options) {
     let time = Duration::from_millis(options.millis);
-    let round = |_| {
-        let first = server();
-        let second = server();
-        Rates {
-            one_thread: rate(&[&first], load, time),
-            two_threads: rate(&[&first, &first], load, time),
-            two_servers: rate(&[&first, &second], load, time),
-        }
+    let round = |_| Round {
+        one_thread: measure(1, 1, load, time),
+        two_threads: measure(2, 1, load, time),
+        two_servers: measure(2, 2, load, time),
     };
     let rounds = Vec::from_iter((0..options.rounds).map(round));
-    let median = |figure: fn(&Rates) -> f64| {
+    let median = |figure: fn(&Round) -> f64| {
         let mut figures = Vec::from_iter(rounds.iter().map(figure));
         figures.sort_by(f64::total_cmp);
         figures[figures.len() / 2]
     };
     println!(
-        "| {name} | {:.2} | {:.2} | {:.2} | {:.0} % |",
-        median(|rates| rates.one_thread / 1e6),
-        median(|rates| rates.two_threads / rates.one_thread),
-        median(|rates| rates.two_servers / rates.one_thread),
-        median(|rates| rates.two_threads / rates.two_servers * 100.0),
+        "| {name} | {:.2} | {:.2} | {:.2} | {:.0} % | {} |",
+        median(|round| round.one_thread.rate / 1e6),
+        median(|round| round.two_threads.rate / round.one_thread.rate),
+        median(|round| round.two_servers.rate / round.one_thread.rate),
+        median(|round| round.two_threads.rate / round.two_servers.rate * 100.0),
+        write_percentiles(&rounds).unwrap_or_default(),
     );
 }
 
-/// The total reads per second of one thread for each of `servers`.
-fn rate(servers: &[&Pipeline], load: Load, time: Duration) -> f64 {
-    let start = Barrier::new(servers.len());
-    let read = |server| {
-        let reader = Reader::connect(server, load);
+fn write_percentiles(rounds: &[Round]) -> Option<String> {
+    let all = rounds
+        .iter()
+        .flat_map(|round| &round.two_threads.write_latencies);
+    let mut micros = Vec::from_iter(all.map(Duration::as_micros));
+    micros.sort_unstable();
+    let at = |percent: usize| micros.get(micros.len() * percent / 100);
+    Some(format!("{}; {}", at(50)?, at(90)?))
+}
+
+/// Divides the reading threads among new servers. If the load has a writer, each server gets one.
+fn measure(threads: usize, servers: usize, load: Load, time: Duration) -> Measurement {
+    let writers = if load.has_writer { servers } else { 0 };
+    let servers = Vec::from_iter((0..servers).map(|_| server()));
+    let start = Barrier::new(threads + writers);
+    let read = |thread: usize| {
+        let reader = Reader::connect(&servers[thread % servers.len()], thread, load);
         start.wait();
         reader.rate(time)
     };
+    let write = |number: usize| writer::latencies(&servers[number], time, || _ = start.wait());
     thread::scope(|scope| {
-        let threads = Vec::from_iter(
-            servers
-                .iter()
-                .map(|server| scope.spawn(move || read(server))),
-        );
-        threads
-            .into_iter()
-            .map(|thread| thread.join().expect("all reads succeed"))
-            .sum()
+        let readers = Vec::from_iter((0..threads).map(|n| scope.spawn(move || read(n))));
+        let writers = Vec::from_iter((0..writers).map(|n| scope.spawn(move || write(n))));
+        Measurement {
+            rate: readers.into_iter().map(join).sum(),
+            write_latencies: writers.into_iter().flat_map(join).collect(),
+        }
     })
+}
+
+fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+    thread.join().expect("all requests succeed")
 }

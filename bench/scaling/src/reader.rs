@@ -1,113 +1,77 @@
-//! A server without ports or a disk, and a connection that reads from that server as an I/O thread would.
+//! The reads of one I/O thread.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use base::ids::{SessionId, Zxid};
-use base::time::{AsMillis, WallTime};
-use config::Config;
-use connection::client::{Client, Next, Phase, Sink};
-use connection::flow::pacer::Grants;
-use context::settings::{rules, settings};
-use datatree::ops::{WatchTable, encoded};
-use datatree::session::password::zookeeper_password;
-use datatree::tree::{Kind, NewNode, Tree};
+use connection::client::Sink;
+use connection::outbox::Outbox;
+use connection::reply::HEAD_BYTES;
+use datatree::ops::encoded;
+use datatree::tree::watch::Table;
 use pipeline::Pipeline;
-use proto::client::{ConnectRequest, GetDataRequest, RequestHeader};
-use proto::{Buffer, OpCode, Text, Trailing};
+use proto::client::GetDataRequest;
+use proto::{OpCode, Text};
 
-const PARENTS: usize = 4;
-const LEAVES: usize = 1000;
-const DATA: [u8; 100] = [7; 100];
-/// The header, the data with its length, and the stat.
-const RESPONSE_BYTES: usize = 16 + 4 + DATA.len() + 68;
-const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::server::{Connection, LEAVES, leaf, request};
+
+/// The reads of one pass, after which their watches are removed.
+const READS: usize = LEAVES / 2;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// The number of requests that arrive together.
     pub batch: usize,
+    pub paths: Paths,
     pub watch: bool,
+    pub has_writer: bool,
 }
 
-/// A standalone server with the default settings.
-pub(crate) fn server() -> Arc<Pipeline> {
-    let mut tree = Tree::new(false);
-    let parents = (0..PARENTS).map(|number| format!("/app{number}"));
-    for path in parents.chain((0..LEAVES).map(leaf)) {
-        let node = NewNode {
-            path: &path,
-            data: Some(&DATA),
-            acl: tree.open_acl(),
-            kind: Kind::Persistent,
-            parent_cversion: -1,
-            zxid: Zxid(1),
-            time: WallTime::from_millis(1),
-        };
-        tree.create(node).expect("parents come first");
-    }
-    let (config, _) = Config::embedded(&Default::default()).expect("the defaults are valid");
-    let rules = rules(&config).expect("the defaults are valid");
-    Pipeline::new(tree, rules, settings(&config))
+#[derive(Clone, Copy)]
+pub(crate) enum Paths {
+    /// Each thread has one connection, and both read the same leaves.
+    Common,
+    /// Each thread has one connection, which reads leaves of its own.
+    Distinct,
+    /// Each batch has a connection of its own, and all read the same leaf.
+    Popular,
 }
 
-fn leaf(number: usize) -> String {
-    format!("/app{}/leaf{number:08}", number % PARENTS)
-}
-
-/// A connection with a session, and its encoded requests.
+/// The connections of one thread, and their encoded requests.
 pub(crate) struct Reader<'a> {
     server: &'a Pipeline,
-    client: Arc<Client>,
+    connections: Vec<Connection<'a>>,
     load: Load,
     batches: Vec<Vec<u8>>,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn connect(server: &'a Pipeline, load: Load) -> Self {
-        let request = |number| {
-            let path = leaf(number);
-            let header = RequestHeader {
-                xid: 1,
-                op: OpCode::GET_DATA,
-            };
+    pub(crate) fn connect(server: &'a Pipeline, thread: usize, load: Load) -> Self {
+        let get_data = |number| {
+            let path = leaf(match load.paths {
+                Paths::Common => number,
+                Paths::Distinct => thread * READS + number,
+                Paths::Popular => 0,
+            });
             let body = GetDataRequest {
                 path: Text::from(path.as_str()),
                 watch: load.watch,
             };
-            framed(&encoded(&(header, body)))
+            request(OpCode::GET_DATA, &encoded(&body))
         };
-        let requests = Vec::from_iter((0..LEAVES).map(request));
-        let remote = ([127, 0, 0, 1], 1).into();
-        let connections = server.connections();
-        let reader = Reader {
+        let requests = Vec::from_iter((0..READS).map(get_data));
+        let count = match load.paths {
+            Paths::Common | Paths::Distinct => 1,
+            Paths::Popular => READS / load.batch,
+        };
+        let outbox = Arc::new(Outbox::default());
+        let open = |_| Connection::open(server, Box::new(Discard), outbox.clone());
+        Reader {
             server,
-            client: connections.add(remote, Vec::new(), Box::new(Discard), Arc::default()),
+            connections: (0..count).map(open).collect(),
             load,
             batches: requests.chunks(load.batch).map(<[_]>::concat).collect(),
-        };
-        reader.resume_session();
-        reader
-    }
-
-    /// Plants a session and resumes it, because a new session would need a log.
-    fn resume_session(&self) {
-        static NEXT_ID: AtomicI64 = AtomicI64::new(1);
-        let id = SessionId(NEXT_ID.fetch_add(1, Ordering::Relaxed));
-        let context = self.server.context();
-        context.sessions.track(id, SESSION_TIMEOUT, context.now());
-        self.send(&framed(&encoded(&ConnectRequest {
-            protocol_version: 0,
-            last_zxid_seen: Zxid::ZERO,
-            time_out: SESSION_TIMEOUT.millis_i32(),
-            session_id: id,
-            passwd: Buffer::from(&zookeeper_password(id)),
-            read_only: Trailing(Some(false)),
-        })));
-        assert_eq!(self.client.phase(), Phase::Established);
+        }
     }
 
     /// Reads for this long, and returns the reads per second.
@@ -117,45 +81,38 @@ impl<'a> Reader<'a> {
         let mut reads = 0;
         while began.elapsed() < time {
             self.read_all();
-            reads += LEAVES;
+            reads += READS;
         }
         let rate = reads as f64 / began.elapsed().as_secs_f64();
-        assert_eq!(
-            responses.totals().min as usize,
-            RESPONSE_BYTES,
-            "a read has failed"
+        assert!(
+            responses.totals().min as usize > HEAD_BYTES,
+            "a request has failed"
         );
         rate
     }
 
-    /// Reads each leaf once. Then removes the watches, so that the next pass sets new ones.
+    /// Sends each batch once. Then removes the watches, so that the next pass sets new ones.
     pub(crate) fn read_all(&self) {
-        for batch in &self.batches {
-            self.send(batch);
+        for (batch, connection) in self.batches.iter().zip(self.connections.iter().cycle()) {
+            connection.send(batch);
         }
         if self.load.watch {
-            let mut table = self.server.connections().watches();
-            table.with(&mut |watches| while watches.remove_some(self.client.id) {});
+            self.remove_watches();
         }
     }
 
-    fn send(&self, mut input: &[u8]) {
-        while !input.is_empty() {
-            let received = self
-                .server
-                .receive(&self.client, input, &mut Grants::default());
-            input = &input[received.consumed..];
-            self.client.flush();
-            assert_eq!(
-                self.client.next(Waker::noop(), !input.is_empty()),
-                Next::Read
-            );
+    /// Removes the watches of a popular path as a change would, and the others as the end of their connection would.
+    fn remove_watches(&self) {
+        let watches = &mut self.server.connections().watchers().watches;
+        match self.load.paths {
+            Paths::Common | Paths::Distinct => {
+                while watches.remove_some(self.connections[0].client.id) {}
+            }
+            Paths::Popular => {
+                watches.trigger(&leaf(0), Table::Data, &mut Vec::new(), &mut Vec::new())
+            }
         }
     }
-}
-
-fn framed(body: &[u8]) -> Vec<u8> {
-    [&(body.len() as u32).to_be_bytes(), body].concat()
 }
 
 /// Stands in for a socket that is never full.
