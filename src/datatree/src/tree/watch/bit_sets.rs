@@ -83,8 +83,12 @@ impl WatcherSet {
     fn toggle(&mut self, number: u32, modes: Modes) {
         let word = number / u64::BITS;
         let bits = 1 << (number % u64::BITS);
+        if self.0.is_empty() {
+            return self.0.push(Block { word, modes, bits });
+        }
         let key = |block: &Block| (block.word, block.modes.0);
         match self.0.binary_search_by_key(&(word, modes.0), key) {
+            Ok(0) if self.0.len() == 1 && self.0[0].bits == bits => self.0.clear(),
             Ok(place) if self.0[place].bits == bits => _ = self.0.remove(place),
             Ok(place) => self.0[place].bits ^= bits,
             Err(place) => self.0.insert(place, Block { word, modes, bits }),
@@ -102,31 +106,58 @@ impl WatcherSet {
 
 /// The paths of one watcher, of which there may be millions.
 #[derive(Default)]
-pub(super) struct PathSet(BTreeMap<u32, u32>);
+pub(super) struct PathSet {
+    /// The newest word, which is not among `others`. New paths have consecutive numbers, so most
+    /// insertions need no search, and a watcher's only path needs no allocation.
+    word: u32,
+    bits: u32,
+    others: BTreeMap<u32, u32>,
+}
 
 /// An entry of a [`PathSet`], in B-tree nodes that are half full.
 const WORD_BYTES: usize = 22;
 
 impl PathSet {
     pub(super) fn insert(&mut self, number: u32) {
-        *self.0.entry(number / u32::BITS).or_default() |= 1 << (number % u32::BITS);
+        let word = number / u32::BITS;
+        let bit = 1 << (number % u32::BITS);
+        if word == self.word {
+            self.bits |= bit;
+        } else if let Some(bits) = self.others.get_mut(&word) {
+            *bits |= bit;
+        } else {
+            if self.bits != 0 {
+                self.others.insert(self.word, self.bits);
+            }
+            self.word = word;
+            self.bits = bit;
+        }
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        if let Entry::Occupied(mut bits) = self.0.entry(number / u32::BITS) {
-            *bits.get_mut() &= !(1 << (number % u32::BITS));
+        let word = number / u32::BITS;
+        let bit = 1 << (number % u32::BITS);
+        if word == self.word {
+            self.bits &= !bit;
+        } else if let Entry::Occupied(mut bits) = self.others.entry(word) {
+            *bits.get_mut() &= !bit;
             if *bits.get() == 0 {
                 bits.remove();
             }
         }
     }
 
-    pub(super) fn last(&self) -> Option<u32> {
-        let (word, bits) = self.0.last_key_value()?;
-        Some(word * u32::BITS + bits.ilog2())
+    /// Removes any one path.
+    pub(super) fn pop(&mut self) -> Option<u32> {
+        if self.bits == 0 {
+            (self.word, self.bits) = self.others.pop_last()?;
+        }
+        let place = self.bits.ilog2();
+        self.bits ^= 1 << place;
+        Some(self.word * u32::BITS + place)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.0.len() * WORD_BYTES
+        self.others.len() * WORD_BYTES
     }
 }

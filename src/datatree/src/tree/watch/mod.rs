@@ -6,18 +6,21 @@
 //! Connections are known only by id. The caller sends the notifications.
 
 mod bit_sets;
+mod queue;
 mod slots;
 
 use std::cmp::Reverse;
+use std::hint::black_box;
 
 use base::hashing::RandomState;
 use base::ids::ConnId;
-use base::memory::{Account, MemoryBudget, Reservation};
+use base::memory::{Account, MemoryBudget, Reservation, STEP_BYTES};
 use hashbrown::HashMap;
 
 use self::bit_sets::{PathSet, WatcherSet};
+pub use self::queue::WatchQueue;
 use self::slots::Slots;
-use super::index::PathIndex;
+use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
 use super::prefix_index::PrefixIndex;
 use super::size_class::allocated;
@@ -80,9 +83,19 @@ pub enum Table {
 struct Watcher {
     conn: ConnId,
     paths: PathSet,
-    count: usize,
+    count: u32,
     /// What the watches would take if no other connection shared their paths. Decides who is refused or evicted.
     unshared_bytes: usize,
+}
+
+/// What the table has of one connection and one path.
+struct Lookup<'a> {
+    conn: ConnId,
+    number: Option<u32>,
+    path: &'a str,
+    hash: PathHash,
+    at: Option<u32>,
+    modes: Modes,
 }
 
 /// A connection may hold this multiple of the budget that is still free. One connection thus gets at most four fifths,
@@ -103,6 +116,7 @@ const BATCH_WATCHES: usize = 4096;
 const BATCH_PATH_BYTES: usize = 256 << 10;
 
 /// The memory of a watch on a path that no other connection watches.
+#[inline]
 fn unshared_bytes(path: &str, modes: Modes) -> usize {
     if modes.is_empty() {
         return 0;
@@ -187,25 +201,38 @@ impl Watches {
     }
 
     pub fn add(&mut self, conn: ConnId, path: &str, modes: Modes) -> Result<(), Full> {
-        let at = self.find(path);
-        let number = self.by_conn.get(&conn).copied();
-        let before = at.zip(number).map(|(at, number)| self.modes(at, number));
-        let before = before.unwrap_or_default();
-        let after = before.with(modes);
-        if after == before {
-            return Ok(());
+        let watch = self.look_up(conn, path, self.by_path.hash(path));
+        let growth =
+            unshared_bytes(path, watch.modes.with(modes)) - unshared_bytes(path, watch.modes);
+        if growth > 0 {
+            let held = watch
+                .number
+                .map_or(0, |number| self.watchers[number].unshared_bytes);
+            let free = self.free_bytes().saturating_sub(growth);
+            if held + growth > free.saturating_mul(TIMES_FREE_MAX) {
+                self.charge.account().count_refusal();
+                return Err(Full);
+            }
         }
-        let growth = unshared_bytes(path, after) - unshared_bytes(path, before);
-        let held = number.map_or(0, |number| self.watchers[number].unshared_bytes);
-        let free = self.free_bytes().saturating_sub(growth);
-        if growth > 0 && held + growth > free.saturating_mul(TIMES_FREE_MAX) {
-            self.charge.account().count_refusal();
-            return Err(Full);
-        }
-        let at = at.unwrap_or_else(|| self.insert_path(path));
-        let number = number.unwrap_or_else(|| self.insert_watcher(conn));
-        self.change(at, number, before, after);
+        self.insert(watch, modes);
         Ok(())
+    }
+
+    /// Whether [`Watches::add`] refuses nobody until the table has grown by `growth`. No connection holds more than the
+    /// whole table, so that is certain while half of the budget stays free.
+    #[inline]
+    pub fn is_sure_to_admit(account: &Account, growth: usize) -> bool {
+        let needed = 2 * (account.used() + STEP_BYTES + growth);
+        needed <= account.guaranteed() || needed <= account.limit()
+    }
+
+    /// Adds watches that were admitted by [`Watches::is_sure_to_admit`].
+    pub fn merge(&mut self, queue: &WatchQueue) {
+        let hashes = Vec::from_iter(queue.iter().map(|(_, path, _)| self.by_path.hash(path)));
+        self.preload(hashes.iter().copied());
+        for ((conn, path, modes), hash) in queue.iter().zip(hashes) {
+            self.insert(self.look_up(conn, path, hash), modes);
+        }
     }
 
     /// Removes the given watch modes. Returns whether any of them was set.
@@ -237,20 +264,41 @@ impl Watches {
     /// Removes one batch of a closed connection's watches. Returns true if more remain; the caller should then yield to
     /// other requests and call again.
     pub fn remove_some(&mut self, conn: ConnId) -> bool {
+        let Some(&number) = self.by_conn.get(&conn) else {
+            return false;
+        };
+        self.heap_bytes -= self.watchers[number].paths.heap_bytes();
+        let mut unwatched = Vec::new();
+        let mut count = 0;
         let mut path_bytes = 0;
-        for _ in 0..BATCH_WATCHES {
-            let Some(&number) = self.by_conn.get(&conn) else {
-                return false;
-            };
-            if path_bytes >= BATCH_PATH_BYTES {
-                return true;
+        let mut freed_bytes = 0;
+        while count < BATCH_WATCHES
+            && path_bytes < BATCH_PATH_BYTES
+            && let Some(at) = self.watchers[number].paths.pop()
+        {
+            let modes = self.modes(at, number);
+            let (path, is_watched) = self.change_path(at, number, modes, Modes::default());
+            count += 1;
+            path_bytes += path.len();
+            freed_bytes += unshared_bytes(path, modes);
+            if !is_watched {
+                unwatched.push((at, self.hash_of(at)));
             }
-            let at = self.watchers[number].paths.last();
-            let at = at.expect("a watcher has a path");
-            path_bytes += self.paths.name(at).len();
-            self.change(at, number, self.modes(at, number), Modes::default());
         }
-        self.by_conn.contains_key(&conn)
+        self.preload(unwatched.iter().map(|(_, hash)| *hash));
+        for (at, hash) in unwatched {
+            self.remove_path(at, hash);
+        }
+        let watcher = &mut self.watchers[number];
+        self.heap_bytes += watcher.paths.heap_bytes();
+        watcher.count -= count as u32;
+        watcher.unshared_bytes -= freed_bytes;
+        let has_more = watcher.count > 0;
+        if !has_more {
+            self.remove_watcher(number);
+        }
+        self.charge.resize_in_steps(self.bytes());
+        has_more
     }
 
     /// Collects the connections to notify of an event on `path` in `table`, and removes the triggered one-shot watches.
@@ -339,20 +387,68 @@ impl Watches {
     }
 
     fn find(&self, path: &str) -> Option<u32> {
-        let is_match = |at: NodeId| self.paths.name(at.0) == path;
-        let found = self.by_path.find(self.by_path.hash(path), is_match);
-        found.map(|at| at.0)
+        self.find_hashed(path, self.by_path.hash(path))
     }
 
+    #[inline]
+    fn find_hashed(&self, path: &str, hash: PathHash) -> Option<u32> {
+        let is_match = |at: NodeId| self.paths.name(at.0) == path;
+        self.by_path.find(hash, is_match).map(|at| at.0)
+    }
+
+    fn hash_of(&self, at: u32) -> PathHash {
+        self.by_path.hash(self.paths.name(at))
+    }
+
+    /// Loads the index entries of many paths together, so that their cache misses overlap.
+    fn preload(&self, hashes: impl Iterator<Item = PathHash>) {
+        black_box(hashes.fold(0, |all, hash| all ^ self.by_path.preload(hash)));
+    }
+
+    #[inline(always)]
+    fn look_up<'a>(&self, conn: ConnId, path: &'a str, hash: PathHash) -> Lookup<'a> {
+        let at = self.find_hashed(path, hash);
+        let number = self.by_conn.get(&conn).copied();
+        let modes = at.zip(number).map(|(at, number)| self.modes(at, number));
+        Lookup {
+            conn,
+            number,
+            path,
+            hash,
+            at,
+            modes: modes.unwrap_or_default(),
+        }
+    }
+
+    #[inline]
     fn modes(&self, at: u32, number: u32) -> Modes {
         self.paths[at].modes(number)
     }
 
-    fn insert_path(&mut self, path: &str) -> u32 {
+    #[inline(always)]
+    fn insert(&mut self, watch: Lookup<'_>, modes: Modes) {
+        let after = watch.modes.with(modes);
+        if after != watch.modes {
+            let at = watch
+                .at
+                .unwrap_or_else(|| self.insert_path(watch.path, watch.hash));
+            let number = watch
+                .number
+                .unwrap_or_else(|| self.insert_watcher(watch.conn));
+            self.change(at, number, watch.modes, after);
+        }
+    }
+
+    fn insert_path(&mut self, path: &str, hash: PathHash) -> u32 {
         let at = self.paths.insert(path, WatcherSet::default());
         self.heap_bytes += INDEXED_BYTES;
-        self.by_path.insert(self.by_path.hash(path), NodeId(at));
+        self.by_path.insert(hash, NodeId(at));
         at
+    }
+
+    fn remove_path(&mut self, at: u32, hash: PathHash) {
+        self.by_path.remove(hash, NodeId(at));
+        self.heap_bytes -= INDEXED_BYTES + self.paths.remove(at).heap_bytes();
     }
 
     fn insert_watcher(&mut self, conn: ConnId) -> u32 {
@@ -368,11 +464,43 @@ impl Watches {
         number
     }
 
+    fn remove_watcher(&mut self, number: u32) {
+        let watcher = self.watchers.remove(number);
+        assert_eq!(watcher.unshared_bytes, 0, "a watcher's bytes balance");
+        self.by_conn.remove(&watcher.conn);
+        self.heap_bytes -= WATCHER_BYTES;
+    }
+
     /// Changes a watcher's modes on a path. Forgets the watcher and the path if they have no watches left.
     fn change(&mut self, at: u32, number: u32, before: Modes, after: Modes) {
+        let (path, is_watched) = self.change_path(at, number, before, after);
+        let bytes_before = unshared_bytes(path, before);
+        let bytes_after = unshared_bytes(path, after);
+        let watcher = &mut self.watchers[number];
+        watcher.unshared_bytes = watcher.unshared_bytes + bytes_after - bytes_before;
+        self.heap_bytes -= watcher.paths.heap_bytes();
+        if before.is_empty() {
+            watcher.paths.insert(at);
+            watcher.count += 1;
+        } else if after.is_empty() {
+            watcher.paths.remove(at);
+            watcher.count -= 1;
+        }
+        self.heap_bytes += watcher.paths.heap_bytes();
+        if watcher.count == 0 {
+            self.remove_watcher(number);
+        }
+        if !is_watched {
+            self.remove_path(at, self.hash_of(at));
+        }
+        self.charge.resize_in_steps(self.bytes());
+    }
+
+    /// The path's half of [`Watches::change`]. Returns the path, and whether anybody still watches that path.
+    #[inline(always)]
+    fn change_path(&mut self, at: u32, number: u32, before: Modes, after: Modes) -> (&str, bool) {
         let (path, watchers) = self.paths.get_mut(at);
-        let (_, watcher) = self.watchers.get_mut(number);
-        let set_bytes = watchers.heap_bytes() + watcher.paths.heap_bytes();
+        self.heap_bytes -= watchers.heap_bytes();
         if is_prefix(path, before) == is_prefix(path, after) {
             watchers.change(number, before, after);
         } else {
@@ -387,30 +515,10 @@ impl Watches {
             }
             self.above.is_known = false;
         }
-        if before.is_empty() {
-            watcher.paths.insert(at);
-            watcher.count += 1;
-        } else if after.is_empty() {
-            watcher.paths.remove(at);
-            watcher.count -= 1;
-        }
-        watcher.unshared_bytes += unshared_bytes(path, after);
-        watcher.unshared_bytes -= unshared_bytes(path, before);
-        self.heap_bytes += watchers.heap_bytes() + watcher.paths.heap_bytes();
-        self.heap_bytes -= set_bytes;
+        self.heap_bytes += watchers.heap_bytes();
         self.total = self.total + after.count() - before.count();
         self.here.of = None;
-        if watcher.count == 0 {
-            assert_eq!(watcher.unshared_bytes, 0, "a watcher's bytes balance");
-            self.by_conn.remove(&self.watchers.remove(number).conn);
-            self.heap_bytes -= WATCHER_BYTES;
-        }
-        if watchers.is_empty() {
-            self.heap_bytes -= INDEXED_BYTES + watchers.heap_bytes();
-            self.by_path.remove(self.by_path.hash(path), NodeId(at));
-            self.paths.remove(at);
-        }
-        self.charge.resize_in_steps(self.bytes());
+        (path, !watchers.is_empty())
     }
 
     fn bytes(&self) -> usize {
@@ -455,7 +563,8 @@ impl Watches {
 
     /// How many paths a connection watches.
     pub fn count_of(&self, conn: ConnId) -> usize {
-        self.watcher(conn).map_or(0, |watcher| watcher.count)
+        self.watcher(conn)
+            .map_or(0, |watcher| watcher.count as usize)
     }
 
     /// The memory that a connection's watches would take if no other connection shared their paths.

@@ -4,7 +4,7 @@
 //! the allocator's pages. So a chunk packs its entries and their names into one vector each, and shrinks both.
 
 use std::collections::BTreeSet;
-use std::ops::{Index, Range};
+use std::ops::{Index, IndexMut, Range};
 
 use crate::tree::size_class::allocated;
 
@@ -98,10 +98,12 @@ impl<T> Slots<T> {
         Some((entry.name(&chunk.names), &entry.value))
     }
 
+    #[inline]
     pub(super) fn name(&self, number: u32) -> &str {
         self.get(number).expect("the number is in use").0
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, number: u32) -> (&str, &mut T) {
         let chunk = self.chunks[number as usize / PLACES].as_deref_mut();
         let chunk = chunk.expect("the number is in use");
@@ -128,7 +130,18 @@ impl<T> Index<u32> for Slots<T> {
     type Output = T;
 
     fn index(&self, number: u32) -> &T {
-        self.get(number).expect("the number is in use").1
+        let chunk = self.chunks[number as usize / PLACES].as_deref();
+        let chunk = chunk.expect("the number is in use");
+        &chunk.entries[chunk.position(number)].value
+    }
+}
+
+impl<T> IndexMut<u32> for Slots<T> {
+    fn index_mut(&mut self, number: u32) -> &mut T {
+        let chunk = self.chunks[number as usize / PLACES].as_deref_mut();
+        let chunk = chunk.expect("the number is in use");
+        let position = chunk.position(number);
+        &mut chunk.entries[position].value
     }
 }
 
@@ -188,8 +201,12 @@ impl<T> Chunk<T> {
 
     fn repack(&mut self, spare_bytes: usize) {
         let mut names = String::with_capacity(allocated(self.names_len + spare_bytes));
-        for entry in &mut self.entries {
-            entry.name = append(&mut names, entry.name(&self.names));
+        if self.names.len() == self.names_len {
+            names.push_str(&self.names);
+        } else {
+            for entry in &mut self.entries {
+                entry.name = append(&mut names, entry.name(&self.names));
+            }
         }
         self.names = names;
     }

@@ -294,6 +294,7 @@ type Model = BTreeMap<(ConnId, String), u8>;
 #[derive(Clone, Debug)]
 enum Step {
     Add(u32, usize, u8),
+    Merge(Vec<(u32, usize, u8)>),
     Remove(u32, usize, u8),
     Trigger(usize, bool),
     Leave(u32),
@@ -304,6 +305,7 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (0..4u32, 0..PATHS.len(), 1..32u8).prop_map(|(c, p, m)| Step::Add(c, p, m)),
         2 => (0..4u32, 0..PATHS.len(), 1..32u8).prop_map(|(c, p, m)| Step::Remove(c, p, m)),
         2 => (0..PATHS.len(), any::<bool>()).prop_map(|(p, data)| Step::Trigger(p, data)),
+        1 => proptest::collection::vec((0..4u32, 0..PATHS.len(), 1..32u8), 0..6).prop_map(Step::Merge),
         1 => (0..4u32).prop_map(Step::Leave),
     ]
 }
@@ -337,6 +339,31 @@ fn trigger(model: &mut Model, path: &str, table: Table) -> Vec<u32> {
 
 proptest! {
     #[test]
+    fn path_set_matches_a_plain_set(steps in proptest::collection::vec((0..4, 0..16u32), 1..100)) {
+        let mut set = PathSet::default();
+        let mut model = BTreeSet::new();
+        for (step, number) in steps {
+            // A few numbers in each of several words.
+            let number = number * 11;
+            match step {
+                0 => prop_assert!(set.pop().map_or(model.is_empty(), |popped| model.remove(&popped))),
+                1 => {
+                    set.remove(number);
+                    model.remove(&number);
+                }
+                _ => {
+                    set.insert(number);
+                    model.insert(number);
+                }
+            }
+        }
+        while let Some(popped) = set.pop() {
+            prop_assert!(model.remove(&popped));
+        }
+        prop_assert_eq!((model.len(), set.heap_bytes()), (0, 0));
+    }
+
+    #[test]
     fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
         let mut w = Watches::default();
         let mut model = Model::new();
@@ -350,6 +377,14 @@ proptest! {
                 Step::Add(conn, path, modes) => {
                     add(&mut w, ConnId(conn), PATHS[path], Modes(modes));
                     *model.entry((ConnId(conn), PATHS[path].to_owned())).or_default() |= modes;
+                }
+                Step::Merge(watches) => {
+                    let mut queue = WatchQueue::default();
+                    for (conn, path, modes) in watches {
+                        queue.push(ConnId(conn), PATHS[path], Modes(modes));
+                        *model.entry((ConnId(conn), PATHS[path].to_owned())).or_default() |= modes;
+                    }
+                    w.merge(&queue);
                 }
                 Step::Remove(conn, path, modes) => {
                     let held = model.entry((ConnId(conn), PATHS[path].to_owned())).or_default();
