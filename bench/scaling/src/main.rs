@@ -96,7 +96,7 @@ fn after_other_threads(count: usize, load: Load, measure: impl FnOnce()) {
     thread::scope(|scope| {
         for _ in 0..count {
             scope.spawn(|| {
-                Reader::connect(&server, 0, load).read_all();
+                Reader::connect(&server, 0, load).read_all(&mut || ());
                 barrier.wait();
                 barrier.wait();
             });
@@ -140,27 +140,32 @@ fn write_percentiles(rounds: &[Round]) -> Option<String> {
     Some(format!("{}; {}", at(50)?, at(90)?))
 }
 
-/// Divides the reading threads among new servers. If the load has a writer, each server gets one.
+/// Divides the threads among new servers. If the load has a writer, the first thread serves that too.
 fn measure(threads: usize, servers: usize, load: Load, time: Duration) -> Measurement {
-    let writers = if load.has_writer { servers } else { 0 };
     let servers = Vec::from_iter((0..servers).map(|_| server()));
-    let start = Barrier::new(threads + writers);
-    let read = |thread: usize| {
-        let reader = Reader::connect(&servers[thread % servers.len()], thread, load);
-        start.wait();
-        reader.rate(time)
-    };
-    let write = |number: usize| writer::latencies(&servers[number], time, || _ = start.wait());
-    thread::scope(|scope| {
-        let readers = Vec::from_iter((0..threads).map(|n| scope.spawn(move || read(n))));
-        let writers = Vec::from_iter((0..writers).map(|n| scope.spawn(move || write(n))));
-        Measurement {
-            rate: readers.into_iter().map(join).sum(),
-            write_latencies: writers.into_iter().flat_map(join).collect(),
+    let start = Barrier::new(threads);
+    let serve = |thread: usize| {
+        let server = &servers[thread % servers.len()];
+        let reader = Reader::connect(server, thread, load);
+        let read = |after_batch: &mut dyn FnMut()| {
+            start.wait();
+            reader.rate(time, after_batch)
+        };
+        if load.has_writer && thread == 0 {
+            writer::beside(server, read)
+        } else {
+            (read(&mut || ()), Vec::new())
         }
-    })
-}
-
-fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
-    thread.join().expect("all requests succeed")
+    };
+    let (rates, latencies): (Vec<f64>, Vec<Vec<Duration>>) = thread::scope(|scope| {
+        let threads = Vec::from_iter((0..threads).map(|n| scope.spawn(move || serve(n))));
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("all requests succeed"))
+            .unzip()
+    });
+    Measurement {
+        rate: rates.iter().sum(),
+        write_latencies: latencies.concat(),
+    }
 }

@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
             Paths::Common | Paths::Distinct => 1,
             Paths::Popular => READS / load.batch,
         };
-        let outbox = Arc::new(Outbox::default());
+        let outbox = Arc::new(Outbox::of_thread(thread));
         let open = |_| Connection::open(server, Box::new(Discard), outbox.clone());
         Reader {
             server,
@@ -75,12 +75,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads for this long, and returns the reads per second.
-    pub(crate) fn rate(&self, time: Duration) -> f64 {
+    pub(crate) fn rate(&self, time: Duration, after_batch: &mut dyn FnMut()) -> f64 {
         let responses = &self.server.context().stats.response_sizes;
         let began = Instant::now();
         let mut reads = 0;
         while began.elapsed() < time {
-            self.read_all();
+            self.read_all(after_batch);
             reads += READS;
         }
         let rate = reads as f64 / began.elapsed().as_secs_f64();
@@ -92,9 +92,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Sends each batch once. Then removes the watches, so that the next pass sets new ones.
-    pub(crate) fn read_all(&self) {
+    pub(crate) fn read_all(&self, after_batch: &mut dyn FnMut()) {
         for (batch, connection) in self.batches.iter().zip(self.connections.iter().cycle()) {
             connection.send(batch);
+            after_batch();
         }
         if self.load.watch {
             self.remove_watches();

@@ -1,4 +1,5 @@
-//! A client that changes the leaves while others read them.
+//! A client that changes the leaves while others read them. The client shares a reader's thread, because with a third
+//! busy thread on two cores its latency would be that of the kernel's scheduler.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -13,11 +14,15 @@ use storage::StorageConfig;
 
 use crate::server::{Connection, DATA, LEAVES, leaf, request};
 
-/// The time between a response and the next write. A writer without pauses would need a third core.
-const PAUSE: Duration = Duration::from_millis(1);
+/// The batches of reads for each write. A prime, so that writes meet every phase of a reader's pass.
+const BATCHES_PER_WRITE: usize = 37;
 
-/// Gives the server a log without fsync, calls `start`, and writes for this long. Returns the latency of each write.
-pub(crate) fn latencies(server: &Pipeline, time: Duration, start: impl FnOnce()) -> Vec<Duration> {
+/// Gives the server a log without fsync, and runs `read`, which calls its argument after each batch. Returns the result,
+/// and the latency of each write.
+pub(crate) fn beside<T>(
+    server: &Pipeline,
+    read: impl FnOnce(&mut dyn FnMut()) -> T,
+) -> (T, Vec<Duration>) {
     let dir = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
     let config = StorageConfig {
         force_sync: false,
@@ -25,35 +30,34 @@ pub(crate) fn latencies(server: &Pipeline, time: Duration, start: impl FnOnce())
     };
     let (store, _) = storage::open(&config).expect("the directory is new");
     let log = store.log;
-    thread::scope(|scope| {
-        scope.spawn(move || drop(server.run_sync(log).expect("the log has space")));
-        start();
-        let latencies = write(server, time);
-        server.stop_sync();
-        latencies
-    })
-}
-
-fn write(server: &Pipeline, time: Duration) -> Vec<Duration> {
     let (sender, responses) = mpsc::channel();
     let connection = Connection::open(server, Box::new(Timestamps(sender)), Arc::default());
     responses.recv().expect("the handshake has a response");
-    let began = Instant::now();
-    let mut latencies = Vec::new();
-    while began.elapsed() < time {
-        // The stride spreads even a few writes over the leaves of both readers.
-        let path = leaf(latencies.len() * 37 % LEAVES);
-        let body = SetDataRequest {
-            path: Text::from(path.as_str()),
-            data: Buffer::from(&DATA),
-            version: -1,
-        };
-        let sent = Instant::now();
-        connection.send(&request(OpCode::SET_DATA, &encoded(&body)));
-        latencies.push(responses.recv().expect("a write has a response") - sent);
-        thread::sleep(PAUSE);
-    }
-    latencies
+    thread::scope(|scope| {
+        scope.spawn(move || drop(server.run_sync(log).expect("the log has space")));
+        let mut latencies = Vec::new();
+        let mut batches = 0_usize;
+        let result = read(&mut || {
+            batches += 1;
+            if batches.is_multiple_of(BATCHES_PER_WRITE) {
+                let request = set_data(&leaf(batches % LEAVES));
+                let sent = Instant::now();
+                connection.send(&request);
+                latencies.push(responses.recv().expect("a write has a response") - sent);
+            }
+        });
+        server.stop_sync();
+        (result, latencies)
+    })
+}
+
+fn set_data(path: &str) -> Vec<u8> {
+    let body = SetDataRequest {
+        path: Text::from(path),
+        data: Buffer::from(&DATA),
+        version: -1,
+    };
+    request(OpCode::SET_DATA, &encoded(&body))
 }
 
 /// Stands in for a socket, and reports when each response was sent.

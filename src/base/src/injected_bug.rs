@@ -79,6 +79,8 @@ injected_bugs! {
         EventsLate,
         /// The watches of a reconnecting client are not restored.
         WatchesLeftBehind,
+        /// Transactions are applied while watches are still queued for the watch table.
+        QueuedWatchesIgnored,
         /// A new leader does not expire the sessions of clients that are gone.
         SessionsForgotten,
         /// A learner does not report session touches to the leader, so live sessions expire.
@@ -207,6 +209,8 @@ injected_bugs! {
         CombinerLeavesEarly,
         /// A touch checks whether its session is queued for a report before it stores its time.
         TouchMarkCheckedEarly,
+        /// The marks of the watch queues are cleared after the queues were emptied.
+        WatchMarksClearedLate,
     }
 }
 

@@ -6,16 +6,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::atomics::{AtomicBool, Ordering};
-use base::hashing::RandomState;
 use base::ids::ConnId;
-use base::locks::{Mutex, MutexGuard, Rank};
-use base::memory::Account;
+use base::locks::{Mutex, MutexGuard};
 use context::Context;
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::session::Session;
-use datatree::tree::watch::{Modes, Watches};
-use hashbrown::HashMap;
+use datatree::tree::watch::Modes;
 use telemetry::client_log::ConnectionState;
 
 use super::client::{Client, Sink};
@@ -27,6 +24,7 @@ use crate::flow::buffer_budget::BufferBudget;
 use crate::flow::gate::Gate;
 use crate::flow::liveness::Liveness;
 use crate::flow::pacer::Limits;
+use crate::watchers::{SharedWatchers, ThreadWatches, Watchers};
 
 /// All client connections of a server, and what they share.
 pub struct Connections {
@@ -36,8 +34,7 @@ pub struct Connections {
     pub drain: Drain,
     context: Arc<Context>,
     disconnects: Disconnects,
-    watchers: Mutex<Watchers>,
-    watch_memory: Account,
+    watchers: SharedWatchers,
     /// Budget for unsent responses.
     pub output: Arc<BufferBudget>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
@@ -62,8 +59,7 @@ impl Connections {
             drain: Drain::default(),
             context: context.clone(),
             disconnects: Disconnects::default(),
-            watchers: Rank::Watchers.mutex(Watchers::new(&memory.watches)),
-            watch_memory: memory.watches.clone(),
+            watchers: SharedWatchers::new(&memory.watches),
             output: BufferBudget::new(memory.output.clone()),
             overruns: Mutex::default(),
             is_overrun: AtomicBool::new(false),
@@ -153,7 +149,7 @@ impl Connections {
     /// periodic check notices.
     #[inline]
     pub fn evict_displaced_watches(&self) {
-        if self.watch_memory.is_exceeded() {
+        if self.watchers.memory.is_exceeded() {
             self.enforce_watch_budget();
         }
     }
@@ -165,7 +161,7 @@ impl Connections {
             let Some(client) = self.get(conn).filter(|client| client.state().is_open()) else {
                 continue;
             };
-            self.watch_memory.count_refusal();
+            self.watchers.memory.count_refusal();
             tracing::warn!(
                 remote = %client.remote,
                 "closing a connection: {} KiB of watches, watch budget exhausted",
@@ -234,10 +230,13 @@ impl Connections {
         self.watchers.lock()
     }
 
-    /// Access to the watch table for a single request.
+    /// Access to the watch table for the reads of this client. Hold the tree's lock while setting a watch.
     #[inline]
-    pub fn watches(&self) -> impl WatchTable {
-        Locked(&self.watchers)
+    pub fn watches(&self, client: &Client) -> impl WatchTable + use<'_> {
+        ThreadWatches {
+            shared: &self.watchers,
+            thread: client.outbox().thread,
+        }
     }
 
     /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the read's connection must
@@ -279,49 +278,5 @@ impl Connections {
             ));
             true
         });
-    }
-}
-
-/// The watch table, locked on each access.
-struct Locked<'a>(&'a Mutex<Watchers>);
-
-impl WatchTable for Locked<'_> {
-    fn with(&mut self, change: &mut dyn FnMut(&mut Watches)) {
-        change(&mut self.0.lock().watches);
-    }
-}
-
-/// The watches, and the connections to which their events go, under one lock.
-#[derive(Default)]
-pub struct Watchers {
-    pub watches: Watches,
-    pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
-    next: u32,
-    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions are being applied.
-    pub recipients: Vec<ConnId>,
-}
-
-impl Watchers {
-    fn new(account: &Account) -> Watchers {
-        Watchers {
-            watches: Watches::new(account),
-            ..Watchers::default()
-        }
-    }
-
-    /// Returns an id that no live connection has.
-    fn new_id(&mut self) -> ConnId {
-        loop {
-            let id = ConnId(self.next);
-            // Skip `u32::MAX`: sessions store the id plus one.
-            self.next = if self.next == u32::MAX - 1 {
-                0
-            } else {
-                self.next + 1
-            };
-            if !self.clients.contains_key(&id) {
-                return id;
-            }
-        }
     }
 }

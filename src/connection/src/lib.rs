@@ -27,7 +27,9 @@ mod segments;
 pub mod send_buffer;
 mod sink;
 pub mod waits;
+mod watchers;
 pub mod welcome;
 pub mod xid64;
 
-pub use connections::{Connections, Watchers};
+pub use connections::Connections;
+pub use watchers::Watchers;

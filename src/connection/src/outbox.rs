@@ -17,6 +17,8 @@ const DIRECT_SENDS_MAX: usize = 64;
 /// for the others accumulates and is sent in one go.
 #[derive(Default)]
 pub struct Outbox {
+    /// The thread's number, from 0.
+    pub(crate) thread: usize,
     waiting: Mutex<Waiting>,
     /// The thread's poll watermark.
     pub watermark: PollWatermark,
@@ -30,6 +32,13 @@ struct Waiting {
 }
 
 impl Outbox {
+    pub fn of_thread(thread: usize) -> Outbox {
+        Outbox {
+            thread,
+            ..Outbox::default()
+        }
+    }
+
     fn put(&self, mut clients: Vec<Arc<Client>>) {
         let mut waiting = self.waiting.lock();
         waiting.clients.append(&mut clients);

@@ -52,6 +52,7 @@ fn servers_as_they_ship_lose_nothing() {
     let branches = [
         "scheduler queue",
         "admission wait",
+        "queued watch",
         "failover: silent leader",
         "failover: hand-over",
         "dead session ended",

@@ -12,11 +12,18 @@ use crate::tree::{Node, NodeId, Tree};
 /// Access to the watch table. Some implementations take a lock.
 pub trait WatchTable {
     fn with(&mut self, change: &mut dyn FnMut(&mut Watches));
+
+    /// Sets a watch, which every later access finds.
+    fn add(&mut self, conn: ConnId, path: &str, modes: Modes) -> Result<(), Full>;
 }
 
 impl WatchTable for Watches {
     fn with(&mut self, change: &mut dyn FnMut(&mut Watches)) {
         change(self);
+    }
+
+    fn add(&mut self, conn: ConnId, path: &str, modes: Modes) -> Result<(), Full> {
+        Watches::add(self, conn, path, modes)
     }
 }
 
@@ -37,9 +44,7 @@ pub struct ReadContext<'a> {
 
 impl<'t> ReadContext<'t> {
     pub(super) fn watch(&mut self, path: &str, modes: Modes) -> Result<(), ErrorCode> {
-        let conn = self.conn;
-        let mut added = Ok(());
-        self.watches.with(&mut |w| added = w.add(conn, path, modes));
+        let added = self.watches.add(self.conn, path, modes);
         added.map_err(|Full| ErrorCode::QUOTA_EXCEEDED)
     }
 

@@ -350,7 +350,7 @@ impl FinalProcessor {
         state.queue.pop_front();
         respond(&mut state, &tree, xid);
         // The session may have ended meanwhile, which queues the close.
-        let mut watches = self.connections.watches();
+        let mut watches = self.connections.watches(client);
         self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         drop((watches, state, tree));
         client.flush();
@@ -364,7 +364,7 @@ impl FinalProcessor {
         let tree = self.context.tree.read();
         let mut state = client.state();
         if state.queue.sync_done() {
-            let mut watches = self.connections.watches();
+            let mut watches = self.connections.watches(client);
             self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         }
         drop(state);

@@ -85,7 +85,7 @@ pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut ClientSt
     if is_first {
         let finalize = &batch.stages.finalize;
         let tree = &batch.tree;
-        let mut watches = batch.stages.connections.watches();
+        let mut watches = batch.stages.connections.watches(client);
         batch.answered += finalize.respond_to_waiting(client, state, tree, &mut watches, &mut None);
     }
 }

@@ -207,7 +207,7 @@ impl<'a, 'b> Router<'a, 'b> {
     #[inline]
     fn read_now(&mut self, op: Read, request: &Incoming<'_>) {
         let ids = self.state.ids().clone();
-        let mut watches = self.batch.stages.connections.watches();
+        let mut watches = self.batch.stages.connections.watches(self.client);
         let bytes = read::execute(
             self.context,
             self.client,

@@ -258,3 +258,46 @@ fn writes_that_are_forwarded_out_of_order_get_their_responses_and_release_their_
     }
     assert!(overtaken > 0);
 }
+
+/// Reads with watches race with each other and with a delete. Exactly those that found the znode get the event, and get
+/// it after the response.
+#[test]
+fn event_follows_each_read_that_set_a_watch() {
+    const EVENT: (i32, i32) = (-1, OK);
+    let body = GetDataRequest {
+        path: Text::from("/a"),
+        watch: true,
+    };
+    let read = request(1, OpCode::GET_DATA, &body);
+    let mut notified = 0;
+    let mut late = 0;
+    for seed in 0..SEEDS {
+        let rig = Rig::new();
+        let writer = rig.connected();
+        let readers = [(); 3].map(|()| rig.connected());
+        rig.send(&writer, &create(1, "/a", 0));
+        rig.disk();
+        rig.send(&writer, &delete(2, "/a"));
+        let mut threads: Vec<Box<dyn FnOnce() + Send>> = vec![Box::new(|| _ = rig.disk())];
+        for reader in &readers {
+            threads.push(Box::new(|| rig.send(reader, &read)));
+        }
+        interleave(seed, threads);
+        for reader in &readers {
+            match rig.answers(reader)[..] {
+                [(1, OK), EVENT] => notified += 1,
+                [(1, NO_NODE)] => late += 1,
+                ref other => panic!("seed {seed}: an event is lost or early: {other:?}"),
+            }
+        }
+        assert_eq!(rig.pipeline.connections().watch_count(), 0, "seed {seed}");
+    }
+    assert!(notified > 0 && late > 0, "{notified} notified, {late} late");
+}
+
+#[test]
+#[should_panic = "an event is lost"]
+fn ignoring_queued_watches_loses_an_event() {
+    injected_bug::inject(Some(InjectedBug::QueuedWatchesIgnored));
+    event_follows_each_read_that_set_a_watch();
+}

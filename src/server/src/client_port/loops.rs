@@ -28,7 +28,7 @@ impl Loops {
         let mut loops = Vec::new();
         let mut threads = Vec::new();
         for n in 0..count {
-            let outbox = Arc::<Outbox>::default();
+            let outbox = Arc::new(Outbox::of_thread(n));
             let runtime = io_thread::runtime()?;
             loops.push((runtime.handle().clone(), outbox.clone()));
             let mut stopped = stopped.clone();
