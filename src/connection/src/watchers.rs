@@ -113,10 +113,10 @@ impl WatchTable for ThreadWatches<'_> {
         }
         let mark = 1 << self.thread;
         let marks = shared.marks();
-        if marks & mark == 0
-            && let Some(mut table) = shared.table.try_lock()
-        {
-            // Lets other simulated threads find the table locked.
+        // Simulated clients are too few to collide, so every other connection acts as if it had.
+        let is_contended = marks & mark != 0 || (hooks::SIMULATED && conn.0 % 2 == 1);
+        if !is_contended && let Some(mut table) = shared.table.try_lock() {
+            // Lets interleaved threads find the table locked.
             hooks::may_preempt(PreemptionPoint::BeforeLock);
             return table.watches.add(conn, path, modes);
         }

@@ -526,12 +526,6 @@ impl Scenario {
             Bug::IdentityIgnored => self.has_accidents(),
             // A fence keeps the requests of two connections apart.
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble && !self.is_seamless,
-            Bug::QueuedWatchesIgnored => {
-                is(Kind::Faults)
-                    && self.client_threads > 1
-                    && self.preemptions > 5
-                    && self.memory_limit_bytes != SMALL_MEMORY_BYTES
-            }
             Bug::ClientAheadAccepted => is(Kind::HostileClients),
             Bug::DeliveredWriteResent | Bug::ResentOutOfOrder => is(Kind::Failover),
             Bug::MovedSessionResends => {
