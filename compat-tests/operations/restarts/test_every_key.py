@@ -112,6 +112,7 @@ def valid_values(member):
         "keyStore.location": shutil.copy(member.settings["ssl.keyStore.location"], here),
         "trustStore.location": shutil.copy(member.settings["ssl.trustStore.location"], here),
         "passwordPath": member.write("password", "other"),
+        **dict.fromkeys(("sessionKey.issue", "sessionKey.accept"), member.write("session.key", "s" * 32)),
         "Store.type": "PEM",
         "clientAuth": "want",
         "ciphersuites": "TLS_AES_128_GCM_SHA256",
@@ -144,7 +145,7 @@ def outlook_of(sandbox, member):
     has_passed, output = verdict(sandbox, member.ensemble, "--may-stop", member.sid)
     outlook = output["members"][member.sid - 1]["restart"]
     assert outlook == "may stop" or not has_passed, output
-    if has_passed or outlook == "stays out" or "restart is unknown" in notes(output):
+    if has_passed or outlook in ("stays out", "expires sessions") or "restart is unknown" in notes(output):
         return outlook, notes(output)
     return None
 
@@ -206,6 +207,7 @@ def outlooks(sandbox, choose):
 
 def test_another_valid_value(sandbox):
     forbidden = {key: outlook for key, outlook in outlooks(sandbox, valid_value).items() if outlook != "may stop"}
+    assert forbidden.pop("sessionKey.issue") == "expires sessions"
     assert forbidden == dict.fromkeys(UNKNOWN, "unknown") | dict.fromkeys(STAYS_OUT, "stays out")
 
 
