@@ -262,6 +262,8 @@ impl Image {
             .zip(current.bytes.chunks(SECTOR_BYTES))
         {
             if rng.chance(per_mille) {
+                // The kernel zeroes a sector beyond the end of its file.
+                old.fill(0);
                 old[..new.len()].copy_from_slice(new);
             }
         }
