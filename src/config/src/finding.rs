@@ -1,5 +1,5 @@
 //! What a configuration leads to. `Config::load` lists the findings about the text, and `server::findings` those about this
-//! machine. Whoever acts on a finding goes by its impact, and never by its wording.
+//! machine. Callers decide by a finding's impact, and never by its wording.
 
 use std::fmt;
 

@@ -34,7 +34,7 @@ const MERGE_BYTES: usize = 8 << 10;
 /// From this size on, which is divided likewise, a read waits for the table.
 const WAIT_BYTES: usize = 64 << 10;
 /// Bounds what all queues can add to the table, even if each watch is the first of its connection. The n-th queue to
-/// fill gets 1/n of [`WAIT_BYTES`], so all have less than five times that.
+/// fill gets 1/n of [`WAIT_BYTES`], so together they hold less than five times that.
 const QUEUED_GROWTH_MAX: usize = 2 << 20;
 
 const _: () = assert!(IO_THREADS_MAX <= u64::BITS as usize);
@@ -44,7 +44,7 @@ pub(crate) struct SharedWatchers {
     table: Mutex<Watchers>,
     queues: Box<[OwnCacheLine<Mutex<WatchQueue>>]>,
     /// A bit for each queue that has watches, so that idle threads cost a write nothing. Relaxed operations suffice:
-    /// whoever must see a watch follows its read through the lock of the tree or of the connection.
+    /// the lock of the tree or of the connection orders a read before every thread that must see its watch.
     marks: OwnCacheLine<AtomicU64>,
     pub memory: Account,
 }

@@ -46,7 +46,7 @@ fn of_data(config: &Config) -> Option<Finding> {
     })
 }
 
-/// Tells what is wrong with the files themselves from what another user or another machine may not meet.
+/// A fault in the files themselves is `CannotStart`. One that may depend on the user or the machine is `Unavailable`.
 fn of_storage(error: StorageError) -> Finding {
     let impact = match &error {
         StorageError::CannotCreateDirectory { source, .. }
@@ -71,7 +71,7 @@ struct Port {
     is_required: bool,
 }
 
-/// Finds addresses that this machine lacks, and ports that the server would take from itself.
+/// Finds addresses that this machine lacks, and ports that are configured twice.
 fn of_ports(config: &Config) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut opened: Vec<(&str, SocketAddr)> = Vec::new();

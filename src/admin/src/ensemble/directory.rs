@@ -32,7 +32,7 @@ pub(super) struct Directory {
 pub(super) struct Location {
     pub address: Address,
     pub is_guessed: bool,
-    /// The member is said to listen on a host that nobody has named. That is often only the address of the named host.
+    /// The announced host is in neither `--server` nor the member's line. Often it is just the named host's IP address.
     pub may_be_elsewhere: bool,
 }
 

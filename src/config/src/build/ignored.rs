@@ -76,7 +76,7 @@ fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
     r.report(impact, first, text);
 }
 
-/// Nobody misses `preAllocSize`, and Java's members need `snapshotSizeFactor` during a migration.
+/// Two keys are harmless: `preAllocSize` only tunes Java's log, and Java members need `snapshotSizeFactor` in a migration.
 fn impact_of_ignoring<'a>(names: impl IntoIterator<Item = &'a str>) -> Impact {
     let is_harmless = |name| matches!(name, "preAllocSize" | "snapshotSizeFactor");
     if names.into_iter().all(is_harmless) {

@@ -44,7 +44,7 @@ pub(crate) enum Reload {
 /// How a running member finds out whether it would come back from a restart with another value of a key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Restart {
-    /// The self-check reads the value and its files as a start does. No value that passes keeps a member out.
+    /// The self-check reads the value and its files as a start does. The member comes back with any value that loads.
     Loaded,
     /// The self-check also tries the value on connections to the other members, or compares it with theirs.
     Probed,

@@ -11,7 +11,7 @@ use socket2::{Domain, Socket, Type};
 /// The one port without which a member still starts.
 const ADMIN: &str = "admin.serverPort";
 
-/// An address, after the key that sets it.
+/// A setting's key, and the address that it sets.
 type Port = (&'static str, ListenAddress);
 
 /// The ports of the running member.

@@ -291,7 +291,7 @@ impl StateStore {
             && self.files.newest_snapshot() > Some(self.durable_zxid())
     }
 
-    /// Makes the next checkpoint replace the state. Its tables have each key once, and are likely to be replaced in turn,
+    /// Makes the next checkpoint replace the state. The new tables have each key once, and are likely to be replaced too,
     /// so they are not compacted until a checkpoint adds to them.
     pub fn start_over(&self) {
         self.close();

@@ -88,7 +88,8 @@ struct Watcher {
     unshared_bytes: usize,
 }
 
-/// What the table has of one connection and one path.
+/// The result of a search for one connection's watch on one path. `number` is the connection's number and `at` the path's,
+/// if the table has them.
 struct Lookup<'a> {
     conn: ConnId,
     number: Option<u32>,
@@ -496,7 +497,7 @@ impl Watches {
         self.charge.resize_in_steps(self.bytes());
     }
 
-    /// The path's half of [`Watches::change`]. Returns the path, and whether anybody still watches that path.
+    /// The part of [`Watches::change`] that updates the path's entry. Returns the path, and whether it is still watched.
     #[inline(always)]
     fn change_path(&mut self, at: u32, number: u32, before: Modes, after: Modes) -> (&str, bool) {
         let (path, watchers) = self.paths.get_mut(at);
