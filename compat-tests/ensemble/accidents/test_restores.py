@@ -12,6 +12,7 @@ import pytest
 from ensemble.accidents.test_voters import assert_all_have, start_in_order, wait_stored
 from ensemble.upgrade.previous import previous_release
 from harness.project import FERROKEEPER, SEED
+from harness.waiting import eventually
 from operations.java_files.files import put_back
 
 AGES = 3
@@ -95,6 +96,39 @@ def test_restored_members_serve_beside_the_previous_release(sandbox, previous, f
     ensemble.wait_serving()
     # An intact quorum of 0.2.0 does not defer to a copy.
     assert_all_have(ensemble, "/write-1" if fate == "kept" else "/write-0")
+
+
+def has_snapshot_with(member, path):
+    return any(path.encode() in file.read_bytes() for file in member.data.glob("version-2/snapshot.*[0-9a-f]"))
+
+
+@pytest.mark.extended
+def test_majority_keeps_a_copy_of_its_writes_under_the_zxids_of_a_late_copy(sandbox):
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3)
+    restarted, waiting, late = ensemble
+    take_copies(ensemble, {1: 0, 2: 0, 3: None}, elections=[1])
+    ensemble.wait_serving(*(member.spawn() for member in ensemble))
+    eventually("a snapshot with all writes", lambda: has_snapshot_with(late, f"/write-{AGES}"))
+    late.pause()
+    # A leader without a log sends a snapshot, which replaces the files of the others.
+    shutil.copytree(late.data, late.directory / "copy", ignore=shutil.ignore_patterns("log.*"))
+    late.resume()
+    late.session().create("/after")
+    late.wait_logged()
+    for member, fate in [(late, "kept"), (restarted, "deleted"), (waiting, "deleted")]:
+        member.stop()
+        restore(member, fate)
+
+    ensemble.wait_serving(restarted.spawn(), waiting.spawn())
+    session = waiting.session()
+    session.create("/acknowledged")
+    session.close()
+    restarted.stop()
+    start_in_order(late, restarted)
+    ensemble.wait_serving()
+    assert_all_have(ensemble, "/write-2")
+    dump = [FERROKEEPER, "tree", "dump", "--from", waiting.config, "--quarantine", "replaced"]
+    assert "/acknowledged" in sandbox.run(dump).stdout
 
 
 def recover(member):

@@ -43,6 +43,7 @@ use std::time::Duration;
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, millis};
 pub use heartbeat::Heartbeat;
+pub use leader::FORGOTTEN_EPOCHS_MAX;
 pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
 pub use proto::Txn;

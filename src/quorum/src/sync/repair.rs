@@ -11,7 +11,7 @@ use base::ids::Zxid;
 use storage::quarantine::Reason;
 use storage::{Install, LastRepair, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
-use zab::TreeVerdict;
+use zab::{FORGOTTEN_EPOCHS_MAX, TreeVerdict};
 
 use super::Synchroniser;
 use crate::records::Records;
@@ -80,6 +80,18 @@ impl Synchroniser {
         })
     }
 
+    /// Whether this member is intact, and the ensemble has skipped epochs since its last leader. The new leader's history
+    /// may then come from a copy, which has other transactions under the zxids that this member has used since a restore.
+    fn may_have_reused_zxids(&self) -> bool {
+        self.records.epochs.read(|epochs| {
+            let record = epochs.record();
+            let both = epochs.accepted().zip(epochs.current());
+            let has_skipped = both
+                .is_some_and(|(accepted, current)| accepted.0 - current.0 >= FORGOTTEN_EPOCHS_MAX);
+            has_skipped && record.confirmed_identity().is_some() && !record.has_lost_data
+        })
+    }
+
     /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their log ends at `last`.
     pub(super) fn keep_replaced_data(
         &self,
@@ -101,7 +113,7 @@ impl Synchroniser {
             && self.leader_history.lock().has(last) == Some(false);
         let (lacks, end) = match has {
             Some(false) => ("lacks", committed),
-            Some(true) if !lacks_end_of_copy => return Ok(()),
+            Some(true) if !lacks_end_of_copy && !self.may_have_reused_zxids() => return Ok(()),
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
             _ if files.has_copy(Reason::Replaced) => return Ok(()),
             Some(true) => ("may lack", last),

@@ -106,7 +106,7 @@ enum Phase {
 
 /// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A leader that needs
 /// them, or has a copy, skips this many epochs, so as not to reuse zxids that observers and clients have seen.
-const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
+pub const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
 
 impl Leader {
     /// `floor` is the highest epoch that another server is known to have accepted. `attempts` counts how often this
