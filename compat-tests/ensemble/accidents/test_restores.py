@@ -103,7 +103,8 @@ def has_snapshot_with(member, path):
 
 
 @pytest.mark.extended
-def test_majority_keeps_a_copy_of_its_writes_under_the_zxids_of_a_late_copy(sandbox):
+@pytest.mark.parametrize("all_restart", [False, True])
+def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_restart):
     ensemble = sandbox.ensemble(["ferrokeeper"] * 3)
     restarted, waiting, late = ensemble
     take_copies(ensemble, {1: 0, 2: 0, 3: None}, elections=[1])
@@ -124,7 +125,15 @@ def test_majority_keeps_a_copy_of_its_writes_under_the_zxids_of_a_late_copy(sand
     session.create("/acknowledged")
     session.close()
     restarted.stop()
-    start_in_order(late, restarted)
+    if not all_restart:
+        start_in_order(late, restarted)
+        ensemble.wait_serving()
+        assert_all_have(ensemble, "/acknowledged")
+        return
+
+    # No member can tell this from a restore of all three.
+    waiting.stop()
+    start_in_order(late, waiting, restarted)
     ensemble.wait_serving()
     assert_all_have(ensemble, "/write-2")
     dump = [FERROKEEPER, "tree", "dump", "--from", waiting.config, "--quarantine", "replaced"]

@@ -1,7 +1,7 @@
 //! Lets a **copy** lead: a lost voter's files of this ensemble, which are stale, set back or cut.
 //!
-//! A copy is a candidate, but has no vote. The best copy leads if the voters that rank below it are an intact quorum, or
-//! are all other voters. Nobody votes for a lost voter, so that voter compares the histories itself, and invites the
+//! A copy is a candidate, but has no vote. The best copy leads if an intact quorum defers to it, or if all other voters
+//! rank below it. Nobody votes for a lost voter, so that voter compares the histories itself, and invites the
 //! others. They **defer** to the copy meanwhile: their notifications name no candidate, so that a voter that starts
 //! later finds no quorum for an older history. Java has no counterpart.
 
@@ -41,7 +41,10 @@ impl Election {
             return None;
         }
         self.counting = if self.configs.enough(|voter| others.is_intact(voter)) {
-            (!self.is_late_copy()).then_some(Counting::IntactVoters)?
+            let defers = |voter| others.is_intact(voter) && others.names_nobody(voter);
+            self.configs
+                .enough(defers)
+                .then_some(Counting::IntactVoters)?
         } else {
             let mut voters = self.configs.voters().into_iter();
             let has_all = voters.all(|voter| voter == id || others.looking.contains_key(&voter));
@@ -75,7 +78,7 @@ impl Election {
 
     /// The proposal as this server's notifications give it.
     pub(super) fn announced(&self, round: &Round) -> Vote {
-        if round.deferral.is_waiting() || self.is_late_copy() {
+        if round.deferral.is_waiting() {
             Vote {
                 leader: Vote::NOBODY,
                 ..round.proposal
@@ -108,19 +111,16 @@ impl Election {
     }
 
     /// Whether this server has a vote, and the best history is the copy of a lost voter that is a candidate.
+    ///
+    /// False once this process has entered an epoch. If that followed a restore, the ensemble may have taken writes
+    /// under the copy's zxids, and the copy must not displace those.
     fn expects_invitation(&self, round: &Round) -> bool {
         let others = &round.lost_voters;
-        let best = self.best_copy(round).filter(|best| others.contains(*best));
-        let report = best.and_then(|best| others.looking.get(&best));
-        report.is_some_and(|(_, said)| said.leader != Vote::NOBODY)
+        let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);
+        self.best_copy(round).is_some_and(is_candidate)
             && self.configs.is_voter(self.settings.id)
             && round.initial.zxid != Vote::LOST_DATA
-    }
-
-    /// Whether this server has a copy, and has found another leader. That leader's quorum may have taken writes since a
-    /// restore, also under the copy's zxids, so the copy must not displace it.
-    fn is_late_copy(&self) -> bool {
-        self.has_copy() && self.vote.leader != self.settings.id
+            && round.initial.peer_epoch == self.epoch_at_start
     }
 }
 

@@ -70,6 +70,12 @@ impl LostVoters {
         matches!(self.looking.get(&voter), Some((VoterData::Intact, _)))
     }
 
+    /// Whether another voter is LOOKING, and proposes no leader.
+    pub(super) fn names_nobody(&self, voter: ServerId) -> bool {
+        let report = self.looking.get(&voter);
+        report.is_some_and(|(_, said)| said.leader == Vote::NOBODY)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.looking.keys().all(|voter| self.is_intact(*voter))
     }

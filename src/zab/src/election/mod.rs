@@ -79,6 +79,8 @@ pub enum Outcome {
 pub struct Election {
     settings: ElectionSettings,
     configs: Configs,
+    /// The current epoch when this process started.
+    epoch_at_start: Epoch,
     /// The round number (logical clock). Incremented for each election, and raised to match other servers' rounds. Not
     /// persisted.
     clock: i64,
@@ -233,6 +235,7 @@ impl Election {
         Election {
             settings,
             configs: Configs::new(committed, last_seen),
+            epoch_at_start: candidacy.current_epoch,
             clock: 0,
             vote: Vote {
                 leader: settings.id,

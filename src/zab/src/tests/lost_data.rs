@@ -292,6 +292,25 @@ fn copy_that_nobody_reaches_lets_the_intact_quorum_elect() {
     cluster.until_served_by(&[1, 2, 3]);
 }
 
+#[test]
+fn copy_that_starts_in_an_election_does_not_displace_the_writes_since_a_restore() {
+    let mut cluster = with_a_newer_copy(3);
+    let store = &mut cluster.nodes.get_mut(&1).unwrap().store;
+    store.accepted = Epoch(9);
+    store.current = Epoch(9);
+    store.log.push(txn(z(9, 1)));
+    (2..=3).for_each(|id| cluster.start(id));
+    assert_served_at_once(&mut cluster, &[2, 3]);
+    let written = cluster.commit(1);
+    cluster.crash(3);
+    cluster.pass(LONG);
+    cluster.start(1);
+    assert_no_leader(&mut cluster);
+    cluster.start(3);
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
+}
+
 /// The copy's accepted epoch forces an election.
 #[test]
 fn late_copy_does_not_displace_the_writes_since_a_restore() {
