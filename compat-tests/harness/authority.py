@@ -17,15 +17,26 @@ class Authority:
     def openssl(self, *arguments):
         return self.sandbox.run(["openssl", *arguments], cwd=self.directory).stdout
 
-    def issue(self, name, alternative_names, days=30):
+    def issue(self, name, alternative_names, days=30, crl=None):
         """Returns the path of a PEM key store."""
         store = self.directory / f"{name}.pem"
-        (self.directory / "extensions").write_text(f"subjectAltName={alternative_names}\nbasicConstraints=CA:FALSE\n")
+        extensions = f"subjectAltName={alternative_names}\nbasicConstraints=CA:FALSE\n"
+        if crl:
+            extensions += f"crlDistributionPoints=URI:{crl}\n"
+        (self.directory / "extensions").write_text(extensions)
         self.openssl("req", *NEW_KEY, "-keyout", store, "-out", "csr", "-subj", f"/CN={name}")
         signer = ("-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", str(days))
         certificate = self.openssl("x509", "-req", "-in", "csr", *signer, "-extfile", "extensions")
         store.write_text(store.read_text() + certificate)
         return store
+
+    def crl(self, serials=()):
+        """Returns a CRL in PEM. Each serial number is hexadecimal."""
+        rows = (f"R\t491231000000Z\t200101000000Z\t{serial}\tunknown\t/CN={serial}\n" for serial in serials)
+        (self.directory / "index").write_text("".join(rows))
+        (self.directory / "ca.conf").write_text("[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=30\n")
+        signer = ("-cert", "ca.pem", "-keyfile", "ca.key")
+        return self.openssl("ca", "-gencrl", "-config", "ca.conf", "-name", "own", *signer).encode()
 
     def server_settings(self, store):
         return {

@@ -47,28 +47,56 @@ type Loaded = Result<Arc<Crl>, String>;
 #[derive(Default)]
 pub(crate) struct CrlCache {
     cached: Mutex<HashMap<String, DistributionPoint>>,
-    parsed: Arc<ParsedLists>,
+    downloads: Downloads,
 }
 
-/// The CRL that each distribution point has last sent, with its hash. A parsed CRL takes ten times its size, so an
-/// unchanged one is shared.
+/// What each distribution point has last sent. A parsed CRL takes ten times its size, so an unchanged one is shared.
 #[derive(Default)]
-struct ParsedLists(Mutex<HashMap<String, (Digest, Arc<Crl>)>>);
+struct Downloads {
+    last: Arc<Mutex<HashMap<String, Download>>>,
+    /// Whether a host's word that a CRL is unchanged is enough. Only for self-checks: it could hide a revocation.
+    is_conditional: bool,
+}
 
-impl ParsedLists {
-    fn parse(&self, place: &str, der: &[u8]) -> Loaded {
-        let hash = digest(&SHA256, der);
-        if let Some((known, list)) = self.0.lock().get(place)
-            && known.as_ref() == hash.as_ref()
-        {
-            return Ok(list.clone());
-        }
-        let list = Arc::new(Crl::parse(der).ok_or(NO_LIST)?);
-        let mut all = self.0.lock();
-        if all.len() >= LISTS_MAX {
+#[derive(Clone)]
+struct Download {
+    hash: Digest,
+    list: Arc<Crl>,
+    /// The header line that asks for the CRL only if it has changed.
+    condition: Option<String>,
+}
+
+enum Response {
+    Unchanged,
+    Body {
+        bytes: Vec<u8>,
+        condition: Option<String>,
+    },
+}
+
+impl Downloads {
+    fn fetch(&self, place: &str, until: Instant) -> Loaded {
+        let last = self.last.lock().get(place).cloned();
+        let reusable = last.as_ref().filter(|_| self.is_conditional);
+        let condition = reusable.and_then(|last| last.condition.as_deref());
+        let Response::Body { bytes, condition } = request(place, condition, until)? else {
+            return Ok(last.ok_or(NO_LIST)?.list);
+        };
+        let hash = digest(&SHA256, &bytes);
+        let list = match last {
+            Some(last) if last.hash.as_ref() == hash.as_ref() => last.list,
+            _ => parse(bytes)?,
+        };
+        let mut all = self.last.lock();
+        if all.len() >= LISTS_MAX && !all.contains_key(place) {
             all.clear();
         }
-        all.insert(place.to_owned(), (hash, list.clone()));
+        let download = Download {
+            hash,
+            list: list.clone(),
+            condition,
+        };
+        all.insert(place.to_owned(), download);
         Ok(list)
     }
 }
@@ -93,11 +121,14 @@ struct FetchState {
 }
 
 impl CrlCache {
-    /// An empty cache, as in a new process. It must fetch each CRL, but parses only those that have changed.
+    /// An empty cache, as in a new process. It must reach each distribution point, but reuses the unchanged CRLs.
     pub(crate) fn reopen(&self) -> CrlCache {
         CrlCache {
             cached: Mutex::default(),
-            parsed: self.parsed.clone(),
+            downloads: Downloads {
+                last: self.downloads.last.clone(),
+                is_conditional: true,
+            },
         }
     }
 
@@ -219,7 +250,7 @@ impl CrlCache {
             .asked
             .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
         if !is_answered {
-            match fetch(place, Instant::now() + TIMEOUT, &self.parsed) {
+            match self.downloads.fetch(place, Instant::now() + TIMEOUT) {
                 Ok(list) => cached.list = Some(list),
                 // The old CRL stays in use until it expires.
                 Err(e) => cached.why = e,
@@ -259,8 +290,8 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
     aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
 }
 
-fn fetch(place: &str, until: Instant, parsed: &ParsedLists) -> Loaded {
-    let bytes = if let Some(path) = place.strip_prefix("file:") {
+fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Response, String> {
+    if let Some(path) = place.strip_prefix("file:") {
         let path = path.strip_prefix("//").unwrap_or(path);
         // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
@@ -268,12 +299,20 @@ fn fetch(place: &str, until: Instant, parsed: &ParsedLists) -> Loaded {
         }
         std::fs::File::open(path)
             .and_then(bounded)
-            .map_err(|e| e.to_string())?
+            .map(|bytes| Response::Body {
+                bytes,
+                condition: None,
+            })
+            .map_err(|e| e.to_string())
     } else if let Some(rest) = place.strip_prefix("http://") {
-        http(rest, until)?
+        http(rest, condition, until)
     } else {
-        return Err("only http and file URLs are supported".to_owned());
-    };
+        Err("only http and file URLs are supported".to_owned())
+    }
+}
+
+/// Accepts DER and PEM.
+fn parse(bytes: Vec<u8>) -> Loaded {
     let list = match bytes.first() {
         Some(0x30) => bytes,
         _ => {
@@ -283,7 +322,7 @@ fn fetch(place: &str, until: Instant, parsed: &ParsedLists) -> Loaded {
             list.ok_or(NO_LIST)?.1
         }
     };
-    parsed.parse(place, &list)
+    Ok(Arc::new(Crl::parse(&list).ok_or(NO_LIST)?))
 }
 
 fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
@@ -297,14 +336,14 @@ fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Fetches `host[:port]/path`. As in Java, follows redirects only to HTTP URLs.
-fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
+fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response, String> {
     let mut rest = rest.to_owned();
     for _ in 0..=REDIRECTS_MAX {
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (&*rest, "/"),
         };
-        let answer = exchange(authority, path, until).map_err(|e| e.to_string())?;
+        let mut answer = exchange(authority, path, condition, until).map_err(|e| e.to_string())?;
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
         let Ok(httparse::Status::Complete(body)) = head.parse(&answer) else {
@@ -313,7 +352,15 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
         let mut headers = head.headers.iter();
         let location = headers.find(|header| header.name.eq_ignore_ascii_case("location"));
         rest = match (head.code.unwrap_or_default(), location) {
-            (200, _) => return Ok(answer[body..].to_vec()),
+            (200, _) => {
+                let condition = condition_for(head.headers);
+                answer.drain(..body);
+                return Ok(Response::Body {
+                    bytes: answer,
+                    condition,
+                });
+            }
+            (304, _) if condition.is_some() => return Ok(Response::Unchanged),
             (301..=303 | 307 | 308, Some(to)) => {
                 moved(authority, path, &String::from_utf8_lossy(to.value))
                     .ok_or("redirected to a location that is not a valid http URL")?
@@ -322,6 +369,22 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
         };
     }
     Err("too many redirects".to_owned())
+}
+
+/// The header line with which a later request asks whether this response has changed.
+fn condition_for(headers: &[httparse::Header<'_>]) -> Option<String> {
+    let value = |name: &str| {
+        let header = headers
+            .iter()
+            .find(|one| one.name.eq_ignore_ascii_case(name))?;
+        std::str::from_utf8(header.value).ok()
+    };
+    if let Some(tag) = value("etag") {
+        return Some(format!("If-None-Match: {tag}\r\n"));
+    }
+    // A second change within the same second would have the same date.
+    let date = value("last-modified").filter(|date| value("date") != Some(*date))?;
+    Some(format!("If-Modified-Since: {date}\r\n"))
 }
 
 /// Resolves a redirect target to `host[:port]/path`.
@@ -341,13 +404,20 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
 }
 
 /// Returns the whole response. Uses HTTP/1.0, so the connection closes after one response.
-fn exchange(authority: &str, path: &str, until: Instant) -> io::Result<Vec<u8>> {
+fn exchange(
+    authority: &str,
+    path: &str,
+    condition: Option<&str>,
+    until: Instant,
+) -> io::Result<Vec<u8>> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
     };
     let mut stream = connect(&resolve(with_port, until)?, until)?;
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\nConnection: close\r\n\r\n");
+    let condition = condition.unwrap_or_default();
+    let request =
+        format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n{condition}Connection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     bounded(stream)
 }
@@ -624,11 +694,7 @@ mod tests {
             paths
         });
         let until = Instant::now() + Duration::from_secs(3600);
-        if let Err(why) = fetch(
-            &format!("http://{address}/a/b"),
-            until,
-            &ParsedLists::default(),
-        ) {
+        if let Err(why) = Downloads::default().fetch(&format!("http://{address}/a/b"), until) {
             // Stops the host's thread.
             drop(TcpStream::connect(&address));
             return Err(why);
@@ -657,7 +723,7 @@ mod tests {
     fn java_style_file_url_is_accepted() {
         let place = format!("file:{}", data("chains/none.crl").display());
         assert_eq!(
-            fetch(&place, Instant::now(), &ParsedLists::default()).err(),
+            Downloads::default().fetch(&place, Instant::now()).err(),
             None
         );
     }
@@ -687,7 +753,8 @@ mod tests {
             let text = format!("-----BEGIN {label}-----\n{encoded}\n-----END {label}-----\n");
             std::fs::write(&file, text).unwrap();
             assert_eq!(
-                fetch(&place, Instant::now(), &ParsedLists::default())
+                Downloads::default()
+                    .fetch(&place, Instant::now())
                     .err()
                     .as_deref(),
                 error
@@ -724,7 +791,7 @@ mod tests {
 
     #[test]
     fn a_device_is_not_read() {
-        let told = fetch("file:///dev/null", Instant::now(), &ParsedLists::default());
+        let told = Downloads::default().fetch("file:///dev/null", Instant::now());
         assert_eq!(told.unwrap_err(), "not a regular file");
     }
 
