@@ -147,6 +147,8 @@ def test_ensemble_predicts_and_shows_an_overwritten_key(sandbox, key):
         "between servers 1 and 2",
         f"server 3: uses the session key {password(key, 0)[:4].hex()}",
     )
+    tool.refuses("would expire sessions", "--may-stop", 2)
+    tool.succeeds("--may-stop", 1)
 
     own.write_text(key.read_text())
     tool.succeeds("--may-stop", 1)

@@ -72,14 +72,26 @@ impl Survey {
         }
     }
 
-    /// Whether the member's restart would break the rule. False if the rule is broken already: only restarts repair that.
+    /// Whether the member's restart would break the rule. If the rule is broken already, only restarts repair that, so this
+    /// is false for each restart that may be the repair.
     fn restart_expires_sessions(&self, id: ServerId) -> bool {
         let Some(next) = self.member(id).and_then(Member::next_session_keys) else {
-            return false;
+            return self.should_await_repair(id);
         };
         let mut running = self.session_keys();
         running.any(|(_, keys)| !keys.is_compatible_with(next))
             && self.incompatible_members().is_none()
+    }
+
+    /// Whether the member has the keys of the majority, and its clients could move to a member with incompatible ones.
+    /// The minority may stop even without a visible change, because a container gets its files only when it starts.
+    fn should_await_repair(&self, id: ServerId) -> bool {
+        let Some(own) = self.member(id).and_then(Member::session_keys) else {
+            return false;
+        };
+        let all = Vec::from_iter(self.session_keys().map(|(_, keys)| keys));
+        let same = all.iter().filter(|keys| **keys == own).count();
+        same > all.len() / 2 && all.iter().any(|keys| !keys.is_compatible_with(own))
     }
 
     /// Describes the member's keys, unless all members have the same single key, and would keep it in a restart.

@@ -112,7 +112,7 @@ fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
         ));
     }
     let why = match restarts.of(id) {
-        Outlook::ExpiresSessions => "its next session keys would expire sessions",
+        Outlook::ExpiresSessions => "incompatible session keys would expire sessions",
         Outlook::MayStop | Outlook::Unchecked => return None,
         Outlook::Essential => "the quorum needs it",
         Outlook::LosesQuorum => "the others might not form a quorum",
