@@ -90,6 +90,15 @@ def test_ports_that_the_member_holds_itself(sandbox):
     assert_forbidden(sandbox, member, "unknown", "the change of clientPort")
 
 
+def test_leader_needs_the_port_for_observers_after_its_restart(sandbox):
+    ensemble = sandbox.ensemble(OURS, admin=True, start=False)
+    for member in ensemble:
+        member.settings["observerMasterPort"] = free_port()
+    leader = ensemble.start().leader()
+    leader.edit({"admin.serverPort": leader.settings["observerMasterPort"]})
+    assert_forbidden(sandbox, leader, "stays out", "taken")
+
+
 def test_leader_stays_while_another_process_has_a_quorum_port(sandbox):
     ensemble = sandbox.ensemble(OURS)
     with socket.create_server(("127.0.0.1", ensemble[2].quorum_port)):

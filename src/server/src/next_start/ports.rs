@@ -153,6 +153,8 @@ fn member_ports(config: &Config) -> Vec<Port> {
         ports.extend(
             [at.election_port, at.quorum_port].map(|port| ("the server.N line", address(port))),
         );
+        let for_observers = config.ensemble.observer_master_port;
+        ports.extend(for_observers.map(|port| ("observerMasterPort", address(port))));
     }
     ports
 }
