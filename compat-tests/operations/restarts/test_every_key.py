@@ -85,6 +85,7 @@ def valid_values(member):
         **dict.fromkeys(("forceSync", "leaderServes"), "no"),
         "Dir": here / "other",
         "Port": free_port(),
+        "Cnxns": 100,
         "memory.limit": "1g",
         "extrasize": 2 << 20,
         "quorumCnxnTimeoutMs": 60000,
