@@ -450,7 +450,9 @@ class SustainedResults(Results):
             for row in self.rows
             for result in self.rounds(row.name, JAVA)
         ]
-        return body and table(["row", "collector", "G1's pilot: writes, p99 at the fixed rate", "ZGC's"], body, labels=2)
+        return body and table(
+            ["row", "collector", "G1's pilot: writes, p99 at the fixed rate", "ZGC's"], body, labels=2
+        )
 
 
 class Fleets:
