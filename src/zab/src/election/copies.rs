@@ -41,9 +41,8 @@ impl Election {
             return None;
         }
         self.counting = if self.configs.enough(|voter| others.is_intact(voter)) {
-            let defers = |voter| others.is_intact(voter) && others.names_nobody(voter);
-            self.configs
-                .enough(defers)
+            others
+                .all_intact_defer()
                 .then_some(Counting::IntactVoters)?
         } else {
             let mut voters = self.configs.voters().into_iter();
@@ -81,6 +80,7 @@ impl Election {
         if round.deferral.is_waiting() {
             Vote {
                 leader: Vote::NOBODY,
+                peer_epoch: Vote::NO_EPOCH,
                 ..round.proposal
             }
         } else {

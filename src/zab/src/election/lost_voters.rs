@@ -76,6 +76,14 @@ impl LostVoters {
         report.is_some_and(|(_, said)| said.leader == Vote::NOBODY)
     }
 
+    /// Whether every intact voter defers to a copy. One that yields or abstains names nobody too, but gives its epoch.
+    pub(super) fn all_intact_defer(&self) -> bool {
+        self.looking.values().all(|(data, said)| {
+            *data != VoterData::Intact
+                || (said.leader == Vote::NOBODY && said.peer_epoch == Vote::NO_EPOCH)
+        })
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.looking.keys().all(|voter| self.is_intact(*voter))
     }

@@ -311,6 +311,52 @@ fn copy_that_starts_in_an_election_does_not_displace_the_writes_since_a_restore(
     assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
 }
 
+/// All other voters serve, while server 1 is stopped with a copy from a later epoch.
+fn serving_without_a_later_copy(voters: i64) -> Cluster {
+    let mut cluster = with_a_newer_copy(voters);
+    let store = &mut cluster.nodes.get_mut(&1).unwrap().store;
+    store.accepted = Epoch(9);
+    store.current = Epoch(9);
+    store.log.push(txn(z(9, 1)));
+    cluster.heartbeat = Some(Heartbeat {
+        interval: millis(100),
+        timeout: millis(500),
+    });
+    (2..=voters).for_each(|id| cluster.start(id));
+    cluster.until_served_by(&Vec::from_iter(2..=voters));
+    cluster.pass(millis(1000));
+    cluster
+}
+
+/// A leader whose followers fell silent names no candidate either.
+#[test]
+fn copy_does_not_take_a_yielding_voter_for_one_that_defers() {
+    let mut cluster = serving_without_a_later_copy(3);
+    let written = cluster.commit(1);
+    cluster.muted.insert((2, 3));
+    cluster.pass(millis(2000));
+    cluster.crash(2);
+    cluster.muted.clear();
+    (1..=2).for_each(|id| cluster.start(id));
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
+}
+
+#[test]
+fn copy_does_not_lead_a_restarted_quorum_beside_a_voter_that_has_served() {
+    for restarted in [[2, 3, 4], [5, 4, 3]] {
+        let mut cluster = serving_without_a_later_copy(5);
+        let written = cluster.commit(1);
+        restarted.into_iter().for_each(|id| cluster.crash(id));
+        cluster.pass(LONG);
+        cluster.start(1);
+        assert_no_leader(&mut cluster);
+        restarted.into_iter().for_each(|id| cluster.start(id));
+        cluster.until_served_by(&[1, 2, 3, 4, 5]);
+        assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
+    }
+}
+
 /// The copy's accepted epoch forces an election.
 #[test]
 fn late_copy_does_not_displace_the_writes_since_a_restore() {
