@@ -133,6 +133,8 @@ def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_r
 
     # No member can tell this from a restore of all three.
     waiting.stop()
+    # A copy from an earlier accident must not prevent this one.
+    shutil.copytree(waiting.directory / "copy/version-2", waiting.data / "ferrokeeper/quarantine/replaced/version-2")
     start_in_order(late, waiting, restarted)
     ensemble.wait_serving()
     assert_all_have(ensemble, "/write-2")

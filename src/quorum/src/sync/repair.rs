@@ -113,7 +113,8 @@ impl Synchroniser {
             && self.leader_history.lock().has(last) == Some(false);
         let (lacks, end) = match has {
             Some(false) => ("lacks", committed),
-            Some(true) if !lacks_end_of_copy && !self.may_have_reused_zxids() => return Ok(()),
+            Some(true) | None if self.may_have_reused_zxids() => ("may lack", last),
+            Some(true) if !lacks_end_of_copy => return Ok(()),
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
             _ if files.has_copy(Reason::Replaced) => return Ok(()),
             Some(true) => ("may lack", last),
