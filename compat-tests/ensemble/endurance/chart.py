@@ -1,5 +1,6 @@
 """Draws a soak's result as SVG: a panel for each measure, over time."""
 
+from bisect import bisect
 from math import ceil, floor, log10
 
 from ensemble.endurance.drift import MEASURES, windows
@@ -36,8 +37,10 @@ def draw(result):
             parts.append(text(LEFT - 6, y(level) + 4, f"{level:g}", "end"))
         parts += (line([(end, y(limit)) for end in spans[1]], COLOURS[sid], "4") for sid, limit in limits.items())
         parts += (line(zip(map(x, minutes), map(y, series[sid])), COLOURS[sid]) for sid in reversed(series))
-    for minute in ticks(minutes[-1], 10)[:-1]:
-        parts.append(text(x(minute), height - GAP + 18, f"{minute:g} min", "middle"))
+    faults = [0, *result["samples"]["faults"]]
+    for minute in ticks(minutes[-1], 8)[:-1]:
+        parts.append(text(x(minute), height - GAP + 16, f"{minute:g} min", "middle"))
+        parts.append(text(x(minute), height - GAP + 30, f"{faults[bisect(minutes, minute)]:,} faults", "middle"))
     return "\n".join([*parts, "</svg>\n"])
 
 

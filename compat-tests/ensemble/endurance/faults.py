@@ -37,7 +37,7 @@ def stalled_disk(ensemble, random):
     member.set_disk_faults(slow_ms=3_600_000)
     is_reported = lambda: json.loads(member.four_letter("rprt") or "{}").get("log_wait_ms", 0) > 1000
     # If an epoch ends just now, the member hangs on its epoch file instead, and cannot rejoin.
-    eventually(f"the disk of {member} to stall", lambda: is_reported() or is_dropped(ensemble, member), interval=0.5)
+    eventually(f"the disk of {member} to stall", lambda: is_reported() or is_dropped(ensemble, member), interval=0.2)
     if random.random() < 0.5:
         wait_dropped(ensemble, member)
     write_without(ensemble, member)
@@ -49,7 +49,7 @@ def new_certificates(ensemble, _random):
     for member, certificate in [(member, member.renew_certificate()) for member in ensemble]:
         for port in (member.secure_port, member.election_port):
             is_served = lambda: member.served_certificate(port) == certificate
-            eventually(f"the new certificate at port {port} of {member}", is_served, interval=0.5)
+            eventually(f"the new certificate at port {port} of {member}", is_served, interval=0.2)
 
 
 def clock_step(ensemble, random):
@@ -62,7 +62,7 @@ def clock_step(ensemble, random):
         return abs(offset_s - ensemble.leader().clock.offset_s) < 10
 
     with ensemble.session() as session:
-        eventually("a write with the leader's new time", is_visible, interval=0.5)
+        eventually("a write with the leader's new time", is_visible, interval=0.2)
 
 
 def exhausted_counter(ensemble, _random):
@@ -110,7 +110,7 @@ def is_dropped(ensemble, member):
 
 
 def wait_dropped(ensemble, member):
-    eventually(f"a quorum without {member}", lambda: is_dropped(ensemble, member), interval=0.5)
+    eventually(f"a quorum without {member}", lambda: is_dropped(ensemble, member), interval=0.2)
 
 
 def write_without(ensemble, member):

@@ -1,6 +1,5 @@
 """The changing load beside the checked clients: `ferrokeeper bench` over TLS."""
 
-import contextlib
 import re
 
 from harness.project import FERROKEEPER
@@ -18,22 +17,35 @@ LOADS = {
 WRONG_RESPONSE = re.compile("unexpected answers|not the next in order|was due|more notifications|after the end")
 
 
-@contextlib.contextmanager
-def running(name, sandbox, ensemble, authority):
-    """Runs a load beside a fault. The generator exits if it loses a connection, and must then succeed after the fault."""
-    command = [FERROKEEPER, "bench", *LOADS[name].split(), "--warmup", 0, "--seconds", 30]
-    command += ["--server", ",".join(f"127.0.0.1:{member.secure_port}" for member in ensemble)]
-    command += ["--cacert", authority.certificate, "--cert", authority.client_store]
-    start = lambda timeout_ms: sandbox.spawn([*command, "--session-timeout", timeout_ms], log="load")
-    # The sessions of an interrupted run should expire before the members rest.
-    process = start(10_000)
-    yield
-    status = process.wait(PATIENCE)
-    # An epoch can end at any time, and take connections with it.
-    for _ in range(3):
-        if status != 0:
-            ensemble.wait_serving()
-            # The generator sends no pings while it opens its sessions, which takes long on a busy machine.
-            status = start(60_000).wait(PATIENCE)
-    output = (sandbox.path / "load.log").read_text()
-    assert status == 0 and not WRONG_RESPONSE.search(output), f"the load of {name} failed:\n{output}"
+class Loads:
+    """Loads that run beside the faults. The generator exits if it loses a connection, and must then succeed after the faults."""
+
+    def __init__(self, sandbox, ensemble, authority):
+        self.sandbox, self.ensemble, self.authority = sandbox, ensemble, authority
+        self.processes = {}  # the latest run of each load
+
+    def start(self, name, session_ms=10_000):
+        """Starts a load once its previous run has ended. By default, an interrupted run's sessions expire before the rest."""
+        if previous := self.processes.get(name):
+            previous.wait(PATIENCE)
+        command = [FERROKEEPER, "bench", *LOADS[name].split(), "--warmup", 0, "--seconds", 30]
+        command += ["--root", f"/{name}", "--session-timeout", session_ms]
+        command += ["--server", ",".join(f"127.0.0.1:{member.secure_port}" for member in self.ensemble)]
+        command += ["--cacert", self.authority.certificate, "--cert", self.authority.client_store]
+        self.processes[name] = self.sandbox.spawn(command, log=name)
+
+    def finish(self):
+        # An epoch can end at any time, and take connections with it.
+        for _ in range(3):
+            for name in self.failed():
+                self.ensemble.wait_serving()
+                # The generator sends no pings while it opens its sessions, which takes long on a busy machine.
+                self.start(name, session_ms=60_000)
+        failed = self.failed()
+        for name in self.processes:
+            output = (self.sandbox.path / f"{name}.log").read_text()
+            assert name not in failed and not WRONG_RESPONSE.search(output), f"the load of {name} failed:\n{output}"
+
+    def failed(self):
+        """Waits for all loads, and returns those whose latest run has failed."""
+        return [name for name, process in self.processes.items() if process.wait(PATIENCE) != 0]

@@ -1,6 +1,6 @@
 """The program behind `compat-tests/soak HOURS [DIRECTORY]`.
 
-A round runs the checked clients through some faults, each beside another load. The round then empties the tree, purges
+A round runs the checked clients through a series of faults, each beside another load. The round then empties the tree, purges
 the files and lets the members rest, so that every sample is taken in the same state.
 """
 
@@ -36,10 +36,11 @@ FAULTS = (
     faults.clock_step,
     faults.exhausted_counter,
 )
-FAULTS_PER_ROUND = 3
+# A round has each fault with each load. The shortest soak has less time.
+FAULTS_PER_ROUND = len(FAULTS) * len(loads.LOADS)
+FAULTS_PER_SHORT_ROUND = 3
 # These steps need the largest buffers, which should have their full size before the early window.
 FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
-FAULTS_PER_WARM_UP_ROUND = 12
 # Slow enough to share the machine with other tests.
 PROFILE = NEMESIS._replace(pace_s=0.1, session_ms=40_000, expiry_s=PATIENCE)
 # After 10 s without work, a server is at rest, and ends its spare threads.
@@ -56,6 +57,7 @@ class Soak:
         self.operations = 0
         self.client_threads = None
         self.minutes = []  # at the end of each round
+        self.faults_so_far = []  # likewise
         self.samples = defaultdict(lambda: defaultdict(list))  # by measure and server id
         self.begun = time.monotonic()
 
@@ -72,27 +74,13 @@ class Soak:
 
     def run(self, sandbox, hours):
         self.start(sandbox)
-        if hours:
-            self.warm_up()
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
-            self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND)])
+            self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND if hours else FAULTS_PER_SHORT_ROUND)])
             for member in self.ensemble:
                 member.must_run()
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
         assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
-
-    def warm_up(self):
-        """Runs a long round for each client thread after the first, and discards the samples of these rounds.
-
-        Each thread allocates its own histograms and pages when it first needs them, and many of those only while its member
-        leads. With 16 threads, that adds about 10 MiB during the first 200 faults, which would look like a leak.
-        """
-        for _ in range(self.client_threads - 1):
-            self.round([next(self.steps) for _ in range(FAULTS_PER_WARM_UP_ROUND)])
-        self.minutes.clear()
-        self.samples.clear()
-        print(f"the warm-up has ended after {self.hours() * 60:.1f} min")
 
     def round(self, steps):
         plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
@@ -112,7 +100,7 @@ class Soak:
                 raise
         latest = lambda name: "/".join(f"{series[-1]:g}" for series in self.samples[name].values())
         values = ", ".join(f"{name} {latest(name)}" for name in drift.MEASURES)
-        print(f"round {len(self.minutes)}, {self.minutes[-1]:.1f} min: {values}; {plan}")
+        print(f"round {len(self.minutes)}, {self.minutes[-1]:.1f} min, {self.faults_so_far[-1]} faults: {values}")
 
     def run_clients(self, sandbox, steps):
         addresses = [member.address for member in self.ensemble]
@@ -120,19 +108,22 @@ class Soak:
         with contextlib.closing(workload):
             workload.start()
             workload.progress(1)
-            for fault, load in steps:
-                self.step(sandbox, fault, load)
-                workload.progress(1)
+            self.run_steps(sandbox, steps, lambda: workload.progress(1))
             registers = workload.finish()[linearizability]
         assert not registers["stale reads excluded"], "a read after a sync is from an earlier epoch"
         assert registers["undecided"] < registers["keys"], f"the checker has reached no verdict: {registers}"
         if not registers["undecided"]:
             self.operations += len(select(workload.history.records, "set", "read"))
 
-    def step(self, sandbox, fault, load):
-        with loads.running(load, sandbox, self.ensemble, self.authority):
+    def run_steps(self, sandbox, steps, after_fault=lambda: None):
+        """Injects the faults one after the other. Each begins beside a new load, while earlier loads may still run."""
+        running = loads.Loads(sandbox, self.ensemble, self.authority)
+        for fault, load in steps:
+            running.start(load)
             time.sleep(self.random.uniform(0.1, 0.5))
             self.inject(fault)
+            after_fault()
+        running.finish()
 
     def inject(self, fault):
         fault(self.ensemble, self.random)
@@ -167,6 +158,7 @@ class Soak:
             for name, value in (resources[sid] | latencies[sid]).items():
                 self.samples[name][sid].append(value)
         self.minutes.append(round(self.hours() * 60, 2))
+        self.faults_so_far.append(sum(self.fault_counts.values()))
 
     def rest(self):
         """Lets the members release their free memory, which they do in a checkpoint at rest.
@@ -200,7 +192,7 @@ class Soak:
             "faults": self.fault_counts,
             "operations_checked": self.operations,
             "measures": judged,
-            "samples": {"minutes": self.minutes, **self.samples},
+            "samples": {"minutes": self.minutes, "faults": self.faults_so_far, **self.samples},
         }
 
 

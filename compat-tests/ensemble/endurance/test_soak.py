@@ -48,8 +48,7 @@ def test_memory_levels_off_under_repeated_freezes(sandbox):
     soak.start(sandbox)
 
     def memory_after_freezes():
-        for _ in range(freezes):
-            soak.step(sandbox, faults.freeze, "large values")
+        soak.run_steps(sandbox, [(faults.freeze, "large values")] * freezes)
         soak.rest()
         return mean(measures.resources(member)["memory"] for member in soak.ensemble)
 
