@@ -191,7 +191,17 @@ fn explain(error: clap::Error) -> Stop {
     }
 }
 
-/// Suggests the commands whose name or summary has the word, or else a command with a similar name.
+/// The commands that do what this word means in a shell or in zkCli.sh.
+fn counterparts(word: &str) -> &'static [&'static str] {
+    match word {
+        "cp" | "copy" => &["tree dump", "tree load"],
+        "mv" | "move" | "rename" => &["tree dump", "tree load", "rm"],
+        "deleteall" | "rmr" => &["rm"],
+        _ => &[],
+    }
+}
+
+/// Suggests the word's counterparts, or the commands whose name or summary has the word, or one with a similar name.
 fn no_such_command(word: &str) -> String {
     if word.contains(['.', '/', ':']) || word.parse::<u16>().is_ok() {
         return format!(
@@ -205,8 +215,13 @@ fn no_such_command(word: &str) -> String {
         text.split([' ', ',', '.', ':'])
             .any(|known| known.eq_ignore_ascii_case(word))
     };
-    let mut meant = Vec::from_iter(all.iter().filter(mentions));
+    let by_path = |path: &&str| all.iter().find(|(known, _)| known == path);
+    let mut meant = Vec::from_iter(counterparts(word).iter().filter_map(by_path));
     if meant.is_empty() {
+        meant.extend(all.iter().filter(mentions));
+    }
+    let of_client = shell::commands().find(|(name, _)| *name == word);
+    if meant.is_empty() && of_client.is_none() {
         let name =
             shell::arguments::similar(word, all.iter().map(|(_, command)| command.get_name()));
         meant.extend(
@@ -215,11 +230,14 @@ fn no_such_command(word: &str) -> String {
         );
     }
     let mut text = format!("{word} is not a command. `ferrokeeper help` lists the commands.");
-    if !meant.is_empty() {
+    if !meant.is_empty() || of_client.is_some() {
         text += " Did you mean:";
     }
     for (path, command) in meant {
         text += &format!("\n  ferrokeeper {path}\n      {}", summary(command));
+    }
+    if let Some((name, _)) = of_client {
+        text += &format!("\n  ferrokeeper cli {name}\n      Run this command of zkCli.sh");
     }
     text
 }
@@ -561,6 +579,27 @@ mod tests {
         ] {
             let stop = parse(line).unwrap_err();
             assert!(stop.exit_code == 2 && stop.text.contains(meant), "{stop:?}");
+        }
+    }
+
+    #[test]
+    fn words_of_shells_get_their_counterparts_and_nothing_else() {
+        let suggested = |word| {
+            let text = no_such_command(word);
+            let lines = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("  ferrokeeper "));
+            Vec::from_iter(lines.map(str::to_owned))
+        };
+        assert_eq!(suggested("cp"), ["tree dump", "tree load"]);
+        assert_eq!(suggested("mv"), ["tree dump", "tree load", "rm"]);
+        assert_eq!(suggested("rmr"), ["rm"]);
+        for word in ["cd", "pwd", "mkfs"] {
+            assert_eq!(suggested(word), [""; 0], "{word}");
+        }
+        assert_eq!(suggested("deleteall"), ["rm", "cli deleteall"]);
+        for (name, _) in shell::commands() {
+            assert!(suggested(name).contains(&format!("cli {name}")));
         }
     }
 

@@ -55,7 +55,7 @@ pub enum ZnodeTool {
     // The name of a sequential znode may be empty, so a final slash counts.
     #[command(mut_arg("path", |path| path.value_parser(clap::value_parser!(String))))]
     Create(CreateArgs),
-    /// Delete a znode
+    /// Delete a znode, and with -r its descendants
     Rm {
         #[command(flatten)]
         znode: Znode,

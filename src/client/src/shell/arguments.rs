@@ -115,13 +115,12 @@ fn is_common_option(word: &str) -> bool {
 
 /// Suggests the command that a mistyped word may have meant.
 pub fn similar<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    /// As for clap's own suggestions.
-    const SIMILARITY_MIN: f64 = 0.7;
-    let similarity = |name: &&str| strsim::jaro(word, name);
-    let close = names
-        .into_iter()
-        .filter(|name| similarity(name) > SIMILARITY_MIN);
-    close.max_by(|a, b| similarity(a).total_cmp(&similarity(b)))
+    /// A word may have one typo for this many letters, and an abbreviation needs as many.
+    const LETTERS: usize = 3;
+    let typos = |name: &&str| strsim::damerau_levenshtein(word, name);
+    let is_abbreviated = |name: &str| word.len() >= LETTERS && name.starts_with(word);
+    let is_close = |name: &&str| typos(name) <= word.len() / LETTERS || is_abbreviated(name);
+    names.into_iter().filter(is_close).min_by_key(typos)
 }
 
 /// The lines of a script. As in Java, bytes that are not UTF-8 are replaced.
