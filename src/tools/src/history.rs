@@ -2,6 +2,7 @@
 //! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,7 @@ use telemetry::client_log::{ClientEvent, SessionState};
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
 use crate::error::{Error, Result};
+use crate::locate::Files;
 use crate::moment::MomentSearch;
 use crate::output::Output;
 use crate::owner::{Owner, become_reader};
@@ -32,15 +34,16 @@ use crate::{arguments, text, time};
 
 #[derive(Debug, PartialEq, Args)]
 pub struct HistoryArgs {
-    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
-    source: PathBuf,
+    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's
+    /// logs. By default, the server in this directory or container. A path that names no file stands for --below
+    source: Option<PathBuf>,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
     output: Output,
 }
 
-#[derive(Debug, Default, PartialEq, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Args)]
 struct Filter {
     /// Only changes of this node
     #[arg(long, value_parser = arguments::path)]
@@ -58,23 +61,59 @@ struct Filter {
     zxid: Option<(Zxid, Zxid)>,
 }
 
+impl HistoryArgs {
+    /// The argument, if it names a znode instead of files.
+    fn znode(&self) -> Option<String> {
+        let Filter { path, below, .. } = &self.filter;
+        let source = self.source.as_ref()?;
+        let is_missing = matches!(source.try_exists(), Ok(false));
+        let text = source
+            .to_str()
+            .filter(|_| is_missing && path.is_none() && below.is_none())?;
+        arguments::path(text).ok()
+    }
+}
+
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
-    let wanted = &arguments.filter;
     let json = arguments.output.is_json();
-    let (dir, config) = if arguments.source.is_dir() {
-        let (owner, [dir]) = Owner::of([arguments.source.clone()])?;
-        owner.assume()?;
-        (dir, None)
-    } else {
-        let config = become_reader(environment.load(&arguments.source)?)?;
-        (config.data_log_dir.clone(), Some(config))
+    let Some(znode) = arguments.znode() else {
+        let files = Files::find(arguments.source.as_deref(), environment)?;
+        return print_changes(files, &arguments.filter, json).map(drop);
+    };
+    // The argument may be a mistyped file name, which must not pass for an empty history.
+    let neither = |why: &dyn Display| Error::wrong(format!("{znode} is no file, and {why}"));
+    let files = Files::find(None, environment).map_err(|error| neither(&error))?;
+    let wanted = Filter {
+        below: Some(znode.clone()),
+        ..arguments.filter.clone()
+    };
+    match print_changes(files, &wanted, json)? {
+        0 => Err(neither(&"the log has no matching change of such a znode")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the number of changes.
+fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
+    let (dir, config) = match files {
+        Files::Directory(dir) => {
+            let (owner, [dir]) = Owner::of([dir])?;
+            owner.assume()?;
+            (dir, None)
+        }
+        Files::Server(config) => {
+            let config = become_reader(*config)?;
+            (config.data_log_dir.clone(), Some(config))
+        }
     };
     // Clients are unknown when reading another server's files.
     let clients = config.as_ref().map(|own| read_clients(&own.data_dir));
     let clients = clients.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
     let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut count = 0;
     let mut print = |header: &TxnHeader, change: &_| {
+        count += 1;
         let who = match clients.get(&header.client_id) {
             Some(client) => SessionOrigin::Known(client),
             // Each member only knows its own clients. The top byte of the session id identifies the member that created
@@ -99,7 +138,7 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
             "the log begins after zxid {after}: earlier transactions are not retained"
         ));
     }
-    Ok(())
+    Ok(count)
 }
 
 #[derive(Default)]

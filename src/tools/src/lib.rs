@@ -36,6 +36,7 @@ mod install;
 pub mod java_command_line;
 mod kill;
 mod leader;
+mod locate;
 mod log_level;
 mod moment;
 pub mod output;

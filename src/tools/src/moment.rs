@@ -87,7 +87,7 @@ impl MomentSearch {
             ),
             [Candidate::At(zxid, _), ..] if self.skew <= SKEW_MAX => Ok(zxid),
             _ => bail!(
-                "{}\nChoose one with --zxid. `ferrokeeper history DIR|FILE --zxid FIRST..LAST` shows the writes in between",
+                "{}\nChoose one with --zxid. `ferrokeeper history [DIR|FILE] --zxid FIRST..LAST` shows the writes in between",
                 self.ambiguity()
             ),
         }

@@ -105,6 +105,10 @@ impl RemoteArgs {
         server.unwrap_or(DEFAULT_SERVER)
     }
 
+    pub(crate) fn is_default_server(&self) -> bool {
+        self.server() == DEFAULT_SERVER
+    }
+
     /// Whether `--server` was given. The variable may be set for other commands, and an argument overrides it.
     pub(crate) fn has_server_option(&self) -> bool {
         self.server != std::env::var("FERROKEEPER_SERVER").ok()

@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15:04, 15m, 2h or 3d \
                      ago, or milliseconds since 1970";
 
-#[derive(Debug, Default, PartialEq, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct PeriodArgs {
     /// Only since this time: 2026-11-21T15:04:05, 15:04, or 15m, 2h, 3d ago
     #[arg(long, value_name = "TIME", value_parser = parse)]

@@ -47,6 +47,11 @@ const IDENTITY: &str = "ENSEMBLE";
 /// Log bytes copied between two checks of free disk space.
 const LOOK_BYTES: u64 = 1 << 20;
 
+/// Whether a directory has a backup, which may be damaged.
+pub(crate) fn is_in(dir: &Path) -> bool {
+    dir.join(manifest::FILE).exists()
+}
+
 /// Summary of one backup run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BackupSummary {

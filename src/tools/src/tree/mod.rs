@@ -56,6 +56,7 @@ pub enum TreeTool {
     /// Write a subtree to stdout, with data and ACLs, without ephemerals. The output is always JSON lines
     #[command(after_help = epilogue(
         "  ferrokeeper tree dump /kafka > kafka.jsonl\n  \
+         ferrokeeper tree dump /kafka --time 15m | ferrokeeper tree load\n  \
          ferrokeeper tree dump /kafka --from backup --time 15m | ferrokeeper tree load"
     ))]
     Dump(source::SourceArgs),

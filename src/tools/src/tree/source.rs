@@ -17,6 +17,7 @@ use crate::arguments::Environment;
 use crate::backup::restore::{self, Target};
 use crate::data::{self, QuarantineArgs};
 use crate::error::{Error, Result, bail};
+use crate::locate::Files;
 use crate::owner::become_reader;
 use crate::progress::Progress;
 use crate::remote::RemoteArgs;
@@ -27,15 +28,15 @@ pub struct SourceArgs {
     /// The top of the subtree
     #[arg(default_value = "/", value_parser = super::path)]
     path: String,
-    /// Read the backup in this directory, or the files of the server with this configuration file. Needs memory for
-    /// the whole tree
+    /// Read the backup or the server's data in this directory, or the files of the server with this configuration
+    /// file. Needs memory for the whole tree. With --time or --zxid, by default the server in this directory or container
     #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
     /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, the end
-    #[arg(long, value_parser = time::parse, requires = "from", conflicts_with = "zxid")]
+    #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<WallTime>,
     /// Read the backup or the files as of this transaction, and including it: 0x100000007
-    #[arg(long, value_parser = crate::arguments::zxid, requires = "from")]
+    #[arg(long, value_parser = crate::arguments::zxid)]
     zxid: Option<Zxid>,
     #[command(flatten)]
     quarantine: QuarantineArgs,
@@ -46,31 +47,48 @@ pub struct SourceArgs {
 impl SourceArgs {
     pub(super) fn open(&self, environment: &Environment) -> Result<Source> {
         let target = Target::of(self.zxid, self.time);
-        let (origin, logs) = match &self.from {
-            Some(file) if file.is_file() => {
-                let config = become_reader(environment.load(file)?)?;
-                let config = self.quarantine.redirect(&config);
+        let (origin, logs) = match self.files(environment)? {
+            Some(Files::Server(config)) => {
+                let config = self.quarantine.redirect(&become_reader(*config)?);
                 let tree = read_files(&config, target)?;
                 (Origin::InMemory(Box::new(tree)), Some(config.data_log_dir))
             }
-            _ if self.quarantine.name.is_some() => {
+            Some(Files::Directory(_)) if self.quarantine.name.is_some() => {
                 return Err(Error::wrong("--quarantine needs --from zoo.cfg"));
+            }
+            Some(Files::Directory(dir)) => {
+                let bare = Tree::bare(false).without_digest();
+                let tree = restore::in_memory(&dir, target, bare)?;
+                (Origin::InMemory(Box::new(tree)), Some(dir))
             }
             None => (
                 Origin::Server(self.remote.open(environment)?.session()?),
                 None,
             ),
-            Some(dir) => {
-                let bare = Tree::bare(false).without_digest();
-                let tree = restore::in_memory(dir, target, bare)?;
-                (Origin::InMemory(Box::new(tree)), Some(dir.clone()))
-            }
         };
         Ok(Source {
             top: self.path.clone(),
             origin,
             later_logs: logs.filter(|_| !matches!(target, Target::End)),
         })
+    }
+
+    /// Returns `None` for a live server.
+    fn files(&self, environment: &Environment) -> Result<Option<Files>> {
+        if self.from.is_none() {
+            if self.time.is_none() && self.zxid.is_none() && self.quarantine.name.is_none() {
+                return Ok(None);
+            }
+            // The local server may belong to another ensemble than the named one.
+            if !self.remote.is_default_server() {
+                return Err(Error::wrong(
+                    "--time, --zxid and --quarantine read files, and not the server that --server or \
+                     FERROKEEPER_SERVER names. Add --from with a backup, or with a member's zoo.cfg",
+                ));
+            }
+        }
+        let files = Files::find(self.from.as_deref(), environment)?;
+        files.with_default_config(environment).map(Some)
     }
 }
 
@@ -193,7 +211,7 @@ impl Source {
             None => bail!("{top} does not exist"),
             Some(zxid) => bail!(
                 "{top} does not exist in the backup or the files at zxid {zxid}. Choose another --time or --zxid: \
-                 `ferrokeeper history DIR|FILE --path {top}` shows when the znode was created and deleted"
+                 `ferrokeeper history [DIR|FILE] --path {top}` shows when the znode was created and deleted"
             ),
         }
     }
