@@ -2,16 +2,22 @@
 # entry points and commands.
 #
 #   docker build --file docker/Dockerfile --tag ferrokeeper .
+#
+# The stage `packages` is no image. It has the archive and the Debian package:
+#
+#   docker build --file docker/Dockerfile --target packages --output target/packages .
 
 # This line also pins the compiler of the workflows, and so that of a release.
 ARG BUILDER=rust:1.95.0-slim-bookworm
-FROM $BUILDER AS builder
+ARG MICROMAMBA=mambaorg/micromamba:2
+FROM $BUILDER AS tools
 RUN apt-get update && \
     apt-get install --yes --no-install-recommends busybox-static clang curl g++ libclang-dev libgssapi-krb5-2 python3 rsync
+WORKDIR /build
 
+FROM tools AS builder
 # Two compilers at a time fit into 4 GiB. Cargo's default, one for each core, may not.
 ARG JOBS=2
-WORKDIR /build
 # The caches keep the crates and all that was compiled. Cargo detects changes by modification time, which means nothing if
 # two clones share the cache, so rsync rewrites exactly the files whose content has changed.
 RUN --mount=type=bind,target=/context \
@@ -21,6 +27,21 @@ RUN --mount=type=bind,target=/context \
     export CARGO_TARGET_DIR="target/$(uname -m)" && \
     cargo build --release --locked --package ferrokeeper --jobs "$JOBS" && \
     bash docker/assemble "$CARGO_TARGET_DIR/release/ferrokeeper" /image
+
+FROM $MICROMAMBA AS micromamba
+
+# The training for profile-guided optimisation would double the time. A checkout on Windows has no executable bits.
+FROM tools AS packager
+RUN --mount=type=bind,target=/context \
+    --mount=type=bind,from=micromamba,source=/bin/micromamba,target=/usr/local/bin/micromamba \
+    --mount=type=cache,id=ferrokeeper-crates,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=ferrokeeper-build,target=/build,sharing=locked \
+    rsync --recursive --checksum --delete --exclude=/target /context/ . && \
+    chmod +x docker/compile docker/debian/build docker/notices docker/release docker/sysroot && \
+    CARGO_TARGET_DIR="target/$(uname -m)" docker/release --no-image --no-training /packages
+
+FROM scratch AS packages
+COPY --from=packager /packages /
 
 # `docker/build` starts here, with a program that is already compiled.
 FROM scratch AS plain

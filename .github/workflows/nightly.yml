@@ -45,6 +45,8 @@ jobs:
       - run: docker compose -f docker/compose.yaml exec -T zoo1 ferrokeeper ensemble --wait 5m
       - run: docker compose -f docker/compose.yaml exec -T zoo1 zkCli.sh create /hello world
       - run: curl --fail --location --output /dev/null http://127.0.0.1:8080/
+      - run: docker build -f docker/Dockerfile --target packages --output target/packages .
+      - run: sudo apt-get install ./target/packages/ferrokeeper_*.deb && ferrokeeper --version
       - if: failure()
         run: docker compose -f docker/compose.yaml logs
   explore:
