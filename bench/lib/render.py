@@ -52,7 +52,7 @@ CHART = {
     ],
     "Time and memory: shorter is better": [
         ("ensemble/one-write", P50_MS, "Median latency of a single write"),
-        ("ensemble/steady", CPU, "CPU time per request, at the same load"),
+        ("ensemble/steady", CPU, "CPU time per request, at the same low load"),
         ("standalone/start", SERVES, "Start with {znodes} znodes, standalone"),
         ("standalone/start", MEMORY_PER_ZNODE, "Memory per znode, standalone"),
     ],
@@ -253,7 +253,9 @@ class Results:
             build = f"{subject} are from the build that the quick start makes."
         # Not wrapped, because `ferrokeeper help` needs each link on one line.
         caption = (
-            f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n{build}\n"
+            f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n"
+            "Each pair of bars is a separate measurement: throughput at saturation, and latency at a low load. Pipelined\n"
+            f"means that each of 50 clients keeps 20 requests in flight.\n{build}\n"
             f"See the [conditions, ranges and all other results]({handbook}performance.md)."
         )
         picture = f"![Ferrokeeper against {self.names[JAVA]}. {figures}]({handbook}pictures/comparison.svg)"

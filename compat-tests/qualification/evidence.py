@@ -42,7 +42,7 @@ def readme(results):
     if not result or "rows" not in result.details:
         return fill(README, ["No qualification has recorded results for this table yet."])
     rows = [client_row(name, result.details["rows"].get(name)) for name in ROWS]
-    header = ["Client or product", "Version", "Suite", "Cases passed", "Row"]
+    header = ["Client or product", "Version", "Suite", "Cases passed", "Test name"]
     attempt = f", at attempt {result.failed_attempts + 1}" if result.failed_attempts else ""
     return fill(README, [table(header, rows), f"Passed on `{result.version}`{attempt}."])
 

@@ -12,7 +12,7 @@ from ensemble.java_client import curator_classpath
 from harness import java
 from harness.needs import UNSHARE
 from harness.project import FERROKEEPER, ROOT
-from operations.handbook.pages import HANDBOOK, blocks
+from operations.handbook.pages import HANDBOOK, PAGES, blocks
 
 README = ROOT / "README.md"
 
@@ -35,8 +35,9 @@ class Example {
 
 
 def code(section, language):
-    [found] = [block.code for block in blocks(README) if (block.section, block.info) == (section, [language])]
-    return found
+    found = [block.code for block in blocks(README) if (block.section, block.info) == (section, [language])]
+    assert found
+    return "".join(found)
 
 
 def output(sandbox, *command):
@@ -59,6 +60,22 @@ def test_site_begins_with_the_quick_start_of_the_readme():
 @pytest.mark.namespaces
 def test_znode_is_written_and_read(sandbox):
     assert output(sandbox, "bash", "-euc", code("write-and-read-a-znode", "sh")).split() == ["/hello", "world"]
+
+
+@pytest.mark.namespaces
+def test_deleted_znode_comes_back(sandbox):
+    script = code("write-and-read-a-znode", "sh") + code("delete-it-and-get-it-back", "sh")
+    printed = output(sandbox, "bash", "-euc", script)
+    assert re.findall(r"zxid 0x2 (\w+) /hello", printed) == ["create"]
+    assert re.search(r"delete /hello.*world\s*$", printed, re.S)
+
+
+@pytest.mark.standard
+def test_commands_have_no_comments():
+    """An interactive zsh, the default shell of macOS, takes a comment for arguments."""
+    scripts = [(page.name, block) for page in PAGES for block in blocks(page) if block.info[:1] == ["sh"]]
+    assert scripts
+    assert [f"{name}:{block.line}" for name, block in scripts if re.search(r"(^|\s)#\s", block.code)] == []
 
 
 @pytest.mark.namespaces

@@ -45,6 +45,13 @@ sys.stdin.read()
 zk.retry(zk.sync, "/")
 print(zk.retry(lock.contenders), zk.retry(zk.get, "/hello")[0])
 """
+SERVE_FROM_THE_ARCHIVE = """
+sed "s|^dataDir=.*|dataDir=$PWD/data|" conf/zoo_sample.cfg > conf/zoo.cfg
+bin/zkServer.sh start
+trap 'bin/zkServer.sh stop' EXIT
+bin/zkCli.sh -waitforconnection create /hello
+bin/zkServer.sh status
+"""
 
 
 class Machine(Docker):
@@ -102,11 +109,17 @@ def test_pages_with_a_prebuilt_image(machine):
     follow_the_handbook(machine)
 
     readme = list(blocks(ROOT / "README.md"))
-    commands = [line for block in readme for line in block.code.splitlines() if line.startswith("docker compose")]
+    commands = [block.code for block in readme if block.code.startswith("docker compose")]
     assert commands
-    machine.shell("\n".join(commands))
+    machine.shell("".join(commands))
     kazoo = next(block.code for block in readme if block.info[:1] == ["python"])
     machine.run([*machine.enter, sys.executable, "-c", kazoo])
+
+    sections = ("write-and-read-a-znode", "delete-it-and-get-it-back")
+    create, delete, restore = (block.code for block in readme if block.section in sections)
+    member = machine.member("zoo1")
+    [zxid] = re.findall(r"zxid (\w+) create /hello", member.exec("bash", "-ec", create + delete))
+    assert member.exec("bash", "-ec", restore.replace("0x2", zxid)).endswith("world")
 
 
 def test_another_image_is_never_built(machine):
@@ -138,6 +151,31 @@ def test_build_from_the_sources(machine, record_property):
     [build] = code("build-the-image")
     machine.shell(build.replace("docker build", "docker build --build-arg BUILDER"))
     assert "/var/lib" not in machine("inspect", "--format={{.Config.Volumes}}", "ferrokeeper:latest-plain")
+
+
+@pytest.mark.release
+@pytest.mark.debootstrap
+@pytest.mark.timeout(HANGS_AFTER_S)
+def test_packages_from_one_command(machine, record_property):
+    """The stand-ins have the names of the official images, so the README's command runs as it is."""
+    images = dict(re.findall(r"^ARG (\w+)=(.*)", (ROOT / "docker/Dockerfile").read_text(), re.M))
+    machine.run([TESTS / "packages/containers/rust-image", images["BUILDER"], debian(), preload_library("cores")])
+    root = machine.sandbox.directory("micromamba")
+    machine.shell(f'install -D "$(command -v micromamba)" {root}/bin/micromamba')
+    machine.shell(f"tar --create --directory {root} bin | docker import - {images['MICROMAMBA']}")
+
+    [command] = [block.code for block in blocks(ROOT / "README.md") if "--target packages" in block.code]
+    _, peak_mib = with_peak_memory(machine, command)
+    record_property("packages_build_mib", peak_mib)
+    assert 512 < peak_mib < BUILD_MEMORY_MIB
+
+    packages = machine.clone / "target/packages"
+    assert sorted(file.suffix for file in packages.iterdir()) == ["", ".deb", ".gz"]
+    machine.shell(f"cd {packages}; sha256sum --check SHA256SUMS; tar -xf *.tar.gz; dpkg-deb --extract *.deb deb")
+    [program] = packages.glob("*/bin/ferrokeeper")
+    assert program.read_bytes() == (packages / "deb/usr/bin/ferrokeeper").read_bytes()
+    assert "libc6 (>= 2.28)" in machine.shell(f"dpkg-deb --field {packages}/*.deb Depends")
+    assert "Mode: standalone" in machine.shell(f"cd {program.parents[1]}\n{SERVE_FROM_THE_ARCHIVE}")
 
 
 def follow_the_handbook(machine):

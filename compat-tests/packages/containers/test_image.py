@@ -51,6 +51,7 @@ def test_restricted_container(docker, image, options):
     container.exec("zkCli.sh", "create", "/a")
     docker("restart", container)
     container.wait_probe("zkCli.sh stat /a")
+    assert "create /a" in container.exec("ferrokeeper", "history", "/a")
 
 
 def test_lines_that_testcontainers_waits_for(docker, image):
