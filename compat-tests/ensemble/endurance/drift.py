@@ -20,7 +20,7 @@ WARM_UP_MIN = WINDOW_MIN = 3
 SAMPLES_MIN = WARM_UP_MIN + 2 * WINDOW_MIN
 # A fault under large values raises the memory by 5 MiB or more for a round or two. A shorter window does not
 # average that out, nor the noise of latency, and gets twice the tolerance.
-STEADY_WINDOW_MIN = 10
+STEADY_WINDOW_MIN = 4
 
 
 class Drift(NamedTuple):

@@ -1,16 +1,24 @@
-"""The soak's faults. Each returns only after it has seen its effect, and fails otherwise."""
+"""The soak's faults. Each returns only after it has seen its effect, and raises otherwise."""
 
 import json
 import signal
+import subprocess
 import time
 
 from ensemble.endurance.members import CLOCK_OFFSET_MAX_S, EPOCH_TXNS, RESTARTED, SNAPSHOT_TXNS, send_all
+from harness.crashes import is_fatal
+from harness.project import FERROKEEPER
+from harness.server import SUPER_PASSWORD
 from harness.session import set_body
 from harness.waiting import PATIENCE, eventually
 from harness.wire import SET
 
 WRITE = (SET, set_body("/", b"soak", -1))
 CLOCK_OFFSETS_S = (-CLOCK_OFFSET_MAX_S, -3600, -120, 0, 120, 3600, CLOCK_OFFSET_MAX_S)
+
+
+class NoEffect(Exception):
+    """The ensemble has declined the fault, which therefore does not count."""
 
 
 def kill(ensemble, random):
@@ -29,6 +37,23 @@ def freeze(ensemble, random):
     wait_dropped(ensemble, member)
     write_without(ensemble, member)
     member.resume()
+
+
+def short_freeze(ensemble, random):
+    """Stops a follower's process while the others commit a write, which is usually too short for them to drop it."""
+    member = random.choice(ensemble.followers())
+    member.pause()
+    write_without(ensemble, member)
+    member.resume()
+
+
+def hand_over(ensemble, _random):
+    """Moves the leadership. The leader refuses if the followers lag, or if their disks have stalled in the last minute."""
+    command = [FERROKEEPER, "ensemble", "move-leader", "--server", ensemble.connect_string]
+    done = subprocess.run([*command, "--auth", f"digest:{SUPER_PASSWORD}"], capture_output=True, text=True)
+    assert not is_fatal(done.returncode), done.stderr
+    if done.returncode != 0:
+        raise NoEffect
 
 
 def stalled_disk(ensemble, random):

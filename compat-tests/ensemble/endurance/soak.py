@@ -36,9 +36,11 @@ FAULTS = (
     faults.clock_step,
     faults.exhausted_counter,
 )
-# A round has each fault with each load. The shortest soak has less time.
-FAULTS_PER_ROUND = len(FAULTS) * len(loads.LOADS)
-FAULTS_PER_SHORT_ROUND = 3
+# These take a fraction of a second, and close no connection, so they come before each of the other faults.
+QUICK_FAULTS = (faults.hand_over, faults.short_freeze, faults.hand_over)
+# A step is one load with the quick faults and one other fault.
+STEPS_PER_ROUND = 4 * len(FAULTS)
+STEPS_PER_SHORT_ROUND = 3
 # These steps need the largest buffers, which should have their full size before the early window.
 FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stalled_disk, faults.kill, faults.freeze)]
 # Slow enough to share the machine with other tests.
@@ -53,7 +55,7 @@ class Soak:
     def __init__(self):
         self.random = random.Random(SEED)
         self.steps = schedule(self.random)
-        self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, faults.purge)}
+        self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, *QUICK_FAULTS, faults.purge)}
         self.operations = 0
         self.client_threads = None
         self.minutes = []  # at the end of each round
@@ -76,7 +78,7 @@ class Soak:
         self.start(sandbox)
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
-            self.round([next(self.steps) for _ in range(FAULTS_PER_ROUND if hours else FAULTS_PER_SHORT_ROUND)])
+            self.round([next(self.steps) for _ in range(STEPS_PER_ROUND if hours else STEPS_PER_SHORT_ROUND)])
             for member in self.ensemble:
                 member.must_run()
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
@@ -116,19 +118,21 @@ class Soak:
             self.operations += len(select(workload.history.records, "set", "read"))
 
     def run_steps(self, sandbox, steps, after_fault=lambda: None):
-        """Injects the faults one after the other. Each begins beside a new load, while earlier loads may still run."""
+        """Injects the faults one after the other. Each step starts a new load, while earlier loads may still run."""
         running = loads.Loads(sandbox, self.ensemble, self.authority)
         for fault, load in steps:
             running.start(load)
             time.sleep(self.random.uniform(0.1, 0.5))
-            self.inject(fault)
+            for each in (*QUICK_FAULTS, fault):
+                self.inject(each)
             after_fault()
         running.finish()
 
     def inject(self, fault):
-        fault(self.ensemble, self.random)
+        with contextlib.suppress(faults.NoEffect):
+            fault(self.ensemble, self.random)
+            self.fault_counts[fault.__name__] += 1
         self.ensemble.wait_serving()
-        self.fault_counts[fault.__name__] += 1
 
     def check_no_false_alarm(self):
         """None of the faults outlasts its step, so every member may stop, and no alarm has said otherwise."""

@@ -9,7 +9,7 @@ from ensemble.endurance.drift import MEASURES, SAMPLES_MIN, judge
 from ensemble.endurance.loads import LOADS
 from ensemble.endurance.soak import FAULTS, schedule
 
-ROUNDS = range(180)  # about two hours
+ROUNDS = range(180)
 STEADY = {
     "flat": [20 for _ in ROUNDS],
     "buffers that fill in the warm-up": [min(n, 30) for n in ROUNDS],
