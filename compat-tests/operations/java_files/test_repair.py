@@ -202,6 +202,21 @@ def test_deleteall_is_undone_while_the_server_runs(sandbox):
     assert served(server) == {"app", "unrelated--time", "unrelated--zxid"}
 
 
+@pytest.mark.parametrize(("interval", "is_purged"), [({}, False), ({"autopurge.purgeInterval": "1ms"}, True)])
+def test_requested_snapshots_purge_only_with_an_interval(sandbox, interval, is_purged):
+    server = sandbox.server(interval, "ferrokeeper", admin=True)
+    create(server, "first")
+    take_snapshot(server)
+    oldest = snapshots(server)[0]
+    # A purge spares the last 500 transactions.
+    create(server, *(f"n{number}" for number in range(500)))
+    # The purge after one snapshot has ended when the next snapshot is written.
+    for number in range(4):
+        create(server, f"later{number}")
+        take_snapshot(server)
+    assert oldest.exists() != is_purged
+
+
 # -- recover --
 
 

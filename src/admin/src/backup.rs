@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
-use checkpoint::Checkpoints;
+use checkpoint::{Checkpoints, Retention};
 use config::Config;
 use datatree::tree::Tree;
 use net::http::Body;
@@ -69,7 +69,13 @@ impl Backup {
         if self.pipeline.context().disk_space.is_low() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.checkpoints.request_snapshot();
+        // Without `autopurge.purgeInterval` only the count of snapshots protects the history, and a few calls would purge
+        // what an operator needs for an undo. With an interval, frequent calls must purge: no regular snapshot is then due.
+        let retention = match self.config.log_retention {
+            Some(Duration::ZERO) => Retention::Skip,
+            _ => Retention::Apply,
+        };
+        self.checkpoints.request_snapshot(retention);
         let zxid = wait_for(|| {
             self.state
                 .files()

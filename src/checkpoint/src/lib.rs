@@ -41,8 +41,8 @@ use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
 use datatree::tree::changes::Image;
-pub use snapshots::Policy;
 use snapshots::Snapshots;
+pub use snapshots::{Policy, Retention};
 use storage::{
     Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError,
     lower_background_priority, release_memory, warn_or_exit,
@@ -99,6 +99,8 @@ pub struct Checkpoints {
 
     wants_checkpoint: AtomicBool,
     wants_snapshot: AtomicBool,
+    /// Whether the requested snapshot is followed by a purge.
+    wants_purge: AtomicBool,
     last: Mutex<Option<LastCheckpoint>>,
 }
 
@@ -154,6 +156,7 @@ pub fn channel() -> (Arc<Checkpoints>, StopReceiver) {
 
         wants_checkpoint: AtomicBool::new(false),
         wants_snapshot: AtomicBool::new(false),
+        wants_purge: AtomicBool::new(false),
         last: Mutex::default(),
     };
     let stop_receiver = StopReceiver {
@@ -176,8 +179,20 @@ impl Checkpoints {
     }
 
     /// Requests a snapshot soon that covers at least the current tree.
-    pub fn request_snapshot(&self) {
+    pub fn request_snapshot(&self, retention: Retention) {
+        self.wants_purge
+            .store(retention == Retention::Apply, Ordering::Relaxed);
         self.wants_snapshot.store(true, Ordering::Release);
+    }
+
+    fn take_snapshot_request(&self) -> Option<Retention> {
+        if !self.wants_snapshot.swap(false, Ordering::AcqRel) {
+            None
+        } else if self.wants_purge.load(Ordering::Relaxed) {
+            Some(Retention::Apply)
+        } else {
+            Some(Retention::Skip)
+        }
     }
 
     /// Requests a checkpoint soon that covers at least the current tree.

@@ -1,7 +1,6 @@
 //! Keeps `version-2` complete and bounded: writes snapshots, purges old files, and writes again what has vanished.
 //! Corresponds to the snapshot thread of Java's `SyncRequestProcessor`, and to `DatadirCleanupManager`.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::hooks;
@@ -48,6 +47,13 @@ pub struct Policy {
     pub retained_txns: u64,
     /// The log keeps transactions of up to this age, for backups. `None`: forever.
     pub retained_age: Option<Duration>,
+}
+
+/// Whether a snapshot is followed by a purge of the history that the [`Policy`] no longer retains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    Apply,
+    Skip,
 }
 
 /// The checkpoint thread's work on `version-2`.
@@ -108,8 +114,12 @@ impl<'a> Snapshots<'a> {
         }
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
-        let is_due = is_urgent || self.is_due();
-        if is_due || self.is_first_due() {
+        let due = if is_urgent {
+            Some(Retention::Apply)
+        } else {
+            self.due()
+        };
+        if due.is_some() || self.is_first_due() {
             let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
             match &written {
@@ -121,7 +131,7 @@ impl<'a> Snapshots<'a> {
                 self.retry_at = retry_time(began);
             }
             // A few restarts must not purge the history from which an operator would undo a mistake.
-            if attempt("write a snapshot", written) && is_due {
+            if attempt("write a snapshot", written) && due == Some(Retention::Apply) {
                 attempt(PURGE, self.apply_retention(log_generation));
                 self.free_space();
             }
@@ -224,15 +234,16 @@ impl<'a> Snapshots<'a> {
             && !self.stop.is_stopping()
     }
 
-    fn is_due(&mut self) -> bool {
+    /// Returns `None` unless a regular or a requested snapshot is due.
+    fn due(&mut self) -> Option<Retention> {
         let Checkpointer {
             log, checkpoints, ..
         } = self.checkpointer;
-        let is_requested = checkpoints.wants_snapshot.swap(false, Ordering::AcqRel);
+        let requested = checkpoints.take_snapshot_request();
         let newest = self.files.newest_snapshot().unwrap_or_default();
         if self.applied() <= newest || self.stop.is_stopping() {
             self.daily_at = Instant::now() + AGE_MAX;
-            return false;
+            return None;
         }
         // A snapshot does not cover what a learner has logged but not applied.
         let unapplied = log.bytes_from(self.applied().next());
@@ -246,10 +257,10 @@ impl<'a> Snapshots<'a> {
                 .policy
                 .snapshot_log_bytes
                 .is_some_and(|limit| bytes >= limit);
-        is_requested
-            || bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
+        let is_regular = bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
             || self.files.needs_snapshot_for_space(newest, bytes)
-            || (is_scheduled && self.rests_until <= Instant::now())
+            || (is_scheduled && self.rests_until <= Instant::now());
+        is_regular.then_some(Retention::Apply).or(requested)
     }
 
     /// Returns whether the snapshot was completed. A stop waits only for an urgent one.

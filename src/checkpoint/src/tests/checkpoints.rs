@@ -19,7 +19,9 @@ use proto::{Acl, Buffer, Id, Text};
 use storage::{Log, LogHandle, Opened, Purge, StateStore, StorageConfig};
 use telemetry::alarms::AlarmKind;
 
-use crate::{Checkpointer, Checkpoints, Policy, StopReceiver, Worker, log_bytes_max, replace};
+use crate::{
+    Checkpointer, Checkpoints, Policy, Retention, StopReceiver, Worker, log_bytes_max, replace,
+};
 
 /// No setting asks for a snapshot, and all files are retained.
 pub(super) const POLICY: Policy = Policy {
@@ -116,7 +118,7 @@ impl Standalone {
     }
 
     pub(super) fn snapshot(&self) {
-        self.checkpoints.request_snapshot();
+        self.checkpoints.request_snapshot(Retention::Apply);
         self.round();
     }
 
