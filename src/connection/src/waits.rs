@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use base::time::WallTime;
 use context::{Context, Role};
 use datatree::access::users;
-use datatree::ops;
+use datatree::ops::{self, Write};
 use datatree::tree::path;
 use jute::frame::HEADER_LEN;
 use proto::OpCode;
@@ -119,15 +119,19 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Records a slow write, given its transaction.
+    /// Records a slow write, given its transaction. That of a rejected write lacks the `requested` operation and the path.
     #[cold]
-    pub fn write(&self, since: Instant, txn: &[u8]) {
+    pub fn write(&self, since: Instant, requested: Option<Write>, txn: &[u8]) {
         let op = jute::from_slice::<TxnHeader>(txn).map_or(OpCode::ERROR, |header| header.op);
         let start = match op {
             OpCode::MULTI => TxnHeader::LEN + MULTI_PREFIX_BYTES,
             _ => TxnHeader::LEN,
         };
         let path = ops::leading_path(txn.get(start..).unwrap_or_default());
+        let op = match (op, requested) {
+            (OpCode::ERROR, Some(requested)) => requested.code(),
+            _ => op,
+        };
         self.queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 

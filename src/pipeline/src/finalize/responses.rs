@@ -28,6 +28,8 @@ pub(super) struct Responses {
     count: u64,
     /// The arrival time of the oldest request.
     oldest: Option<Instant>,
+    /// The client's write that caused the transaction.
+    requested: Option<Write>,
 }
 
 /// A transaction's header and bytes, and the result of the apply.
@@ -50,22 +52,26 @@ impl FinalProcessor {
         if state.output.schedule_flush() {
             dispatcher.to_flush.push(client.clone());
         }
-        let mut oldest = self.complete_head(client, &mut state, done);
+        let (mut oldest, requested) = self.complete_head(client, &mut state, done).unzip();
         let mut count = u64::from(oldest.is_some());
         let watches = &mut dispatcher.watchers.watches;
         let before = state.output.own_bytes();
         count += self.respond_to_waiting(client, &mut state, tree, watches, &mut oldest);
         dispatcher.output_bytes += state.output.own_bytes().saturating_sub(before);
-        Some(Responses { count, oldest })
+        Some(Responses {
+            count,
+            oldest,
+            requested,
+        })
     }
 
-    /// Removes the transaction's request from the queue. Returns its arrival time if the request is a client's write.
+    /// Removes the transaction's request from the queue. Returns the arrival time and the operation of a client's write.
     fn complete_head(
         &self,
         client: &Client,
         state: &mut ClientState,
         done: Done<'_>,
-    ) -> Option<Instant> {
+    ) -> Option<(Instant, Write)> {
         let (header, txn, applied) = done;
         match state.queue.pop_front() {
             Some(Waiting::Write {
@@ -103,7 +109,7 @@ impl FinalProcessor {
                 if op == Write::CloseSession || has_moved {
                     state.finish();
                 }
-                return Some(since);
+                return Some((since, op));
             }
             Some(Waiting::Connect(terms)) => {
                 let id = header.client_id;
@@ -321,8 +327,11 @@ impl ResponseMetrics<'_> {
             let since = responses.oldest.unwrap_or(self.now);
             let took = self.now.saturating_duration_since(since);
             if took >= self.context.settings.live.slow_threshold() {
-                WaitRecorder::new(self.context, client, &mut client.state(), self.now)
-                    .write(since, txn);
+                WaitRecorder::new(self.context, client, &mut client.state(), self.now).write(
+                    since,
+                    responses.requested,
+                    txn,
+                );
             }
             Unrecorded {
                 client: client.clone(),

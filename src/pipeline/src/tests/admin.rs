@@ -85,3 +85,20 @@ fn malformed_and_large_requests_are_not_submitted() {
     assert_eq!(rig.answers(&peer), [(1, malformed.0), (2, large.0)]);
     assert!(bodies.lock().is_empty());
 }
+
+#[test]
+fn rejected_slow_write_is_recorded_with_its_operation() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    // With the default threshold of zero, every request is slow.
+    rig.pipeline.context().reload(&Default::default());
+    rig.send(&peer, &delete(1, "/absent"));
+    rig.disk();
+    assert_eq!(rig.answers(&peer), [(1, NO_NODE)]);
+    let recorded = rig.pipeline.context().slow_log.requests();
+    let mut without_path = recorded.iter().filter(|request| request.path.is_none());
+    assert!(
+        without_path.any(|request| request.operation == "DELETE"),
+        "{recorded:?}"
+    );
+}
