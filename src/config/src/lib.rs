@@ -209,6 +209,19 @@ pub struct SessionKeyFiles {
     pub accept: Option<PathBuf>,
 }
 
+impl SessionKeyFiles {
+    /// The value of such a setting, for messages. A value that is as long as a key, and does not begin like a path, may
+    /// be the key itself.
+    pub fn redacted(value: &str) -> &str {
+        const KEY_BYTES_MIN: usize = 32;
+        if value.len() < KEY_BYTES_MIN || value.starts_with(['/', '.']) {
+            value
+        } else {
+            "(hidden)"
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct Container {
     pub check_interval: Duration,

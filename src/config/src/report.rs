@@ -13,7 +13,10 @@ use crate::diagnostics::{ConfigError, Diagnostics, Invalid};
 use crate::keys::Verdict;
 use crate::redact::is_secret;
 use crate::settings::{Setting, Settings};
-use crate::{Config, Finding, Impact, Loaded, SourceFile, Sources, SystemProperties, build, load};
+use crate::{
+    Config, Finding, Impact, Loaded, SessionKeyFiles, SourceFile, Sources, SystemProperties, build,
+    load,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
@@ -142,7 +145,13 @@ fn understood(settings: &Settings) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, Setting { key, value, origin }) in settings.by_line() {
         if !matches!(key.verdict, Verdict::OnlyChecked(_)) {
-            let value = if is_secret(name) { "(hidden)" } else { value };
+            let value = if is_secret(name) {
+                "(hidden)"
+            } else if name.starts_with("sessionKey.") {
+                SessionKeyFiles::redacted(value)
+            } else {
+                value
+            };
             lines.push(format!("{origin}: {name}={value}"));
         }
     }

@@ -214,6 +214,25 @@ mod tests {
         assert!(!dir.path().join("ferrokeeper").exists());
     }
 
+    fn report_of(lines: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("zoo.cfg");
+        std::fs::write(&path, format!("dataDir=/nowhere\nclientPort=2181\n{lines}")).unwrap();
+        report::check(&path, &SystemProperties::default(), super::check).text
+    }
+
+    #[test]
+    fn session_key_in_place_of_its_file_is_hidden() {
+        let key = "0123456789abcdef".repeat(4);
+        for setting in ["sessionKey.issue", "sessionKey.accept"] {
+            let text = report_of(&format!("{setting}={key}\n"));
+            let told = format!("{setting}: (hidden) cannot be read");
+            assert!(text.contains(&told) && !text.contains(&key), "{text}");
+            let text = report_of(&format!("{setting}=/nowhere/{key}\n"));
+            assert_eq!(text.matches(&key).count(), 2, "{text}");
+        }
+    }
+
     #[test]
     fn config_can_be_checked_on_another_machine() {
         let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use admin::ensemble::session_keys::KeyFingerprints;
-use config::{Config, Finding, Impact};
+use config::{Config, Finding, Impact, SessionKeyFiles};
 use datatree::session::password::{SessionKey, SessionKeys};
 use security::session_key::{KeyFileError, SessionSecret};
 
@@ -47,7 +47,9 @@ fn read(setting: &str, file: Option<&PathBuf>) -> Result<Option<SessionSecret>, 
             KeyFileError::Unreadable(_) => Impact::Unavailable,
             KeyFileError::Invalid => Impact::CannotStart,
         };
-        Finding::new(impact, format!("{setting}: {} {e}", file.display()))
+        let value = file.to_string_lossy();
+        let name = SessionKeyFiles::redacted(&value);
+        Finding::new(impact, format!("{setting}: {name} {e}"))
     })
 }
 
