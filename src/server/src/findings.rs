@@ -166,6 +166,9 @@ fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Find
 
 fn unavailable(key: &str, file: &Path) -> Option<Finding> {
     let why = match File::open(file).err()?.kind() {
+        io::ErrorKind::NotFound if file.is_relative() => {
+            "is not in the working directory: use the server's, or an absolute path".to_owned()
+        }
         io::ErrorKind::NotFound => "is not on this machine".to_owned(),
         io::ErrorKind::PermissionDenied => "may not be read by this user".to_owned(),
         other => format!("cannot be opened: {other}"),
@@ -231,6 +234,15 @@ mod tests {
             let text = report_of(&format!("{setting}=/nowhere/{key}\n"));
             assert_eq!(text.matches(&key).count(), 2, "{text}");
         }
+    }
+
+    #[test]
+    fn missing_relative_store_is_blamed_on_the_working_directory() {
+        let text = report_of(
+            "secureClientPort=2182\nssl.clientAuth=none\nssl.keyStore.location=key.pem\n",
+        );
+        let told = "ssl.keyStore.location: key.pem is not in the working directory";
+        assert!(text.contains(told), "{text}");
     }
 
     #[test]
