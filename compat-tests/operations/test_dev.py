@@ -139,6 +139,14 @@ def test_only_zookeepers_elections_disconnect_a_followers_client(sandbox, flags)
         connections[leader % 3 + 1].create("/after")
 
 
+def test_removed_member_counts_for_no_quorum(sandbox):
+    dev = Dev(sandbox, *PATIENT)
+    removed = min(member for member, state in dev.states().items() if state == "follower")
+    dev.tool("ensemble", "remove", removed)
+    [killed] = dev.post("kill leader")["members"]
+    dev.narrated(f"leader {killed} killed; no quorum.*")
+
+
 def test_kill_follower_and_what_others_do_are_narrated(sandbox):
     dev = Dev(sandbox, *PATIENT)
     leader = int(dev.narrated(r"(\d) leads")[1])

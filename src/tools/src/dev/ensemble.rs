@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use admin::report::{Report, Role};
-use base::ids::{Epoch, SessionId, parse_hex};
+use base::ids::{Epoch, ServerId, SessionId, parse_hex};
 use nix::sys::signal::Signal;
 use proto::four_letter::Command;
 
@@ -170,10 +170,12 @@ impl Ensemble {
     }
 
     pub(super) fn has_majority(&self) -> bool {
-        self.running().count() > self.members.len() / 2
+        let voters = self.members.iter().filter(|member| member.is_voter);
+        let running = self.running().filter(|member| member.is_voter);
+        running.count() > voters.count() / 2
     }
 
-    /// Waits until all running members serve under one of them. `None` if they are no majority.
+    /// Waits until all running members serve under one of them. `None` if they are no majority of the voters.
     pub(super) async fn settle(&mut self) -> Result<Option<Term>> {
         if !self.has_majority() {
             return Ok(None);
@@ -193,17 +195,25 @@ impl Ensemble {
         bail!("not all running members serve after {SETTLE_TIMEOUT:?}: see `ferrokeeper ensemble`")
     }
 
-    async fn poll(&self) -> Option<Term> {
+    /// Also learns from the leader who votes.
+    async fn poll(&mut self) -> Option<Term> {
         if !self.has_majority() {
             return None;
         }
         let mut leader = None;
+        let mut membership = None;
         let mut epochs = BTreeSet::new();
         for member in self.running() {
             let report = member.report().await.filter(Report::is_in_quorum)?;
             epochs.insert(report.epoch?);
             if report.role == Some(Role::Leader) {
                 leader = Some(member.id);
+                membership = report.member.membership;
+            }
+        }
+        if let Some(membership) = membership {
+            for member in &mut self.members {
+                member.is_voter = membership.is_voter(ServerId(member.id.into()));
             }
         }
         Some(Term {

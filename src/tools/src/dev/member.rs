@@ -29,6 +29,8 @@ pub(super) struct Member {
     /// For clients, the AdminServer, the quorum and elections.
     pub ports: [u16; 4],
     pub is_frozen: bool,
+    /// As the leader reported last. `ensemble remove` takes a vote away.
+    pub is_voter: bool,
     command: Command,
     /// With the proxy's listener, so that a dead member refuses connections.
     process: Option<(Child, JoinHandle<()>)>,
@@ -60,6 +62,7 @@ impl Member {
             home,
             ports: reservations.each_ref().map(|port| port.number),
             is_frozen: false,
+            is_voter: true,
             command,
             process: None,
             _reservations: reservations,
