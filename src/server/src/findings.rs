@@ -166,6 +166,9 @@ fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Find
 
 fn unavailable(key: &str, file: &Path) -> Option<Finding> {
     let why = match File::open(file).err()?.kind() {
+        io::ErrorKind::NotFound if file.is_relative() => {
+            "is not in the working directory: use the server's, or an absolute path".to_owned()
+        }
         io::ErrorKind::NotFound => "is not on this machine".to_owned(),
         io::ErrorKind::PermissionDenied => "may not be read by this user".to_owned(),
         other => format!("cannot be opened: {other}"),
@@ -212,6 +215,34 @@ mod tests {
             );
         }
         assert!(!dir.path().join("ferrokeeper").exists());
+    }
+
+    fn report_of(lines: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("zoo.cfg");
+        std::fs::write(&path, format!("dataDir=/nowhere\nclientPort=2181\n{lines}")).unwrap();
+        report::check(&path, &SystemProperties::default(), super::check).text
+    }
+
+    #[test]
+    fn session_key_in_place_of_its_file_is_hidden() {
+        let key = "0123456789abcdef".repeat(4);
+        for setting in ["sessionKey.issue", "sessionKey.accept"] {
+            let text = report_of(&format!("{setting}={key}\n"));
+            let told = format!("{setting}: (hidden) cannot be read");
+            assert!(text.contains(&told) && !text.contains(&key), "{text}");
+            let text = report_of(&format!("{setting}=/nowhere/{key}\n"));
+            assert_eq!(text.matches(&key).count(), 2, "{text}");
+        }
+    }
+
+    #[test]
+    fn missing_relative_store_is_blamed_on_the_working_directory() {
+        let text = report_of(
+            "secureClientPort=2182\nssl.clientAuth=none\nssl.keyStore.location=key.pem\n",
+        );
+        let told = "ssl.keyStore.location: key.pem is not in the working directory";
+        assert!(text.contains(told), "{text}");
     }
 
     #[test]
