@@ -19,8 +19,6 @@ from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from harness.wire import PING, Lost
 
-# The default failure timeout, and frequent snapshots, so that each version starts from the other's checkpoints.
-SETTINGS = {"election.failureTimeoutMs": None, "syncLimit": 20, "snapCount": 1000}
 SESSION_MS = 60_000  # No session of a running client may expire.
 PROFILE = SCENARIO._replace(
     clients=SCENARIO.clients | {Register: 3, MovingRegister: 1, Pair: 1}, pace_s=0.1, session_ms=SESSION_MS
@@ -46,11 +44,14 @@ class Rollout:
     """
 
     OBSERVERS = ()
+    # The default failure timeout, and frequent snapshots, so that each version starts from the other's checkpoints.
+    SETTINGS = {"election.failureTimeoutMs": None, "syncLimit": 20, "snapCount": 1000}
+    start_scenario = Scenario
 
     def __init__(self, sandbox, binary, change=None):
         self.sandbox, self.change, self.counts = sandbox, change, Counter()
         self.ensemble = ensemble = sandbox.ensemble(
-            ["ferrokeeper"] * 3, observers=self.OBSERVERS, settings=SETTINGS, admin=True, start=False
+            ["ferrokeeper"] * 3, observers=self.OBSERVERS, settings=self.SETTINGS, admin=True, start=False
         )
         self.last, self.middle, self.first = ensemble.participants()
         for member in ensemble.participants():
@@ -64,7 +65,7 @@ class Rollout:
         self.curator, servers = self.start_curator()
         for name in CONTENDERS:
             self.curator.add_mutex(name, MUTEX, servers, SESSION_MS)
-        self.scenario = Scenario(sandbox, ensemble, PROFILE)
+        self.scenario = self.start_scenario(sandbox, ensemble, PROFILE)
 
     def prepare_links(self):
         self.taps = {

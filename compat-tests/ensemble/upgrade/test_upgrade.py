@@ -3,15 +3,13 @@
 FERROKEEPER_PREVIOUS=PATH names the previous release's binary, which is otherwise built from the history.
 """
 
-import filecmp
 import signal
 
 import pytest
 
 from ensemble.upgrade.packets import DATA_OFFSET, Kind, kind_of
-from ensemble.upgrade.previous import previous_release
 from ensemble.upgrade.rollout import Fallback, Rollout
-from ensemble.upgrade.tls_rollout import TlsRollout
+from ensemble.upgrade.secured_rollout import SecuredRollout
 from harness import trees
 from harness.project import FERROKEEPER
 from operations.one_volume import assert_only_its_log_serves, stopped_server
@@ -28,16 +26,9 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(scope="module")
-def previous():
-    release = previous_release()
-    assert not filecmp.cmp(release.binary, FERROKEEPER, shallow=False), "the previous release is the binary under test"
-    return release
-
-
 @pytest.mark.parametrize(
     "start_rollout",
-    [pytest.param(Rollout, id="plain"), pytest.param(TlsRollout, id="tls-and-observer", marks=pytest.mark.openssl)],
+    [pytest.param(Rollout, id="plain"), pytest.param(SecuredRollout, id="secured", marks=pytest.mark.openssl)],
 )
 def test_upgrade_and_rollback(sandbox, previous, record_property, start_rollout):
     rollout = start_rollout(sandbox, previous.binary)

@@ -1,0 +1,13 @@
+import filecmp
+
+import pytest
+
+from ensemble.upgrade.previous import previous_release
+from harness.project import FERROKEEPER
+
+
+@pytest.fixture(scope="session")
+def previous():
+    release = previous_release()
+    assert not filecmp.cmp(release.binary, FERROKEEPER, shallow=False), "the previous release is the binary under test"
+    return release
