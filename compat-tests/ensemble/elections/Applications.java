@@ -17,7 +17,9 @@ import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.framework.recipes.locks.StandardLockInternalsDriver;
 import org.apache.curator.retry.RetryForever;
+import org.apache.curator.utils.ZKPaths;
 import org.apache.zookeeper.AddWatchMode;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
@@ -30,6 +32,7 @@ import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.client.ConnectStringParser;
 import org.apache.zookeeper.client.HostProvider;
 import org.apache.zookeeper.client.StaticHostProvider;
+import org.apache.zookeeper.data.Stat;
 
 /** Writers, latches and mutexes that record what they experience. Takes commands from stdin: see applications.py. */
 public class Applications {
@@ -113,9 +116,31 @@ public class Applications {
         leadership.add(String.format("[\"%s\",\"%s\",%b]", path, name, holds));
     }
 
+    /**
+     * Creates a mutex's znode even if the connection is lost twice in a row. Curator's protected create then returns null,
+     * because the search for the lost znode has marked the retry loop, which both share, as complete.
+     */
+    static class RetryingDriver extends StandardLockInternalsDriver {
+        @Override
+        public String createsTheLock(CuratorFramework client, String prefix, byte[] data) throws Exception {
+            String created = super.createsTheLock(client, prefix, data);
+            if (created != null) {
+                return created;
+            }
+            String parent = ZKPaths.getPathAndNode(prefix).getPath();
+            for (String child : client.getChildren().forPath(parent)) {
+                Stat stat = client.checkExists().forPath(parent + "/" + child);
+                if (stat != null && stat.getEphemeralOwner() == client.getZookeeperClient().getZooKeeper().getSessionId()) {
+                    return parent + "/" + child;
+                }
+            }
+            return createsTheLock(client, prefix, data);
+        }
+    }
+
     static void startMutex(String name, String path, String servers, int sessionMs) throws Exception {
         CuratorFramework client = connectCurator(servers, sessionMs);
-        InterProcessMutex mutex = new InterProcessMutex(client, path);
+        InterProcessMutex mutex = new InterProcessMutex(client, path, new RetryingDriver());
         new Thread(() -> {
             try {
                 while (true) {
