@@ -1,7 +1,6 @@
 """`history` and `tree` find the files of the local server, and never take them for those of another."""
 
 import json
-import shutil
 
 import pytest
 
@@ -37,29 +36,50 @@ def test_configuration_directory_leads_to_the_files(sandbox, server, source):
     assert len(paths(run(sandbox, *dump, env=env))) == 1
 
 
-def test_data_directory_is_read_only_with_its_log(sandbox, server):
+def test_other_directories_must_be_complete_backups(sandbox, server):
+    backup = sandbox.path / "backup"
+    sandbox.run([FERROKEEPER, "backup", server.config, backup])
+    (backup / "MANIFEST").unlink()
+    for directory in (backup, server.data, server.settings["dataLogDir"]):
+        done = run(sandbox, "tree", "dump", "--from", directory)
+        assert (done.returncode, done.stdout) == (1, "") and "name that server's zoo.cfg" in done.stderr
+    assert run(sandbox, "tree", "dump", "--from", "missing").returncode == 1
+
+
+def test_zoo_cfg_in_the_working_directory_counts_only_if_named(sandbox, server):
+    """Anybody may have put it there, and so could redirect root."""
+    assert run(sandbox, "history", cwd=server.directory).returncode == 2
+    assert "--below" in run(sandbox, "history", server.data, cwd=server.directory).stderr
+
+
+def test_data_of_a_stopped_default_server_counts_only_if_named(sandbox):
+    server = sandbox.server(kind="ferrokeeper")
+    server.session().create("/a")
+    dump = ["tree", "dump", "/a", "--zxid", hex(server.zxid())]
+    assert len(paths(run(sandbox, *dump, cwd=server.directory))) == 1
     server.stop()
-    dump = ["tree", "dump", "/a", "--zxid", server.created, "--from", server.data]
-    assert "there is no backup in" in run(sandbox, *dump).stderr
-    shutil.copytree(server.settings["dataLogDir"] / "version-2", server.data / "version-2", dirs_exist_ok=True)
-    assert len(paths(run(sandbox, *dump))) == 1
+    assert "no server runs" in run(sandbox, *dump, cwd=server.directory).stderr
+    assert len(paths(run(sandbox, *dump, "--from=data", cwd=server.directory))) == 1
 
 
 def test_mistyped_file_is_no_empty_history(sandbox, server):
-    assert paths(run(sandbox, "history", "/a", "--output=json", cwd=server.directory)) == ["/a", "/a"]
-    for arguments in (["/conf/zoo.cgf"], ["/conf/zoo.cgf", "--path=/a"], ["zoo.cgf"]):
-        done = run(sandbox, "history", *arguments, cwd=server.directory)
-        assert (done.returncode, done.stdout) == (2, "") and "zoo.cgf" in done.stderr
+    env = {"ZOOCFGDIR": server.directory}
+    assert paths(run(sandbox, "history", "/a", "--output=json", env=env)) == ["/a", "/a"]
+    directory = sandbox.directory("dangling")
+    (directory / "zoo.cfg").symlink_to("missing")
+    for arguments in (["/conf/zoo.cgf"], ["/conf/zoo.cgf", "--path=/a"], ["zoo.cgf"], ["zoo.cfg"]):
+        done = run(sandbox, "history", *arguments, env=env, cwd=directory)
+        assert (done.returncode, done.stdout) == (2, "") and arguments[0] in done.stderr
 
 
 def test_local_files_do_not_stand_in_for_a_named_server(sandbox, server):
-    dump = ["tree", "dump", "/a", "--zxid", server.created]
-    for options, env in ((["--server=zk1:2181"], {}), ([], {"FERROKEEPER_SERVER": "zk1:2181"})):
-        done = run(sandbox, *dump, *options, env=env, cwd=server.directory)
-        assert (done.returncode, done.stdout) == (2, "") and "Add --from" in done.stderr
+    dump, variable = ["tree", "dump", "/a", "--zxid", server.created], {"FERROKEEPER_SERVER": "localhost:2181"}
+    for command, env in (([*dump, "--server=localhost:2181"], {}), (dump, variable), (["history", "/a"], variable)):
+        done = run(sandbox, *command, env=env | {"ZOOCFGDIR": server.directory})
+        assert (done.returncode, done.stdout) == (2, "") and "those of localhost:2181" in done.stderr
 
 
 def test_without_a_local_server_the_error_says_what_to_name(sandbox):
     for command in (["history"], ["history", "/a"], ["tree", "dump", "--time=1m"]):
         done = run(sandbox, *command)
-        assert done.returncode == 2 and "name the configuration file" in done.stderr
+        assert done.returncode == 2 and "the server's configuration file" in done.stderr

@@ -24,7 +24,7 @@ use telemetry::client_log::{ClientEvent, SessionState};
 
 use crate::arguments::Environment;
 use crate::data::{self, FOREIGN_LIMITS};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, bail};
 use crate::locate::Files;
 use crate::moment::MomentSearch;
 use crate::output::Output;
@@ -35,7 +35,8 @@ use crate::{arguments, text, time};
 #[derive(Debug, PartialEq, Args)]
 pub struct HistoryArgs {
     /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's
-    /// logs. By default, the server in this directory or container. A path that names no file stands for --below
+    /// logs. Or a znode's path, as with --below, if no such file exists. By default, the server in this directory or
+    /// container
     source: Option<PathBuf>,
     #[command(flatten)]
     filter: Filter,
@@ -76,13 +77,15 @@ impl HistoryArgs {
 
 pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<()> {
     let json = arguments.output.is_json();
+    let server = std::env::var("FERROKEEPER_SERVER").ok();
+    let find = |named| Files::find(named, server.as_deref(), environment);
     let Some(znode) = arguments.znode() else {
-        let files = Files::find(arguments.source.as_deref(), environment)?;
+        let files = find(arguments.source.as_deref())?;
         return print_changes(files, &arguments.filter, json).map(drop);
     };
     // The argument may be a mistyped file name, which must not pass for an empty history.
-    let neither = |why: &dyn Display| Error::wrong(format!("{znode} is no file, and {why}"));
-    let files = Files::find(None, environment).map_err(|error| neither(&error))?;
+    let neither = |why: &dyn Display| Error::wrong(format!("{znode} is not a file, and {why}"));
+    let files = find(None).map_err(|error| neither(&error))?;
     let wanted = Filter {
         below: Some(znode.clone()),
         ..arguments.filter.clone()
@@ -96,7 +99,11 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
 /// Returns the number of changes.
 fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
     let (dir, config) = match files {
-        Files::Directory(dir) => {
+        Files::Other(path) if !path.is_dir() => {
+            let path = path.display();
+            return Err(Error::wrong(format!("{path} file is missing")));
+        }
+        Files::Other(dir) => {
             let (owner, [dir]) = Owner::of([dir])?;
             owner.assume()?;
             (dir, None)
@@ -129,6 +136,9 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
             data::open(config)?.log.last_zxid()
+        }
+        (Err(error @ Error::Java(JavaError::Nothing { .. })), None) => {
+            bail!("{error}. For a znode with the path of a directory, use --below")
         }
         (after, _) => after?,
     };

@@ -1,18 +1,17 @@
 //! Finds the files that `history` and `tree` read, also for a user who knows no file's name.
 //!
-//! The **local server** is the first of these: that of `./zoo.cfg`, that of the `zoo.cfg` which `zkServer.sh` would use
-//! in the image, and the server without a configuration file, which keeps its data in `./data`. Only commands that read
-//! use this module. A command that changes files must be told which.
+//! The **local server** is that of the `zoo.cfg` which `zkServer.sh` would use in the image, or else the server without a
+//! configuration file, which keeps its data in `./data`. Only commands that read use this module. A command that changes
+//! files must be told which.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use storage::java;
+use storage::Locks;
 
 use crate::arguments::Environment;
 use crate::backup;
-use crate::data::FOREIGN_LIMITS;
 use crate::error::{Error, Result};
 use crate::progress::note;
 
@@ -20,67 +19,75 @@ const ZOO_CFG: &str = "zoo.cfg";
 
 pub(crate) enum Files {
     Server(Box<Config>),
-    /// A backup, a quarantined copy, or the data of a server whose configuration is unknown.
-    Directory(PathBuf),
+    /// Anything else that was named: a backup, a directory with logs, or a path that does not exist.
+    Other(PathBuf),
 }
 
 impl Files {
     /// The files that an argument names. Without one, or for a `zoo.cfg` that is not here, those of the local server.
-    pub(crate) fn find(named: Option<&Path>, environment: &Environment) -> Result<Files> {
-        let config = match named {
+    ///
+    /// `server` is the server that the command would otherwise connect to, if the user has named one.
+    pub(crate) fn find(
+        named: Option<&Path>,
+        server: Option<&str>,
+        environment: &Environment,
+    ) -> Result<Files> {
+        let is_placeholder = |path: &Path| path == ZOO_CFG && path.symlink_metadata().is_err();
+        let config = match named.filter(|path| !is_placeholder(path)) {
+            None => unnamed(server, environment)?,
+            Some(file) if file.is_file() => environment.load(file)?,
             // The configuration also knows a separate directory for the log.
-            Some(dir) if dir.is_dir() => match local_server(environment) {
-                Ok(config) if is_same(dir, &config.data_dir) => config,
-                _ => return Ok(Files::Directory(dir.to_owned())),
+            Some(path) => match local_server(environment) {
+                Ok(config) if is_same(path, &config.data_dir) && !backup::is_in(path) => config,
+                _ => return Ok(Files::Other(path.to_owned())),
             },
-            Some(file) if file.exists() || file != Path::new(ZOO_CFG) => environment.load(file)?,
-            _ => {
-                let config = local_server(environment)?;
-                let dir = config.data_dir.display();
-                note(format!("reading the files of the server in {dir}"));
-                config
-            }
         };
         Ok(Files::Server(Box::new(config)))
     }
-
-    /// Takes a directory that is no backup for the data of a server with the default settings. That needs a log in the
-    /// directory, because the snapshots alone would pass for the latest tree.
-    pub(crate) fn with_default_config(self, environment: &Environment) -> Result<Files> {
-        let has_log = |dir: &Path| java::all_logs(dir, FOREIGN_LIMITS).is_ok();
-        match self {
-            Files::Directory(dir) if !backup::is_in(&dir) && has_log(&dir) => {
-                let (mut config, _) = Config::embedded(environment.server)?;
-                config.data_log_dir = dir.clone();
-                config.data_dir = dir;
-                Ok(Files::Server(Box::new(config)))
-            }
-            files => Ok(files),
-        }
-    }
 }
 
-fn local_server(environment: &Environment) -> Result<Config> {
-    if let Some(file) = config_files().find(|file| file.is_file()) {
-        return environment.load(&file);
-    }
-    let (config, _) = Config::embedded(environment.server)?;
-    if !config.data_dir.join(java::VERSION_DIR).is_dir() {
-        return Err(Error::wrong(
-            "there is no zoo.cfg here or in ZOOCFGDIR, and no server's data in ./data. Run the command in the \
-             server's directory or container, or name the configuration file, such as /etc/ferrokeeper/zoo.cfg",
+/// The local server, unless the user may mean another. A dump of the wrong server would be loaded into the right one.
+fn unnamed(server: Option<&str>, environment: &Environment) -> Result<Config> {
+    let refuse = |why: &str| {
+        Err(Error::wrong(format!(
+            "{why}. Name the files, for `tree` with --from: a backup, the server's configuration file, such as \
+             /etc/ferrokeeper/zoo.cfg, or `data` for a server without one"
+        )))
+    };
+    if let Some(server) = server {
+        return refuse(&format!(
+            "this reads files, and cannot tell those of {server}"
         ));
     }
+    let config = local_server(environment)?;
+    // `./data` outlives its server, and another server may have taken the port since.
+    if config.source.path.is_none() && !is_in_use(&config.data_dir) {
+        return refuse("no server runs with its data in ./data, and ZOOCFGDIR has no zoo.cfg");
+    }
+    let dir = config.data_dir.display();
+    note(format!("reading the files of the server in {dir}"));
     Ok(config)
 }
 
-/// The places of the local server's configuration file, in order. `docker/bin/environment.sh` has the last two.
+fn local_server(environment: &Environment) -> Result<Config> {
+    match config_files().find(|file| file.is_file()) {
+        Some(file) => environment.load(&file),
+        None => Ok(Config::embedded(environment.server)?.0),
+    }
+}
+
+/// The places of the image's configuration file, in the order of `docker/bin/environment.sh`.
 fn config_files() -> impl Iterator<Item = PathBuf> {
     let variable = |name| env::var_os(name).map(PathBuf::from);
     let fallback = variable("ZOO_FALLBACK_DIR").zip(nix::sys::utsname::uname().ok());
     let fallback = fallback.map(|(shared, host)| shared.join(host.nodename()));
-    let dirs = [Some(PathBuf::new()), variable("ZOOCFGDIR"), fallback];
+    let dirs = [variable("ZOOCFGDIR"), fallback];
     dirs.into_iter().flatten().map(|dir| dir.join(ZOO_CFG))
+}
+
+/// Does not try the lock, because that could make a starting server fail.
+fn is_in_use(data_dir: &Path) -> bool {
+    Locks::holder(data_dir).is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists())
 }
 
 fn is_same(a: &Path, b: &Path) -> bool {

@@ -101,12 +101,12 @@ impl RemoteArgs {
     }
 
     pub(crate) fn server(&self) -> &str {
-        let server = self.server.as_deref().filter(|server| !server.is_empty());
-        server.unwrap_or(DEFAULT_SERVER)
+        self.named_server().unwrap_or(DEFAULT_SERVER)
     }
 
-    pub(crate) fn is_default_server(&self) -> bool {
-        self.server() == DEFAULT_SERVER
+    /// The value of `--server` or of its variable.
+    pub(crate) fn named_server(&self) -> Option<&str> {
+        self.server.as_deref().filter(|server| !server.is_empty())
     }
 
     /// Whether `--server` was given. The variable may be set for other commands, and an argument overrides it.

@@ -208,6 +208,13 @@ fn open_empty(config: &Config) -> Result<Storage> {
 
 /// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
 pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> {
+    if !super::is_in(dir) && dir.join(super::FILES).is_dir() {
+        let dir = dir.display();
+        bail!(
+            "there is no backup in {dir}: it lacks a MANIFEST. If it has a server's data, name that server's zoo.cfg \
+             instead, or for a server without one, run the command in its working directory"
+        );
+    }
     let manifest = read(dir)?;
     Ok(exact_plan(dir, &manifest, target)?
         .load(dir, target, FOREIGN_LIMITS, bare)?

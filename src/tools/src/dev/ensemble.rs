@@ -195,7 +195,7 @@ impl Ensemble {
         bail!("not all running members serve after {SETTLE_TIMEOUT:?}: see `ferrokeeper ensemble`")
     }
 
-    /// Also learns from the leader who votes.
+    /// Returns the term if all running members serve under one leader, and records who votes.
     async fn poll(&mut self) -> Option<Term> {
         if !self.has_majority() {
             return None;

@@ -28,7 +28,7 @@ pub struct SourceArgs {
     /// The top of the subtree
     #[arg(default_value = "/", value_parser = super::path)]
     path: String,
-    /// Read the backup or the server's data in this directory, or the files of the server with this configuration
+    /// Read the backup in this directory, or the files of the server with this configuration
     /// file. Needs memory for the whole tree. With --time or --zxid, by default the server in this directory or container
     #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
@@ -53,10 +53,10 @@ impl SourceArgs {
                 let tree = read_files(&config, target)?;
                 (Origin::InMemory(Box::new(tree)), Some(config.data_log_dir))
             }
-            Some(Files::Directory(_)) if self.quarantine.name.is_some() => {
+            Some(Files::Other(_)) if self.quarantine.name.is_some() => {
                 return Err(Error::wrong("--quarantine needs --from zoo.cfg"));
             }
-            Some(Files::Directory(dir)) => {
+            Some(Files::Other(dir)) => {
                 let bare = Tree::bare(false).without_digest();
                 let tree = restore::in_memory(&dir, target, bare)?;
                 (Origin::InMemory(Box::new(tree)), Some(dir))
@@ -75,20 +75,16 @@ impl SourceArgs {
 
     /// Returns `None` for a live server.
     fn files(&self, environment: &Environment) -> Result<Option<Files>> {
-        if self.from.is_none() {
-            if self.time.is_none() && self.zxid.is_none() && self.quarantine.name.is_none() {
-                return Ok(None);
-            }
-            // The local server may belong to another ensemble than the named one.
-            if !self.remote.is_default_server() {
-                return Err(Error::wrong(
-                    "--time, --zxid and --quarantine read files, and not the server that --server or \
-                     FERROKEEPER_SERVER names. Add --from with a backup, or with a member's zoo.cfg",
-                ));
-            }
+        let is_past = self.time.is_some() || self.zxid.is_some();
+        if self.from.is_none() && !is_past && self.quarantine.name.is_none() {
+            return Ok(None);
         }
-        let files = Files::find(self.from.as_deref(), environment)?;
-        files.with_default_config(environment).map(Some)
+        Files::find(
+            self.from.as_deref(),
+            self.remote.named_server(),
+            environment,
+        )
+        .map(Some)
     }
 }
 
