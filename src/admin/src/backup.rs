@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
-use checkpoint::{Checkpoints, Retention};
+use checkpoint::{AfterSnapshot, Checkpoints};
 use config::Config;
 use datatree::tree::Tree;
 use net::http::Body;
@@ -69,13 +69,14 @@ impl Backup {
         if self.pipeline.context().disk_space.is_low() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        // Without `autopurge.purgeInterval` only the count of snapshots protects the history, and a few calls would purge
-        // what an operator needs for an undo. With an interval, frequent calls must purge: no regular snapshot is then due.
-        let retention = match self.config.log_retention {
-            Some(Duration::ZERO) => Retention::Skip,
-            _ => Retention::Apply,
+        // Purges only if `autopurge.purgeInterval` is set. Otherwise the retention is zero, only the count of snapshots
+        // protects the history, and a few calls would purge what an operator needs for an undo. With an interval,
+        // frequent calls must purge, because no regular snapshot is ever due.
+        let after = match self.config.log_retention {
+            Some(Duration::ZERO) => AfterSnapshot::Keep,
+            _ => AfterSnapshot::Purge,
         };
-        self.checkpoints.request_snapshot(retention);
+        self.checkpoints.request_snapshot(after);
         let zxid = wait_for(|| {
             self.state
                 .files()

@@ -42,7 +42,7 @@ use context::Context;
 use datatree::ops::encoded;
 use datatree::tree::changes::Image;
 use snapshots::Snapshots;
-pub use snapshots::{Policy, Retention};
+pub use snapshots::{AfterSnapshot, Policy};
 use storage::{
     Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError,
     lower_background_priority, release_memory, warn_or_exit,
@@ -98,9 +98,7 @@ pub struct Checkpoints {
     stop: SyncSender<()>,
 
     wants_checkpoint: AtomicBool,
-    wants_snapshot: AtomicBool,
-    /// Whether the requested snapshot is followed by a purge.
-    wants_purge: AtomicBool,
+    requested_snapshot: Mutex<Option<AfterSnapshot>>,
     last: Mutex<Option<LastCheckpoint>>,
 }
 
@@ -155,8 +153,7 @@ pub fn channel() -> (Arc<Checkpoints>, StopReceiver) {
         stop,
 
         wants_checkpoint: AtomicBool::new(false),
-        wants_snapshot: AtomicBool::new(false),
-        wants_purge: AtomicBool::new(false),
+        requested_snapshot: Mutex::default(),
         last: Mutex::default(),
     };
     let stop_receiver = StopReceiver {
@@ -179,20 +176,8 @@ impl Checkpoints {
     }
 
     /// Requests a snapshot soon that covers at least the current tree.
-    pub fn request_snapshot(&self, retention: Retention) {
-        self.wants_purge
-            .store(retention == Retention::Apply, Ordering::Relaxed);
-        self.wants_snapshot.store(true, Ordering::Release);
-    }
-
-    fn take_snapshot_request(&self) -> Option<Retention> {
-        if !self.wants_snapshot.swap(false, Ordering::AcqRel) {
-            None
-        } else if self.wants_purge.load(Ordering::Relaxed) {
-            Some(Retention::Apply)
-        } else {
-            Some(Retention::Skip)
-        }
+    pub fn request_snapshot(&self, after: AfterSnapshot) {
+        *self.requested_snapshot.lock() = Some(after);
     }
 
     /// Requests a checkpoint soon that covers at least the current tree.

@@ -51,9 +51,9 @@ pub struct Policy {
 
 /// Whether a snapshot is followed by a purge of the history that the [`Policy`] no longer retains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retention {
-    Apply,
-    Skip,
+pub enum AfterSnapshot {
+    Purge,
+    Keep,
 }
 
 /// The checkpoint thread's work on `version-2`.
@@ -115,7 +115,7 @@ impl<'a> Snapshots<'a> {
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
         let due = if is_urgent {
-            Some(Retention::Apply)
+            Some(AfterSnapshot::Purge)
         } else {
             self.due()
         };
@@ -131,7 +131,7 @@ impl<'a> Snapshots<'a> {
                 self.retry_at = retry_time(began);
             }
             // A few restarts must not purge the history from which an operator would undo a mistake.
-            if attempt("write a snapshot", written) && due == Some(Retention::Apply) {
+            if attempt("write a snapshot", written) && due == Some(AfterSnapshot::Purge) {
                 attempt(PURGE, self.apply_retention(log_generation));
                 self.free_space();
             }
@@ -235,11 +235,11 @@ impl<'a> Snapshots<'a> {
     }
 
     /// Returns `None` unless a regular or a requested snapshot is due.
-    fn due(&mut self) -> Option<Retention> {
+    fn due(&mut self) -> Option<AfterSnapshot> {
         let Checkpointer {
             log, checkpoints, ..
         } = self.checkpointer;
-        let requested = checkpoints.take_snapshot_request();
+        let requested = checkpoints.requested_snapshot.lock().take();
         let newest = self.files.newest_snapshot().unwrap_or_default();
         if self.applied() <= newest || self.stop.is_stopping() {
             self.daily_at = Instant::now() + AGE_MAX;
@@ -260,7 +260,7 @@ impl<'a> Snapshots<'a> {
         let is_regular = bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
             || self.files.needs_snapshot_for_space(newest, bytes)
             || (is_scheduled && self.rests_until <= Instant::now());
-        is_regular.then_some(Retention::Apply).or(requested)
+        is_regular.then_some(AfterSnapshot::Purge).or(requested)
     }
 
     /// Returns whether the snapshot was completed. A stop waits only for an urgent one.

@@ -20,7 +20,7 @@ use storage::{Log, LogHandle, Opened, Purge, StateStore, StorageConfig};
 use telemetry::alarms::AlarmKind;
 
 use crate::{
-    Checkpointer, Checkpoints, Policy, Retention, StopReceiver, Worker, log_bytes_max, replace,
+    AfterSnapshot, Checkpointer, Checkpoints, Policy, StopReceiver, Worker, log_bytes_max, replace,
 };
 
 /// No setting asks for a snapshot, and all files are retained.
@@ -118,7 +118,7 @@ impl Standalone {
     }
 
     pub(super) fn snapshot(&self) {
-        self.checkpoints.request_snapshot(Retention::Apply);
+        self.checkpoints.request_snapshot(AfterSnapshot::Purge);
         self.round();
     }
 

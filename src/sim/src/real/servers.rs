@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
-use checkpoint::{Checkpoints, Retention};
+use checkpoint::{AfterSnapshot, Checkpoints};
 use config::{Config, SystemProperties};
 use context::Role;
 use datatree::auth::digest::{self, Algorithm};
@@ -171,7 +171,7 @@ impl World {
                     checkpoints.request_checkpoint();
                 }
                 if self.rng.chance(self.scenario.checkpoints) {
-                    checkpoints.request_snapshot(Retention::Apply);
+                    checkpoints.request_snapshot(AfterSnapshot::Purge);
                 }
             }
             if node.starts_at.take_if(|due| *due <= self.now).is_some() {
