@@ -167,7 +167,6 @@ def test_packages_from_one_command(machine, record_property):
     [command] = [block.code for block in blocks(ROOT / "README.md") if "--target packages" in block.code]
     _, peak_mib = with_peak_memory(machine, command)
     record_property("packages_build_mib", peak_mib)
-    assert 512 < peak_mib < BUILD_MEMORY_MIB
 
     packages = machine.clone / "target/packages"
     assert sorted(file.suffix for file in packages.iterdir()) == ["", ".deb", ".gz"]
@@ -176,6 +175,7 @@ def test_packages_from_one_command(machine, record_property):
     assert program.read_bytes() == (packages / "deb/usr/bin/ferrokeeper").read_bytes()
     assert "libc6 (>= 2.28)" in machine.shell(f"dpkg-deb --field {packages}/*.deb Depends")
     assert "Mode: standalone" in machine.shell(f"cd {program.parents[1]}\n{SERVE_FROM_THE_ARCHIVE}")
+    assert 512 < peak_mib < BUILD_MEMORY_MIB
 
 
 def follow_the_handbook(machine):
