@@ -50,7 +50,8 @@ def short_freeze(ensemble, random):
 def hand_over(ensemble, _random):
     """Moves the leadership. The leader refuses if the followers lag, or if their disks have stalled in the last minute."""
     command = [FERROKEEPER, "ensemble", "move-leader", "--server", ensemble.connect_string]
-    done = subprocess.run([*command, "--auth", f"digest:{SUPER_PASSWORD}"], capture_output=True, text=True)
+    command += ["--auth", f"digest:{SUPER_PASSWORD}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
     assert not is_fatal(done.returncode), done.stderr
     if done.returncode != 0:
         raise NoEffect

@@ -83,6 +83,8 @@ class Soak:
                 member.must_run()
                 assert not list(member.data.glob("ferrokeeper/quarantine/damaged*")), f"{member} has repaired itself"
         assert all(self.fault_counts.values()), f"a kind of fault is missing: {self.fault_counts}"
+        # Each step has one short freeze, and tries two hand-overs.
+        assert self.fault_counts["hand_over"] >= self.fault_counts["short_freeze"], "most hand-overs have failed"
 
     def round(self, steps):
         plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
