@@ -119,7 +119,7 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Records a slow write, given its transaction. That of a rejected write lacks the `requested` operation and the path.
+    /// Records a slow write. A rejected write's transaction has no operation or path, so `requested` supplies the operation.
     #[cold]
     pub fn write(&self, since: Instant, requested: Option<Write>, txn: &[u8]) {
         let op = jute::from_slice::<TxnHeader>(txn).map_or(OpCode::ERROR, |header| header.op);

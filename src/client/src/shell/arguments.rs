@@ -115,11 +115,12 @@ fn is_common_option(word: &str) -> bool {
 
 /// Suggests the command that a mistyped word may have meant.
 pub fn similar<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    /// A word may have one typo for this many letters, and an abbreviation needs as many.
-    const LETTERS: usize = 3;
+    const LETTERS_PER_TYPO: usize = 3;
+    const ABBREVIATION_MIN: usize = 3;
     let typos = |name: &&str| strsim::damerau_levenshtein(word, name);
-    let is_abbreviated = |name: &str| word.len() >= LETTERS && name.starts_with(word);
-    let is_close = |name: &&str| typos(name) <= word.len() / LETTERS || is_abbreviated(name);
+    let is_abbreviated = |name: &str| word.len() >= ABBREVIATION_MIN && name.starts_with(word);
+    let is_close =
+        |name: &&str| typos(name) <= word.len() / LETTERS_PER_TYPO || is_abbreviated(name);
     names.into_iter().filter(is_close).min_by_key(typos)
 }
 
