@@ -8,10 +8,11 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use storage::Locks;
+use storage::{Locks, java};
 
 use crate::arguments::Environment;
 use crate::backup;
+use crate::data::FOREIGN_LIMITS;
 use crate::error::{Error, Result};
 use crate::progress::note;
 
@@ -38,7 +39,9 @@ impl Files {
             Some(file) if file.is_file() => environment.load(file)?,
             // The configuration also knows a separate directory for the log.
             Some(path) => match local_server(environment) {
-                Ok(config) if is_same(path, &config.data_dir) && !backup::is_in(path) => config,
+                Ok(Some(config)) if is_same(path, &config.data_dir) && !backup::is_in(path) => {
+                    config
+                }
                 _ => return Ok(Files::Other(path.to_owned())),
             },
         };
@@ -59,21 +62,24 @@ fn unnamed(server: Option<&str>, environment: &Environment) -> Result<Config> {
             "this reads files, and cannot tell those of {server}"
         ));
     }
-    let config = local_server(environment)?;
     // `./data` outlives its server, and another server may have taken the port since.
-    if config.source.path.is_none() && !is_in_use(&config.data_dir) {
-        return refuse("no server runs with its data in ./data, and ZOOCFGDIR has no zoo.cfg");
-    }
+    let is_current = |config: &Config| config.source.path.is_some() || is_in_use(&config.data_dir);
+    let Some(config) = local_server(environment)?.filter(is_current) else {
+        return refuse("no server runs with its log in ./data, and ZOOCFGDIR has no zoo.cfg");
+    };
     let dir = config.data_dir.display();
     note(format!("reading the files of the server in {dir}"));
     Ok(config)
 }
 
-fn local_server(environment: &Environment) -> Result<Config> {
-    match config_files().find(|file| file.is_file()) {
-        Some(file) => environment.load(&file),
-        None => Ok(Config::embedded(environment.server)?.0),
+fn local_server(environment: &Environment) -> Result<Option<Config>> {
+    if let Some(file) = config_files().find(|file| file.is_file()) {
+        return environment.load(&file).map(Some);
     }
+    let (config, _) = Config::embedded(environment.server)?;
+    // A `./data` without a log belongs to a server with a `dataLogDir`, and its snapshots would pass for the latest tree.
+    let has_log = java::all_logs(&config.data_log_dir, FOREIGN_LIMITS).is_ok();
+    Ok(has_log.then_some(config))
 }
 
 /// The places of the image's configuration file, in the order of `docker/bin/environment.sh`.
