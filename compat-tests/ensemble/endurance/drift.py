@@ -31,12 +31,9 @@ class Drift(NamedTuple):
 
 
 def windows(count):
-    """The slices of the early and the late window. Each has a sixth of the samples, and the early one follows the first third.
-
-    With 16 client threads, the memory grows during the first 1,500 faults, which are a third of those in two hours.
-    """
+    """The slices of the early and the late window. Each has a sixth of the samples, as has the warm-up before them."""
     assert count >= SAMPLES_MIN, f"{count} samples are too few for a verdict"
-    warm_up, width = max(WARM_UP_MIN, count // 3), max(WINDOW_MIN, count // 6)
+    warm_up, width = max(WARM_UP_MIN, count // 6), max(WINDOW_MIN, count // 6)
     return slice(warm_up, warm_up + width), slice(count - width, count)
 
 
