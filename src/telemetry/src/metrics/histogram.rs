@@ -23,8 +23,27 @@ const BUCKETS: usize = EXACT + (BITS_MAX - EXACT_BITS) as usize * PER_POWER;
 #[derive(Default)]
 pub struct DetailedSummary {
     pub(super) summary: Summary,
-    // Allocated lazily, because most of a server's summaries are never used.
-    buckets: Cells<OnceLock<Box<[AtomicU64]>>>,
+    buckets: Cells<Buckets>,
+}
+
+/// One thread's buckets, in rows that are allocated at their first use. All rows would take 15 KiB for each summary and
+/// thread, but the values of a summary lie within a few powers of two.
+#[derive(Default)]
+struct Buckets([OnceLock<Box<Row>>; BUCKETS / PER_POWER]);
+
+type Row = [AtomicU64; PER_POWER];
+
+impl Buckets {
+    fn get(&self, bucket: usize) -> &AtomicU64 {
+        let new_row = || Box::new([const { AtomicU64::new(0) }; PER_POWER]);
+        &self.0[bucket / PER_POWER].get_or_init(new_row)[bucket % PER_POWER]
+    }
+
+    /// The allocated rows, each with the number of its first bucket.
+    fn rows(&self) -> impl Iterator<Item = (usize, &Row)> {
+        let rows = self.0.iter().enumerate();
+        rows.filter_map(|(index, row)| Some((index * PER_POWER, &**row.get()?)))
+    }
 }
 
 impl DetailedSummary {
@@ -37,11 +56,7 @@ impl DetailedSummary {
         self.summary
             .record_many(value.wrapping_mul(count as i64), value, value, count);
         let slot = Slot::of_this_thread();
-        let buckets = self
-            .buckets
-            .of(slot)
-            .get_or_init(|| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
-        slot.add(&buckets[bucket(value)], count);
+        slot.add(self.buckets.of(slot).get(bucket(value)), count);
     }
 
     pub fn totals(&self) -> Totals {
@@ -51,8 +66,8 @@ impl DetailedSummary {
     /// The count of each bucket.
     pub(super) fn counts(&self) -> Vec<u64> {
         let mut counts = vec![0u64; BUCKETS];
-        for cells in self.buckets.iter().filter_map(OnceLock::get) {
-            for (count, cell) in counts.iter_mut().zip(cells) {
+        for (first, row) in self.buckets.iter().flat_map(Buckets::rows) {
+            for (count, cell) in counts[first..].iter_mut().zip(row) {
                 *count += cell.load(Relaxed);
             }
         }
@@ -73,8 +88,8 @@ impl DetailedSummary {
 
     pub fn reset(&self) {
         self.summary.reset();
-        for cells in self.buckets.iter().filter_map(OnceLock::get) {
-            for cell in (0..RESET_PASSES).flat_map(|_| cells) {
+        for (_, row) in self.buckets.iter().flat_map(Buckets::rows) {
+            for cell in (0..RESET_PASSES).flat_map(|_| row) {
                 cell.store(0, Relaxed);
             }
         }
@@ -204,7 +219,27 @@ mod tests {
         assert_eq!(bucket((1 << 35) - 1), BUCKETS - 1);
     }
 
+    #[test]
+    fn only_used_rows_are_allocated() {
+        let summary = DetailedSummary::default();
+        for value in [0, 3, 1_000, 1_020] {
+            summary.record(value);
+        }
+        assert_eq!(summary.buckets.iter().flat_map(Buckets::rows).count(), 2);
+    }
+
     proptest! {
+        #[test]
+        fn each_value_is_counted_in_its_bucket(values: Vec<(i64, u8)>) {
+            let summary = DetailedSummary::default();
+            let mut expected = vec![0; BUCKETS];
+            for value in values.into_iter().map(|(bits, shift)| bits >> (shift % 64)) {
+                summary.record(value);
+                expected[bucket(value)] += 1;
+            }
+            prop_assert_eq!(summary.counts(), expected);
+        }
+
         #[test]
         fn bucket_error_is_bounded(value in 0i64..1 << 35) {
             let found = middle(bucket(value));
