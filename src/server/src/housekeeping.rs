@@ -2,12 +2,14 @@
 //! Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use admin::Status;
 use base::hooks;
 use base::ids::ServerId;
+use base::locks::{Condvar, Mutex};
 use config::Config;
 use context::Role;
 use pipeline::Pipeline;
@@ -22,6 +24,9 @@ use crate::data_dir::{DataDirMonitor, WritingSince};
 
 /// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
+
+/// How long a worker that has released its memory waits for the other workers to wake up.
+const WORKER_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// How often a member stores the positions of the voters, if they have changed. That takes two fsyncs.
 const POSITIONS_INTERVAL: Duration = Duration::from_secs(3);
@@ -124,10 +129,10 @@ impl Housekeeper {
             }
             self.containers.act(pipeline, now);
             if release_thread_memory_if_asked() {
-                // Wake each runtime, so that its threads release their pages too. Of several workers, this wakes the two
-                // that ran last. The others release their pages after their next task.
                 for runtime in runtimes {
-                    runtime.spawn(async { release_thread_memory_if_asked() });
+                    spread(runtime, WORKER_WAIT_MAX, || {
+                        release_thread_memory_if_asked();
+                    });
                 }
             }
         }
@@ -177,5 +182,73 @@ impl Housekeeper {
             // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();
         }
+    }
+}
+
+/// Runs `job` on the only thread of a runtime, or on all of its workers but one. That one stays free for the links. The
+/// runtime wakes it as well, to look for more tasks, so it runs `on_thread_park`.
+///
+/// The runtime prefers the workers that ran last. To reach the others, each task blocks its worker until all tasks have
+/// run, but for at most `wait_max`. If workers are busy, the links may wait that long too.
+fn spread(runtime: &Handle, wait_max: Duration, job: impl Fn() + Clone + Send + 'static) {
+    let tasks = (runtime.metrics().num_workers() - 1).max(1);
+    let deadline = Instant::now() + wait_max;
+    let progress = Arc::new((Mutex::new(0), Condvar::new()));
+    for _ in 0..tasks {
+        let progress = progress.clone();
+        let job = job.clone();
+        runtime.spawn(async move {
+            job();
+            let (done, changed) = &*progress;
+            let mut done = done.lock();
+            *done += 1;
+            changed.notify_all();
+            while *done < tasks && !changed.wait_until(&mut done, deadline).timed_out() {}
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::collections::HashSet;
+    use std::sync::mpsc::channel;
+
+    use tokio::runtime::{Builder, Runtime};
+
+    use super::*;
+
+    const WORKERS: usize = 8;
+
+    fn runtime() -> Runtime {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(WORKERS).build().unwrap()
+    }
+
+    #[test]
+    fn job_reaches_all_workers_but_one() {
+        let runtime = runtime();
+        let (sender, threads) = channel();
+        let job = move || sender.send(std::thread::current().id()).unwrap();
+        spread(runtime.handle(), Duration::from_secs(60), job);
+        assert_eq!(HashSet::<_>::from_iter(threads).len(), WORKERS - 1);
+    }
+
+    #[test]
+    fn wait_times_out_if_workers_are_busy() {
+        let runtime = runtime();
+        let (sender, runs) = channel();
+        let busy = Arc::new(std::sync::Barrier::new(3));
+        for _ in 0..2 {
+            let busy = busy.clone();
+            runtime.spawn(async move { [busy.wait(), busy.wait()] });
+        }
+        busy.wait();
+        let job = move || sender.send(()).unwrap();
+        spread(runtime.handle(), WORKER_WAIT_MAX, job);
+        let count = runs.iter().count();
+        busy.wait();
+        assert_eq!(count, WORKERS - 1);
     }
 }
