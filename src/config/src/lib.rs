@@ -210,11 +210,12 @@ pub struct SessionKeyFiles {
 }
 
 impl SessionKeyFiles {
-    /// The value of such a setting, for messages. A value that is as long as a key, and does not begin like a path, may
-    /// be the key itself.
+    /// The value of such a setting, for messages. A value that is as long as a key, and does not look like a path, may
+    /// be the key itself. A padded Base64 key can begin with a slash.
     pub fn redacted(value: &str) -> &str {
         const KEY_BYTES_MIN: usize = 32;
-        if value.len() < KEY_BYTES_MIN || value.starts_with(['/', '.']) {
+        let is_path = value.starts_with(['/', '.']) && !value.ends_with('=');
+        if value.len() < KEY_BYTES_MIN || is_path {
             value
         } else {
             "(hidden)"

@@ -231,6 +231,8 @@ mod tests {
             let text = report_of(&format!("{setting}={key}\n"));
             let told = format!("{setting}: (hidden) cannot be read");
             assert!(text.contains(&told) && !text.contains(&key), "{text}");
+            let text = report_of(&format!("{setting}=/{key}=\n"));
+            assert!(text.contains(&told) && !text.contains(&key), "{text}");
             let text = report_of(&format!("{setting}=/nowhere/{key}\n"));
             assert_eq!(text.matches(&key).count(), 2, "{text}");
         }
