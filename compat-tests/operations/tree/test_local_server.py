@@ -1,6 +1,7 @@
 """`history` and `tree` find the files of the local server, and never take them for those of another."""
 
 import json
+import os
 
 import pytest
 
@@ -59,7 +60,19 @@ def test_data_of_a_stopped_default_server_counts_only_if_named(sandbox):
     assert len(paths(run(sandbox, *dump, cwd=server.directory))) == 1
     server.stop()
     assert "no server runs" in run(sandbox, *dump, cwd=server.directory).stderr
+    # After a reboot, or outside the server's container, another process may have the PID.
+    (server.data / "ferrokeeper/state/LOCK").write_text(f"{os.getpid()}\n")
+    assert "no server runs" in run(sandbox, *dump, cwd=server.directory).stderr
     assert len(paths(run(sandbox, *dump, "--from=data", cwd=server.directory))) == 1
+
+
+def test_running_default_server_beside_another_zoo_cfg_counts_only_if_named(sandbox, server):
+    default = sandbox.server(kind="ferrokeeper")
+    default.session().create("/b")
+    dump = ["tree", "dump", "/b", "--zxid", hex(default.zxid())]
+    beside = {"cwd": default.directory, "env": {"ZOOCFGDIR": server.directory}}
+    assert "the zoo.cfg of another" in run(sandbox, *dump, **beside).stderr
+    assert paths(run(sandbox, *dump, "--from=data", **beside)) == ["/b"]
 
 
 def test_mistyped_file_is_no_empty_history(sandbox, server):

@@ -38,12 +38,14 @@ impl Files {
             None => unnamed(server, environment)?,
             Some(file) if file.is_file() => environment.load(file)?,
             // The configuration also knows a separate directory for the log.
-            Some(path) => match local_server(environment) {
-                Ok(Some(config)) if is_same(path, &config.data_dir) && !backup::is_in(path) => {
-                    config
+            Some(path) => {
+                let configured = configured_server(environment).ok().flatten();
+                let mut servers = configured.into_iter().chain(default_server(environment));
+                match servers.find(|config| is_same(path, &config.data_dir)) {
+                    Some(config) if !backup::is_in(path) => config,
+                    _ => return Ok(Files::Other(path.to_owned())),
                 }
-                _ => return Ok(Files::Other(path.to_owned())),
-            },
+            }
         };
         Ok(Files::Server(Box::new(config)))
     }
@@ -63,23 +65,32 @@ fn unnamed(server: Option<&str>, environment: &Environment) -> Result<Config> {
         ));
     }
     // `./data` outlives its server, and another server may have taken the port since.
-    let is_current = |config: &Config| config.source.path.is_some() || is_in_use(&config.data_dir);
-    let Some(config) = local_server(environment)?.filter(is_current) else {
-        return refuse("no server runs with its log in ./data, and ZOOCFGDIR has no zoo.cfg");
+    let is_running = |config: &Config| Locks::is_holder_running(&config.data_dir);
+    let running = default_server(environment).filter(is_running);
+    let config = match (configured_server(environment)?, running) {
+        (Some(configured), Some(running)) if !is_same(&configured.data_dir, &running.data_dir) => {
+            return refuse("a server runs in ./data, but ZOOCFGDIR has the zoo.cfg of another");
+        }
+        (Some(config), _) | (None, Some(config)) => config,
+        (None, None) => {
+            return refuse("no server runs with its log in ./data, and ZOOCFGDIR has no zoo.cfg");
+        }
     };
     let dir = config.data_dir.display();
     note(format!("reading the files of the server in {dir}"));
     Ok(config)
 }
 
-fn local_server(environment: &Environment) -> Result<Option<Config>> {
-    if let Some(file) = config_files().find(|file| file.is_file()) {
-        return environment.load(&file).map(Some);
-    }
-    let (config, _) = Config::embedded(environment.server)?;
+fn configured_server(environment: &Environment) -> Result<Option<Config>> {
+    let file = config_files().find(|file| file.is_file());
+    file.map(|file| environment.load(&file)).transpose()
+}
+
+fn default_server(environment: &Environment) -> Option<Config> {
+    let (config, _) = Config::embedded(environment.server).ok()?;
     // A `./data` without a log belongs to a server with a `dataLogDir`, and its snapshots would pass for the latest tree.
     let has_log = java::all_logs(&config.data_log_dir, FOREIGN_LIMITS).is_ok();
-    Ok(has_log.then_some(config))
+    has_log.then_some(config)
 }
 
 /// The places of the image's configuration file, in the order of `docker/bin/environment.sh`.
@@ -89,11 +100,6 @@ fn config_files() -> impl Iterator<Item = PathBuf> {
     let fallback = fallback.map(|(shared, host)| shared.join(host.nodename()));
     let dirs = [variable("ZOOCFGDIR"), fallback];
     dirs.into_iter().flatten().map(|dir| dir.join(ZOO_CFG))
-}
-
-/// Does not try the lock, because that could make a starting server fail.
-fn is_in_use(data_dir: &Path) -> bool {
-    Locks::holder(data_dir).is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists())
 }
 
 fn is_same(a: &Path, b: &Path) -> bool {

@@ -195,6 +195,12 @@ impl Locks {
         lock::holder(&Directory::for_data(data_dir).own)
     }
 
+    /// Whether a process whose descriptors we may see has the locks. Does not try them, because that could make a
+    /// starting server fail.
+    pub fn is_holder_running(data_dir: &Path) -> bool {
+        lock::is_holder_running(&Directory::for_data(data_dir).own)
+    }
+
     /// Locks a directory that was deleted and created again.
     pub(crate) fn renew(&self, dir: &Directory) {
         if !dir.own.join("LOCK").exists() {

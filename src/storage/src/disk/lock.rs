@@ -72,14 +72,17 @@ pub(crate) fn holder(dir: &Path) -> Option<i32> {
     io::read_to_string(file.take(64)).ok()?.trim().parse().ok()
 }
 
+/// Whether the last process that locked `dir` is another one, and still has the `LOCK` file open.
+pub(crate) fn is_holder_running(dir: &Path) -> bool {
+    holder(dir).is_some_and(|pid| is_open_in_other_process(&dir.join("LOCK"), pid))
+}
+
 /// Locks `file`, which is `dir` or its `LOCK`. Returns false if another process uses the directory.
 fn try_lock(file: &File, dir: &Path) -> io::Result<bool> {
     match file.try_lock() {
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
-        Err(TryLockError::Error(e)) if is_unsupported(&e) => {
-            Ok(!holder(dir).is_some_and(|pid| is_open_in_other_process(&dir.join("LOCK"), pid)))
-        }
+        Err(TryLockError::Error(e)) if is_unsupported(&e) => Ok(!is_holder_running(dir)),
         Err(TryLockError::Error(e)) => Err(e),
     }
 }
