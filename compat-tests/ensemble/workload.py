@@ -65,6 +65,23 @@ NEMESIS = Profile(
 )
 
 
+class FinalReader(Session):
+    """The session of the final checks. Pings the sessions of the stopped clients, because the checks can outlast their timeout."""
+
+    PING_INTERVAL_S = 1.5
+
+    def __init__(self, addresses, kept_alive):
+        super().__init__(addresses, 60_000)
+        self.kept_alive, self.next_ping = kept_alive, 0
+
+    def attempt(self, opcode, body):
+        if time.monotonic() >= self.next_ping:
+            for session in self.kept_alive:
+                session.ping()
+            self.next_ping = time.monotonic() + self.PING_INTERVAL_S
+        return super().attempt(opcode, body)
+
+
 class Workload:
     """All clients. They connect to the servers that `addresses()` currently returns."""
 
@@ -150,13 +167,14 @@ class Workload:
         """Stops the clients, closes their sessions, checks all invariants, and returns each checker's statistics."""
         self.stop()
         survivors = [client for client in self.clients if client.has_survived()]
-        reader = Session(self.addresses, 60_000)
+        reader = FinalReader(self.addresses, [client.session for client in survivors])
         reader.sync()
         for client in survivors:
             client.finish(reader)
             print(f"{client.name}: {client.counts()}")
-        self.record_ephemerals(reader, [client.session for client in survivors])
+        self.record_ephemerals(reader)
         for client in survivors:
+            reader.kept_alive.remove(client.session)
             if client.session.close():
                 reader.sync()
                 if self.has_weak_sync(reader.port):
@@ -175,9 +193,9 @@ class Workload:
         stale = [record for record in select(self.history.records, "read") if not epochs.is_current(record)]
         assert not stale, f"reads after a sync are from an earlier epoch: {stale}"
 
-    def record_ephemerals(self, reader, sessions):
-        """Waits until only these sessions have ephemeral znodes."""
-        alive = [session.id for session in sessions]
+    def record_ephemerals(self, reader):
+        """Waits until only the sessions that `reader` keeps alive have ephemeral znodes."""
+        alive = [session.id for session in reader.kept_alive]
 
         def owners():
             reader.sync()
@@ -185,8 +203,6 @@ class Workload:
             return [[path, stat.owner] for path, stat in stats.items() if stat]
 
         def only_live_owners():
-            for session in sessions:
-                session.ping()
             return all(owner in alive for _, owner in owners())
 
         eventually(
