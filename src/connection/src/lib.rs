@@ -32,4 +32,5 @@ pub mod welcome;
 pub mod xid64;
 
 pub use connections::Connections;
+pub use segments::free_spare_buffer;
 pub use watchers::Watchers;

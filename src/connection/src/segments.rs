@@ -27,6 +27,11 @@ thread_local! {
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+/// Frees this thread's spare send buffer.
+pub fn free_spare_buffer() {
+    SPARE.take();
+}
+
 fn recycle(mut buffer: Vec<u8>) {
     if (1..=SPARE_BYTES_MAX).contains(&buffer.capacity()) {
         buffer.clear();

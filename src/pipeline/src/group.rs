@@ -67,6 +67,11 @@ impl Group {
         self.source = GroupSource::Nobody;
     }
 
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.bytes.shrink_to_fit();
+        self.txns.shrink_to_fit();
+    }
+
     /// The memory that the transactions take.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes.len() + size_of_val(self.txns.as_slice())

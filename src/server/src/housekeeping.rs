@@ -19,6 +19,7 @@ use telemetry::logging;
 use tokio::runtime::Handle;
 
 use crate::alarms::AlarmMonitor;
+use crate::client_port::free_thread_buffers;
 use crate::containers::Containers;
 use crate::data_dir::{DataDirMonitor, WritingSince};
 
@@ -131,6 +132,7 @@ impl Housekeeper {
             if release_thread_memory_if_asked() {
                 for runtime in runtimes {
                     spread(runtime, WORKER_WAIT_MAX, || {
+                        free_thread_buffers();
                         release_thread_memory_if_asked();
                     });
                 }

@@ -321,6 +321,15 @@ impl Pending {
         }
     }
 
+    /// Frees what is kept for reuse, unless changes are outstanding.
+    pub fn free_spare_buffers(&mut self) {
+        if self.changes.is_empty() {
+            self.changes = VecDeque::new();
+            self.newest = HashTable::new();
+            self.spare_paths = Vec::new();
+        }
+    }
+
     /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
     fn count_ephemeral(&mut self, zxid: Zxid, path: &str, node: &ChangeRecord, sign: isize) {
         let Kind::Ephemeral(owner) = node.kind else {
@@ -535,6 +544,21 @@ mod tests {
         pending.applied(Zxid(3));
         assert!(pending.is_empty());
         assert_eq!(version(&pending, &tree), 0);
+    }
+
+    #[test]
+    fn spare_buffers_are_freed_only_without_outstanding_changes() {
+        let tree = Tree::new(true);
+        let mut pending = Pending::default();
+        for zxid in 1..=2 {
+            outstanding(&mut pending, &tree, zxid, 11);
+            pending.free_spare_buffers();
+            assert_eq!(version(&pending, &tree), 11);
+            pending.applied(Zxid(zxid));
+            pending.free_spare_buffers();
+            assert_eq!(pending.changes.capacity(), 0);
+            assert!(pending.spare_paths.is_empty());
+        }
     }
 
     #[test]

@@ -55,6 +55,14 @@ impl Queue {
         }
     }
 
+    /// Frees the unused capacity of the buffers.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.proposed.shrink_to_fit();
+        if let Some(prep) = &mut self.prep {
+            prep.shrink_to_fit();
+        }
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         self.has_prepared() || !self.proposed.is_empty() || !self.sealed.is_empty()
     }

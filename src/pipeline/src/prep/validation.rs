@@ -78,6 +78,11 @@ impl Prep {
         }
     }
 
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.group.shrink_to_fit();
+        self.pending.free_spare_buffers();
+    }
+
     /// For a leader at the start of its epoch.
     pub(super) fn of_epoch(epoch: Epoch, counter_end: u32, members: Option<Members>) -> Prep {
         Prep {

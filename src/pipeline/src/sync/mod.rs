@@ -189,7 +189,8 @@ impl SyncProcessor {
                 return false;
             }
             if self.has_work.wait_for(&mut queue, IDLE_CHECK).timed_out() {
-                // Spare buffers only ever grow, so an idle server frees them, one at each check.
+                // Reused buffers only ever grow, so an idle server frees them: of the spare groups, one at each check.
+                queue.shrink_to_fit();
                 drop(self.commit.spare_group());
                 return true;
             }

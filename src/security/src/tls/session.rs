@@ -25,7 +25,12 @@ const OVERHEAD_BYTES_MAX: usize = 24 << 10;
 const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 thread_local! {
-    static RECORDS: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
+    static RECORDS: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Frees this thread's read buffer. The next read allocates a new one.
+pub fn free_read_buffer() {
+    RECORDS.set(Vec::new());
 }
 
 pub struct Session {
@@ -129,6 +134,7 @@ impl Session {
     /// must yield to its other connections before reading on.
     pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
         RECORDS.with_borrow_mut(|records| {
+            records.resize(READ_BYTES, 0);
             loop {
                 let mut state = self.state.lock();
                 if let Some(done) = state.take_plain(raw, &[], out)? {

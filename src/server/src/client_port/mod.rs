@@ -30,6 +30,8 @@ use crate::client_port::accept::Counts;
 use crate::client_port::loops::Loops;
 use crate::client_port::transport::Security;
 
+pub(crate) use self::connection::free_thread_buffers;
+
 /// Retry delay for binding a new address, which another server may still be releasing.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 

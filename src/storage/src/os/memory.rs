@@ -7,6 +7,9 @@
 //! In mimalloc each thread owns pages of up to 4 MiB for every block size that it has used, and only that thread can
 //! return them. These empty pages belong to no memory account, and can be half of a small member's memory. So the
 //! threads that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
+//!
+//! A single block in use keeps its whole page resident, with every free block that was ever touched. So an idle server
+//! also frees the large buffers that it keeps for reuse.
 
 use std::cell::Cell;
 use std::fs::File;

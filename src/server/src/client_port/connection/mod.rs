@@ -35,7 +35,21 @@ const READ_BYTES: usize = 64 << 10;
 const STEPS_PER_POLL: usize = 2;
 
 thread_local! {
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
+    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+fn with_scratch<T>(read: impl FnOnce(&mut [u8]) -> T) -> T {
+    SCRATCH.with_borrow_mut(|scratch| {
+        scratch.resize(READ_BYTES, 0);
+        read(scratch)
+    })
+}
+
+/// Frees the buffers that this thread keeps for its connections. The next request allocates new ones.
+pub(crate) fn free_thread_buffers() {
+    SCRATCH.set(Vec::new());
+    security::tls::session::free_read_buffer();
+    connection::free_spare_buffer();
 }
 
 struct Connection {
@@ -297,7 +311,7 @@ impl Connection {
 
     /// Reads once and handles the input. Returns `Break` at EOF.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
-        SCRATCH.with_borrow_mut(|scratch| {
+        with_scratch(|scratch| {
             let bytes_max = self
                 .wanted
                 .max(self.pipeline.connections().limits.input.read_ahead_bytes());
@@ -339,7 +353,7 @@ impl Connection {
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.receive_buffer.len();
         let bytes_max = self.pipeline.connections().limits.input.read_ahead_bytes();
-        SCRATCH.with_borrow_mut(|scratch| {
+        with_scratch(|scratch| {
             while self.receive_buffer.len() < bytes_max
                 && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
             {
@@ -418,7 +432,7 @@ impl Connection {
 
     /// Discards all input until the client closes the connection.
     fn drain(&self, cx: &mut Context<'_>) -> Poll<()> {
-        SCRATCH.with_borrow_mut(|scratch| {
+        with_scratch(|scratch| {
             while let Ok(1..) = ready!(self.socket.poll_read(cx, scratch)) {}
             Poll::Ready(())
         })
