@@ -59,10 +59,10 @@ def test_data_of_a_stopped_default_server_counts_only_if_named(sandbox):
     dump = ["tree", "dump", "/a", "--zxid", hex(server.zxid())]
     assert len(paths(run(sandbox, *dump, cwd=server.directory))) == 1
     server.stop()
-    assert "no server runs" in run(sandbox, *dump, cwd=server.directory).stderr
+    assert "no running server" in run(sandbox, *dump, cwd=server.directory).stderr
     # After a reboot, or outside the server's container, another process may have the PID.
     (server.data / "ferrokeeper/state/LOCK").write_text(f"{os.getpid()}\n")
-    assert "no server runs" in run(sandbox, *dump, cwd=server.directory).stderr
+    assert "no running server" in run(sandbox, *dump, cwd=server.directory).stderr
     assert len(paths(run(sandbox, *dump, "--from=data", cwd=server.directory))) == 1
 
 

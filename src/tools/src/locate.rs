@@ -73,7 +73,9 @@ fn unnamed(server: Option<&str>, environment: &Environment) -> Result<Config> {
         }
         (Some(config), _) | (None, Some(config)) => config,
         (None, None) => {
-            return refuse("no server runs with its log in ./data, and ZOOCFGDIR has no zoo.cfg");
+            return refuse(
+                "found no running server of this user with its log in ./data, and ZOOCFGDIR has no zoo.cfg",
+            );
         }
     };
     let dir = config.data_dir.display();
