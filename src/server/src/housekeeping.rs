@@ -129,11 +129,10 @@ impl Housekeeper {
                 self.sweep(status, now);
             }
             self.containers.act(pipeline, now);
-            if release_thread_memory_if_asked() {
+            if release_thread_memory_if_asked(free_thread_buffers) {
                 for runtime in runtimes {
                     spread(runtime, WORKER_WAIT_MAX, || {
-                        free_thread_buffers();
-                        release_thread_memory_if_asked();
+                        release_thread_memory_if_asked(free_thread_buffers);
                     });
                 }
             }

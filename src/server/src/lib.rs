@@ -189,7 +189,7 @@ fn runtime(config: &Config, workers: usize) -> io::Result<Runtime> {
     };
     // A task cannot be sent to a certain worker, so each worker checks for itself.
     builder.on_thread_park(|| {
-        storage::release_thread_memory_if_asked();
+        storage::release_thread_memory_if_asked(client_port::free_thread_buffers);
     });
     builder.worker_threads(workers).enable_all().build()
 }

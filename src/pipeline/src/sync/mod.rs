@@ -167,7 +167,7 @@ impl SyncProcessor {
 impl SyncProcessor {
     fn write_until_stopped(&self) -> Result<(), StorageError> {
         while self.await_work() {
-            storage::release_thread_memory_if_asked();
+            storage::release_thread_memory_if_asked(connection::free_spare_buffer);
             let mut log = self.log.lock();
             if let Some(error) = self.inline_error.lock().take() {
                 return Err(error);

@@ -50,13 +50,14 @@ pub fn release_memory() {
 }
 
 /// Releases this thread's free pages, once for each call of [`release_memory`]. Returns `true` if it did. The caller
-/// should hold no lock.
+/// should hold no lock. `free_buffers` runs first, and frees what the thread keeps for reuse.
 ///
 /// While another thread is purging, the pages only become free for all threads, and stay resident until the next purge.
-pub fn release_thread_memory_if_asked() -> bool {
+pub fn release_thread_memory_if_asked(free_buffers: impl FnOnce()) -> bool {
     let releases = RELEASES.load(Ordering::Relaxed);
     let is_asked = SEEN.replace(releases) != releases;
     if is_asked {
+        free_buffers();
         mi_collect(true);
     }
     is_asked
