@@ -242,7 +242,10 @@ class Results:
             for title, (own, java) in column.items()
         )
         cores = self.setup["cpu"].partition(" x ")[0]
-        subject = f"{self.sustained.summary()}\nThe others" if self.sustained else "These figures"
+        subject = "These figures"
+        if self.sustained:
+            elsewhere = "" if self.sustained.setup["cpu"] == self.setup["cpu"] else " That run was on another machine."
+            subject = f"{self.sustained.summary()}{elsewhere}\nThe others"
         if self.is_optimised():
             version = self.setup["program"].split()[1]
             build = (
@@ -479,7 +482,8 @@ class Fleets:
             if (result := self.event(FLEET, kind, "all_restart"))
         ]
         return outcomes and wrap(
-            f"[One larger run](bench/results/fleet/README.md) killed and restarted all {FLEET.members} members under "
+            f"[One larger run](bench/results/fleet/README.md), at commit {self.setup['commit']}, "
+            f"killed and restarted all {FLEET.members} members under "
             f"{FLEET.sessions:,} clients, and measured the time until all clients were back. {' '.join(outcomes)}"
         )
 
@@ -597,10 +601,11 @@ def elections_block(saved):
         )
 
     body = [[FAULTS[fault], cell(kinds[JAVA]), cell(kinds[FERRO])] for fault, kinds in saved["faults"].items()]
+    program = f" The program is `{saved['program']}`." if "program" in saved else ""
     return paragraphs(
         table(["the leader is", f"Java ZooKeeper {saved['zookeeper']}", "Ferrokeeper"], body, labels=3),
         f"Measured on {saved['date']} by `bench/elections faults` on {saved['cores']} cores. "
-        f"Each cell covers {saved['rounds']} rounds.",
+        f"Each cell covers {saved['rounds']} rounds." + program,
     )
 
 

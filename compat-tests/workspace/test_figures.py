@@ -63,11 +63,13 @@ def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
     assert "| 1,234 not back after 90 s |" in files[tmp_path / "fleet/README.md"]
 
 
-def test_chart_prefers_sustained_figures_and_names_their_build(render, tmp_path):
+@pytest.mark.parametrize("machine", [{}, {"cpu": "2 x another"}], ids=["same machine", "another machine"])
+def test_chart_prefers_sustained_figures_and_names_their_build(render, tmp_path, machine):
     for name in ("results.json", "elections.json"):
         shutil.copy(RESULTS / name, tmp_path)
     saved = json.loads((RESULTS / "results.json").read_text())
     saved["setup"] |= {"commit": "0123abcd", "program": "ferrokeeper 1.0.0", "recipe_seconds": 1, "heap_gib": 1}
+    saved["setup"] |= machine
     own = {"per_second": 4321, "max_us_each_second": [900, 0, 2_000_000]}
     java = own | {"per_second": 1234, "heap_gib": 1, "collector": "G1", "pilots": {"G1": own, "ZGC": own}}
     saved["rows"] = {"sustained/set": {"ferrokeeper": [own], "java": [java]}}
@@ -77,6 +79,7 @@ def test_chart_prefers_sustained_figures_and_names_their_build(render, tmp_path)
     readme = files[ROOT / "README.md"]
     assert "Pipelined writes, sustained: 4,320/s against 1,230/s" in readme and "Pipelined writes:" not in readme
     assert "quick build of commit 0123abcd" in readme
+    assert ("That run was on another machine" in readme) == bool(machine)
     assert "(pictures/sustained.svg)" in files[HANDBOOK / "performance.md"]
     assert "10000 ms" in ElementTree.fromstring(files[HANDBOOK / "pictures/sustained.svg"]).itertext()
 
