@@ -252,9 +252,10 @@ def test_recovers_after_most_volumes_are_lost(release):
     for pod in release.containers():
         assert release.children(pod, "/") == ["kept", "zookeeper"]
     release.exec("zk-0", "zkCli.sh", "create", "/later")
-    release.back_up()
-    for directory, path in (("data.1", "/kept"), ("data", "/later")):
-        release.run(FERROKEEPER, "tree", "dump", path, "--from", release.volumes / "zk-backup" / directory)
+    # The survivor has the log since the first backup, so the job does not start a new one.
+    assert "this backup continues" in release.back_up()
+    for path in ("/kept", "/later"):
+        release.run(FERROKEEPER, "tree", "dump", path, "--from", release.volumes / "zk-backup/data")
 
 
 @pytest.mark.parametrize("directories", [["version-2"], ["version-2", "ferrokeeper"]], ids=["java", "ferrokeeper"])
