@@ -9,7 +9,7 @@
 //! threads that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
 //!
 //! A single block in use keeps its whole page resident, with every free block that was ever touched. So an idle server
-//! also frees the large buffers that it keeps for reuse.
+//! also frees the large buffers that it keeps for reuse, and discards the large free blocks that remain.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -20,9 +20,11 @@ use base::hooks;
 use mimalloc as _;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
+use crate::os::free_blocks;
+
 // SAFETY: part of mimalloc's stable API, callable from any thread at any time.
 unsafe extern "C" {
-    safe fn mi_collect(force: bool);
+    pub(super) safe fn mi_collect(force: bool);
 }
 
 /// Counts the calls of [`release_memory`].
@@ -41,6 +43,7 @@ pub fn release_memory() {
     }
     // This also purges the pages that no thread owns. That can take long, so the other threads are asked afterwards.
     mi_collect(true);
+    free_blocks::discard();
     RELEASES.fetch_add(1, Ordering::Relaxed);
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no precondition.
@@ -59,6 +62,7 @@ pub fn release_thread_memory_if_asked(free_buffers: impl FnOnce()) -> bool {
     if is_asked {
         free_buffers();
         mi_collect(true);
+        free_blocks::discard();
     }
     is_asked
 }
