@@ -5,14 +5,18 @@
 //!
 //! The blocks are allocated, discarded and freed again. Only memory that this module owns is discarded, so safety does not
 //! depend on what mimalloc keeps in a free block, or on which blocks it hands out.
+//!
+//! A thread sees only its own pages. A page of large blocks that has been full has no owner until a thread allocates from
+//! it again, and stays resident meanwhile.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ffi::c_void;
-use std::iter::repeat_n;
 
-/// A smaller block may contain no OS page but the one that mimalloc writes to when the block is freed.
+/// The size of the smallest block worth discarding. Freeing a block writes to its first OS page.
 const BLOCK_BYTES_MIN: usize = 8 << 10;
 
-/// Bounds the pause of the thread, which after mass deletes may have far more free blocks.
+/// The most blocks that one call discards, which bounds the thread's pause after mass deletes. The others stay resident.
 const BLOCKS_MAX: usize = 256;
 
 /// The first fields of `mi_heap_area_t`, which describes one of mimalloc's pages.
@@ -27,6 +31,7 @@ struct Area {
 
 type Visitor = extern "C" fn(*const c_void, &Area, *const c_void, usize, *mut c_void) -> bool;
 
+// SAFETY: the signatures and `Area` match mimalloc.h. The `safe` functions have no precondition.
 unsafe extern "C" {
     safe fn mi_malloc(bytes: usize) -> *mut u8;
     fn mi_free(block: *mut u8);
@@ -39,15 +44,17 @@ unsafe extern "C" {
     ) -> bool;
 }
 
-/// Discards the large free blocks of this thread.
+/// Discards the largest free blocks of this thread.
 pub(super) fn discard() {
     // All blocks are held at once, or mimalloc could hand out the same one again.
     let mut blocks = Vec::from_iter(free_sizes().into_iter().filter_map(Block::allocate));
     blocks.iter_mut().for_each(Block::discard);
 }
 
-/// The size of each large free block in this thread's pages, for at most [`BLOCKS_MAX`] blocks.
+/// The sizes of the largest free blocks in this thread's pages, at most [`BLOCKS_MAX`] of them.
 fn free_sizes() -> Vec<usize> {
+    type Sizes = BinaryHeap<Reverse<usize>>;
+
     extern "C" fn visit(
         _heap: *const c_void,
         area: &Area,
@@ -55,26 +62,27 @@ fn free_sizes() -> Vec<usize> {
         _block_bytes: usize,
         sizes: *mut c_void,
     ) -> bool {
-        // SAFETY: this is the vector below, which nothing else uses during the visit.
-        let sizes = unsafe { &mut *sizes.cast::<Vec<usize>>() };
+        // SAFETY: this is `sizes` from below, which nothing else uses during the visit.
+        let sizes = unsafe { &mut *sizes.cast::<Sizes>() };
         if area.block_bytes >= BLOCK_BYTES_MIN {
-            let free = (area.committed_bytes / area.block_bytes).saturating_sub(area.used_blocks);
-            sizes.extend(repeat_n(
-                area.block_bytes,
-                free.min(BLOCKS_MAX - sizes.len()),
-            ));
+            for _ in area.used_blocks..area.committed_bytes / area.block_bytes {
+                sizes.push(Reverse(area.block_bytes));
+                if sizes.len() > BLOCKS_MAX {
+                    sizes.pop();
+                }
+            }
         }
-        sizes.len() < BLOCKS_MAX
+        true
     }
 
-    let mut sizes = Vec::with_capacity(BLOCKS_MAX);
+    let mut sizes = Sizes::with_capacity(BLOCKS_MAX + 1);
     let heap = mi_theap_get_default();
-    // SAFETY: the heap is this thread's. The visitor stays within the vector's capacity, and so does not change the heap.
+    // SAFETY: `heap` is this thread's. The visitor stays within the capacity of `sizes`, and so allocates nothing.
     unsafe { mi_theap_visit_blocks(heap, false, visit, (&raw mut sizes).cast()) };
-    sizes
+    sizes.into_iter().map(|Reverse(bytes)| bytes).collect()
 }
 
-/// An allocation from mimalloc, also where that is not the global allocator.
+/// An allocation from mimalloc, even if the global allocator is the system's, as in tests.
 struct Block {
     start: *mut u8,
     bytes: usize,
@@ -86,7 +94,7 @@ impl Block {
         (!start.is_null()).then(|| Block { start, bytes })
     }
 
-    /// Returns the OS pages that lie wholly within the block.
+    /// Releases the OS pages that lie wholly within the block. Their content is lost.
     fn discard(&mut self) {
         let page_bytes = os_page_bytes();
         let first = self.start.addr().next_multiple_of(page_bytes);
@@ -114,6 +122,8 @@ fn os_page_bytes() -> usize {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use std::iter::repeat_n;
 
     use super::*;
     use crate::os::memory::mi_collect;
@@ -165,9 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn work_is_bounded_after_mass_deletes() {
+    fn only_the_largest_blocks_are_taken_after_mass_deletes() {
         let blocks = Vec::from_iter(repeat_n(BLOCK_BYTES_MIN, 8 * BLOCKS_MAX).map(filled));
         let _used = Vec::from_iter(blocks.into_iter().step_by(4));
-        assert_eq!(free_sizes().len(), BLOCKS_MAX);
+        let [_large, freed] = [128 << 10; 2].map(filled);
+        drop(freed);
+        let sizes = free_sizes();
+        assert_eq!(sizes.len(), BLOCKS_MAX);
+        assert!(sizes.contains(&(128 << 10)));
     }
 }

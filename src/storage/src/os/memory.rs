@@ -9,7 +9,7 @@
 //! threads that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
 //!
 //! A single block in use keeps its whole page resident, with every free block that was ever touched. So an idle server
-//! also frees the large buffers that it keeps for reuse, and discards the large free blocks that remain.
+//! also frees the large buffers that it keeps for reuse, and each thread discards its largest free blocks.
 
 use std::cell::Cell;
 use std::fs::File;
