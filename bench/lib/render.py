@@ -601,7 +601,7 @@ def elections_block(saved):
         )
 
     body = [[FAULTS[fault], cell(kinds[JAVA]), cell(kinds[FERRO])] for fault, kinds in saved["faults"].items()]
-    program = f" The program is `{saved['program']}`." if "program" in saved else ""
+    program = f" Ferrokeeper's build was `{saved['program']}`." if "program" in saved else ""
     return paragraphs(
         table(["the leader is", f"Java ZooKeeper {saved['zookeeper']}", "Ferrokeeper"], body, labels=3),
         f"Measured on {saved['date']} by `bench/elections faults` on {saved['cores']} cores. "

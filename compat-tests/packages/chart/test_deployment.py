@@ -252,7 +252,7 @@ def test_recovers_after_most_volumes_are_lost(release):
     for pod in release.containers():
         assert release.children(pod, "/") == ["kept", "zookeeper"]
     release.exec("zk-0", "zkCli.sh", "create", "/later")
-    # The survivor has the log since the first backup, so the job does not start a new one.
+    # The survivor's log reaches back to the first backup, so the job continues that backup.
     assert "this backup continues" in release.back_up()
     for path in ("/kept", "/later"):
         release.run(FERROKEEPER, "tree", "dump", path, "--from", release.volumes / "zk-backup/data")
