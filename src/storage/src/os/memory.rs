@@ -9,7 +9,7 @@
 //! threads that allocate large buffers call [`release_thread_memory_if_asked`] between their tasks.
 //!
 //! A single block in use keeps its whole page resident, with every free block that was ever touched. So an idle server
-//! also frees the large buffers that it keeps for reuse, and each thread discards its largest free blocks.
+//! also frees the large buffers that it keeps for reuse.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -20,11 +20,9 @@ use base::hooks;
 use mimalloc as _;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
-use crate::os::free_blocks;
-
 // SAFETY: part of mimalloc's stable API, callable from any thread at any time.
 unsafe extern "C" {
-    pub(super) safe fn mi_collect(force: bool);
+    safe fn mi_collect(force: bool);
 }
 
 /// Counts the calls of [`release_memory`].
@@ -43,7 +41,6 @@ pub fn release_memory() {
     }
     // This also purges the pages that no thread owns. That can take long, so the other threads are asked afterwards.
     mi_collect(true);
-    free_blocks::discard();
     RELEASES.fetch_add(1, Ordering::Relaxed);
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no precondition.
@@ -62,7 +59,6 @@ pub fn release_thread_memory_if_asked(free_buffers: impl FnOnce()) -> bool {
     if is_asked {
         free_buffers();
         mi_collect(true);
-        free_blocks::discard();
     }
     is_asked
 }

@@ -1,6 +1,5 @@
 //! Helpers for the operating system: files, memory and thread priorities. They know nothing about the data.
 
-mod free_blocks;
 pub(crate) mod memory;
 pub(crate) mod priority;
 pub(crate) mod reclaim;
