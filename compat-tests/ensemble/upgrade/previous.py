@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from harness.project import FERROKEEPER, ROOT, cached
 
-# Version 0.2.0, for a clone without tags.
-BASELINE = "5cce7229a6de28dcb9ff86a33e89fca6269cf94a"
+# Version 0.3.0, for a clone without tags.
+BASELINE = "6f879158ebf0620254b719a5ab2741a46b3a3e56"
 # The beginnings of the variables that describe the build under test, and must not reach another build.
 BUILD_VARIABLES = ("CARGO_BUILD_TARGET", "CARGO_PROFILE_", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS", "FERROKEEPER_")
 ALTERNATIVE = "or set FERROKEEPER_PREVIOUS to the binary of the previous release"

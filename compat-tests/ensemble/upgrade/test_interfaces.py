@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(5400)]
 
 # The deliberate breaks since the previous release, each with the changelog's words. Empty these after a release.
 EXCEPTIONS = {
-    "commands": {"command export": "`ferrokeeper export` is gone"},
+    "commands": {},
     "settings": {},
     "json": {},
     "metrics": {},
