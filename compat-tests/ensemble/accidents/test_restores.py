@@ -1,11 +1,13 @@
 """All voters are restored from copies of different ages, and start one after the other.
 
-All must then serve a tree that is at least as new as the newest copy of the first quorum, which Java would elect.
+All must then serve a tree that is at least as new as the newest copy of the first quorum, which Java would elect. A copy
+that starts after that election stays out if it is on another branch of the history.
 """
 
 import random
 import shutil
 import subprocess
+import zlib
 
 import pytest
 
@@ -62,12 +64,22 @@ def restored(sandbox, starts, elections=(), kind_of_1="ferrokeeper"):
     return ensemble
 
 
-def check_restore(sandbox, starts, **options):
-    ensemble = restored(sandbox, starts, **options)
+def check_restore(sandbox, starts, elections=(), **options):
+    ensemble = restored(sandbox, starts, elections, **options)
     start_in_order(*(ensemble[sid] for sid, _, _ in starts))
-    ensemble.wait_serving()
     of_java = max(moment for _, moment, _ in starts[: len(starts) // 2 + 1])
-    assert_all_have(ensemble, f"/write-{of_java}")
+
+    # Only a copy from after a later election can be on another branch.
+    later = [ensemble[sid] for sid, moment, _ in starts if any(of_java < held <= moment for held in elections)]
+    for member in later:
+        eventually(f"{member} to serve or stay out", lambda member=member: member.mode() or is_on_other_branch(member))
+    joined = [member for member in ensemble if member not in later or member.mode()]
+    ensemble.wait_serving(*joined)
+    assert_all_have(joined, f"/write-{of_java}")
+
+
+def is_on_other_branch(member):
+    return "another branch" in member.alarms().get("foreign_data", "")
 
 
 @pytest.mark.extended
@@ -94,17 +106,25 @@ def test_restored_members_serve_beside_the_previous_release(sandbox, previous, f
         ensemble[sid].binary = previous_release().binary
     start_in_order(*ensemble)
     ensemble.wait_serving()
-    # An intact quorum of 0.2.0 does not defer to a copy.
-    assert_all_have(ensemble, "/write-1" if fate == "kept" else "/write-0")
+    assert_all_have(ensemble, "/write-1")
 
 
 def has_snapshot_with(member, path):
     return any(path.encode() in file.read_bytes() for file in member.data.glob("version-2/snapshot.*[0-9a-f]"))
 
 
+def remove_timeline(member):
+    """Leaves the member record as 0.3.0 writes it."""
+    record = member.data / "version-2/ferrokeeper.identity"
+    lines = record.read_text().splitlines(keepends=True)[1:]
+    text = "".join(line for line in lines if not line.startswith("timeline="))
+    record.write_text(f"crc32={zlib.crc32(text.encode()):08x}\n{text}")
+
+
 @pytest.mark.extended
+@pytest.mark.parametrize("has_timeline", [True, False], ids=["this release", "0.3.0"])
 @pytest.mark.parametrize("all_restart", [False, True])
-def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_restart):
+def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_restart, has_timeline):
     ensemble = sandbox.ensemble(["ferrokeeper"] * 3)
     restarted, waiting, late = ensemble
     take_copies(ensemble, {1: 0, 2: 0, 3: None}, elections=[1])
@@ -119,19 +139,31 @@ def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_r
     for member, fate in [(late, "kept"), (restarted, "deleted"), (waiting, "deleted")]:
         member.stop()
         restore(member, fate)
+    if not has_timeline:
+        remove_timeline(late)
 
     ensemble.wait_serving(restarted.spawn(), waiting.spawn())
     session = waiting.session()
     session.create("/acknowledged")
     session.close()
     restarted.stop()
+    if has_timeline:
+        if all_restart:
+            waiting.stop()
+        start_in_order(late, *([waiting] if all_restart else []), restarted)
+        ensemble.wait_serving(waiting, restarted)
+        assert_all_have([waiting, restarted], "/acknowledged")
+        eventually("the late copy to stay out", lambda: is_on_other_branch(late))
+        assert "another branch" in waiting.wait_alarm("foreign_member")
+        return
+
     if not all_restart:
         start_in_order(late, restarted)
         ensemble.wait_serving()
         assert_all_have(ensemble, "/acknowledged")
         return
 
-    # No member can tell this from a restore of all three.
+    # Without a timeline, no member can tell this from a restore of all three.
     waiting.stop()
     # A copy from an earlier accident must not prevent this one.
     shutil.copytree(waiting.directory / "copy/version-2", waiting.data / "ferrokeeper/quarantine/replaced/version-2")

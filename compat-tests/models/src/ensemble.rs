@@ -10,7 +10,7 @@
 //! only the leader's backlog needs state.
 
 use base::ids::{Epoch, ServerId, Zxid};
-use proto::additions::identity::{EnsembleId, MemberRecord, Trailer};
+use proto::additions::identity::{EnsembleId, Trailer};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
 use zab::vote::{self, Vote};
@@ -270,7 +270,7 @@ struct Ensemble {
     bounds: Bounds,
     wrong: Option<Wrong>,
     quorum: Quorum,
-    own: MemberRecord,
+    own: Trailer,
     foreign: Trailer,
     clone: Trailer,
 }
@@ -278,7 +278,7 @@ struct Ensemble {
 impl Ensemble {
     fn new(bounds: Bounds, wrong: Option<Wrong>) -> Ensemble {
         let trailer = |text| Trailer::decode(text).expect("a valid trailer");
-        let own = trailer("identity=a\nconfirmed=true").record;
+        let own = trailer("identity=a\nconfirmed=true");
         let members = "server.0=a:1:2\nserver.1=b:1:2\nserver.2=c:1:2".parse();
         Ensemble {
             bounds,
@@ -286,7 +286,7 @@ impl Ensemble {
             quorum: Quorum::new(&members.expect("valid lines")),
             foreign: trailer("identity=b\nconfirmed=true"),
             clone: Trailer {
-                record: recovery::recovered(&own, EnsembleId(0xc), None),
+                record: recovery::recovered(&own.record, EnsembleId(0xc), None),
                 ..Trailer::default()
             },
             own,
@@ -347,7 +347,7 @@ impl Ensemble {
     fn elect(&self, state: &mut State, leader: usize, group: &[usize]) -> Option<()> {
         let subject = &state.members[state.subject];
         let is_successor =
-            |said| identity::is_successor(&self.own, state.members[leader].last(), said);
+            |said| identity::is_successor(&self.own.record, state.members[leader].last(), said);
         let hears_subject = group.contains(&state.subject);
         if hears_subject
             && self.trailer(subject).is_some_and(is_successor)

@@ -6,6 +6,7 @@ mod ensemble;
 mod newcomers;
 mod restores;
 mod sessions;
+mod timelines;
 
 use std::fmt::Debug;
 use std::hash::Hash;

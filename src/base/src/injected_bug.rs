@@ -62,6 +62,8 @@ injected_bugs! {
         EarlyCommitsForgotten,
         /// Members do not compare identities, so the data of another ensemble counts like their own.
         IdentityIgnored,
+        /// Members do not compare timelines, so a history from before a restore counts like their own.
+        TimelinesIgnored,
         /// Members forget who has had data, so a member that lost its data votes like a new one.
         LostDataForgotten,
         /// A member that was restored from an earlier copy votes like one that has kept its data.

@@ -9,6 +9,8 @@
 //! bugs one at a time, and a test shows that some seed detects each. For a race between two exact points, a test
 //! interleaves only those threads (`base::interleave`).
 //!
+//! The protocol simulator also restores members from copies of their disks (`restores`).
+//!
 //! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, `ensemble recover --voters`, and
 //! the restore of an ensemble from a backup. RocksDB's background syncs never fail.
 //!

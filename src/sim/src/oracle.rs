@@ -7,12 +7,13 @@ use proto::election::{Notification, PeerState};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use zab::quorum::Quorum;
-use zab::vote::Vote;
+use zab::vote::{self, Vote};
 
 use crate::checkers::configs::Configs;
 use crate::checkers::delivery::Delivery;
 use crate::checkers::digest::Digests;
 use crate::checkers::durability::Durability;
+use crate::checkers::forks::Forks;
 use crate::checkers::leadership::Leadership;
 use crate::checkers::{Verdict, Violation, logs, votes};
 use crate::disk::{Stable, Write};
@@ -23,6 +24,7 @@ pub(crate) struct Oracle {
     pub truth: Truth,
     pub configs: Configs,
     pub delivery: Delivery,
+    pub forks: Forks,
     pub leadership: Leadership,
     durability: Durability,
     digests: Digests,
@@ -37,6 +39,7 @@ impl Oracle {
             truth: Truth::default(),
             configs: Configs::new(members),
             delivery: Delivery::new(nodes),
+            forks: Forks::default(),
             leadership: Leadership::default(),
             durability: Durability::default(),
             digests: Digests::default(),
@@ -129,13 +132,18 @@ impl Oracle {
         self.note(verdict);
     }
 
-    pub(crate) fn writes(&mut self, node: NodeIx, stable: &Stable, write: &Write, leads: bool) {
+    /// A leader with this disk begins to store its epoch, and to synchronise its learners.
+    pub(crate) fn leader_enters(&mut self, stable: &Stable, epoch: Epoch) {
+        self.durability.leads_from(epoch, stable.last());
+        let base = vote::history(stable.current, stable.last()).epoch();
+        self.forks
+            .leader_enters(epoch, base, self.leadership.newest());
+    }
+
+    pub(crate) fn writes(&mut self, node: NodeIx, stable: &Stable, write: &Write) {
         let verdict = logs::about_to_write(&self.truth, node, stable, write, &mut self.lost);
         self.note(verdict);
         if let Write::CurrentEpoch(epoch) = write {
-            if leads {
-                self.durability.leads_from(*epoch, stable.last());
-            }
             let verdict = self
                 .durability
                 .has_initial_history(&self.truth, node, stable, *epoch);

@@ -47,7 +47,7 @@ pub(crate) enum Event {
     Touch(NodeIx),
     Nemesis,
     Accident,
-    /// The operator copies this server's disk, for a restore of all voters.
+    /// The operator copies this server's disk, for a restore at the end of the run.
     Copy(NodeIx),
     /// The leader loses its disk while this server lags behind.
     WipeLeader(NodeIx),

@@ -161,6 +161,29 @@ fn protocol_passes_with_reconfigs_under_faults() {
     println!("{seeds} protocol seeds");
 }
 
+/// Without timelines, a member that has missed a restore deposes the leader, wins after a restart, or serves another tree.
+#[test]
+fn restores_go_wrong_in_three_ways_without_timelines() {
+    let options = Options {
+        bug: Some(InjectedBug::TimelinesIgnored),
+        ..Options::default()
+    };
+    let mut unseen = vec![
+        "a write is lost after Start:",
+        "a write is lost after RestartAll:",
+        "another tree is served:",
+    ];
+    for seed in 0..SEEDS_MAX {
+        if let Some(violation) = run(seed, options).violation {
+            unseen.retain(|defect| !violation.what.starts_with(defect));
+        }
+        if unseen.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed shows {unseen:?}");
+}
+
 /// Each injected protocol bug must be detected within this many seeds. The rarest, `EarlyCommitsForgotten`, needs a
 /// rejoin while no other follower acknowledges, and fails one seed in several hundred.
 const SEEDS_MAX: u64 = 6000;

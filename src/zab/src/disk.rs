@@ -10,6 +10,7 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::{MemberRecord, Trailer};
 
 use super::pop_if;
+use crate::timeline::Lineage;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 
 #[derive(Debug)]
@@ -141,11 +142,17 @@ impl Disk {
         (self.may_have_lost_data && self.record.copy_of.is_some()).then(|| self.log.last())
     }
 
+    pub(super) fn lineage(&self) -> Lineage<'_> {
+        Lineage::new(&self.record.timeline, self.current_epoch, self.log.last())
+    }
+
     /// What this server tells other Ferrokeeper members about itself.
     pub(super) fn trailer(&self) -> Trailer {
         Trailer {
             record: self.record.clone(),
             history: Some(self.history()),
+            log_end: Some(self.log.last()),
+            current_epoch: Some(self.current_epoch),
             copy_end: self.copy_end(),
             is_empty: self.is_empty,
             ..Trailer::default()

@@ -1,4 +1,4 @@
-//! The identity of an ensemble, which keeps out members with the data of another ensemble.
+//! Keeps out members with the data of another ensemble, or of another branch of this ensemble's history.
 //!
 //! Zxids and epochs only compare histories of one ensemble. A volume from elsewhere may have higher ones, and would
 //! then replace everybody's tree. Java has no counterpart.
@@ -10,11 +10,12 @@
 //!                                       ^                                   |
 //!                                       +---- the leader is a Java server --+
 //! ```
-//! Two members are **foreign** to each other if both identities are confirmed and differ. So Java servers and new,
-//! imported or upgraded members are never foreign. One history never has two confirmed identities: every voter stores
-//! the identity before it enters the epoch, and a later leader has entered that epoch or a later one. A Java leader
-//! breaks this chain, because the others may all be replaced while it leads. That is why the learners of a Java
-//! leader make their identity tentative again.
+//! Two members are **foreign** to each other if both identities are confirmed and differ, or if their
+//! [timelines](crate::timeline) show a fork. So Java servers and new, imported or upgraded members are never foreign.
+//!
+//! One history never has two confirmed identities: every voter stores the identity before it enters the epoch, and a
+//! later leader has entered that epoch or a later one. A Java leader breaks this chain, because the others may all be
+//! replaced while it leads. That is why the learners of a Java leader make their identity tentative again.
 //!
 //! Foreign members ignore each other's votes, epochs and configurations. A server that logs a transaction while
 //! standalone counts as recovered, and gets a new identity.
@@ -29,24 +30,53 @@ use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 use crate::Output;
 use crate::recovery::recovered;
 use crate::role::Ctx;
+use crate::timeline::{Fork, Lineage};
+
+/// Why another member's data is foreign.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Foreign {
+    /// The data belongs to this other ensemble.
+    Ensemble(EnsembleId),
+    /// The data is on another branch of the history.
+    Branch(Fork),
+}
+
+impl Foreign {
+    /// Says why a link to `server` is closed, or why a role ends.
+    pub(super) fn describe(self, server: ServerId) -> String {
+        match self {
+            Foreign::Ensemble(id) => format!("server {server} belongs to another ensemble, {id}"),
+            Foreign::Branch(_) => format!("server {server} is on another branch of the history"),
+        }
+    }
+}
 
 /// Why a member takes no part in the ensemble around it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exclusion {
     /// These voters are foreign, and the rest cannot form a quorum.
     Outnumbered(Vec<ServerId>),
+    /// The same, and all of these voters are on another branch. The fork is that with the first of them.
+    Forked(Vec<ServerId>, Fork),
     /// This server is heard from, and its ensemble continues the history of the member's ensemble.
     Superseded(ServerId),
 }
 
-/// The identity in a trailer, if that identity is foreign to the owner of the record.
-pub fn foreign(own: &MemberRecord, other: Option<&Trailer>) -> Option<Identity> {
-    let other = other?.record.identity?;
-    is_foreign(own, other).then_some(other)
+/// Why the senders of two trailers are foreign to each other, if they are. A Java server sends no trailer.
+pub fn foreign(own: &Trailer, other: Option<&Trailer>) -> Option<Foreign> {
+    let other = other?;
+    match foreign_identity(&own.record, other) {
+        Some(identity) => Some(Foreign::Ensemble(identity.id)),
+        None => Lineage::of(own)
+            .fork(Lineage::of(other))
+            .map(Foreign::Branch),
+    }
 }
 
-pub(super) fn is_foreign(own: &MemberRecord, other: Identity) -> bool {
-    own.confirmed_identity().is_some() && contradicts(own, other)
+/// The identity in a trailer, if that identity is foreign to the owner of the record.
+fn foreign_identity(own: &MemberRecord, other: &Trailer) -> Option<Identity> {
+    let other = other.record.identity?;
+    (own.confirmed_identity().is_some() && contradicts(own, other)).then_some(other)
 }
 
 /// Whether `other` is confirmed, and is not the identity in the record.
@@ -59,7 +89,7 @@ fn contradicts(own: &MemberRecord, other: Identity) -> bool {
 /// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always
 /// does, because its epoch is above all earlier ones. A standalone run does unless the ensemble has gone further.
 pub fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
-    let predecessor = foreign(own, Some(other)).and_then(|identity| identity.predecessor);
+    let predecessor = foreign_identity(own, other).and_then(|identity| identity.predecessor);
     own.identity.is_some_and(|own| predecessor == Some(own.id))
         && other.history.is_none_or(|history| history > last)
 }
@@ -124,35 +154,35 @@ pub(super) fn check_greeting(
     greeting: &QuorumPacket,
     ctx: &mut Ctx<'_>,
 ) -> Result<(), String> {
-    let Some(other) = foreign(ctx.disk.record(), greeting.trailer().as_ref()) else {
+    let Some(other) = foreign(&ctx.disk.trailer(), greeting.trailer().as_ref()) else {
         return Ok(());
     };
     ctx.out.push(Output::Foreign(server, other));
     // The trailer tells the learner why. The packet offers no epoch.
     let response = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid::ZERO, PROTOCOL_VERSION);
     ctx.send(link, response.with_trailer(&ctx.disk.trailer()));
-    Err(belongs_to(server, other))
+    Err(other.describe(server))
 }
 
 /// Fails if a leader must not replace this learner's history, although the greeting was accepted. The leader may have
-/// chosen or confirmed its identity since, or may be about to confirm it. Only a leader that serves with a tentative
-/// identity, as among Java servers, takes any learner.
+/// entered its epoch since, may have chosen or confirmed its identity, or may be about to confirm it. Only a leader that
+/// serves with a tentative identity, as among Java servers, takes a learner with any identity.
 pub(super) fn check_sync(
     server: ServerId,
     learner: Option<&Trailer>,
     is_serving: bool,
-    own: &MemberRecord,
+    own: &Trailer,
 ) -> Result<(), String> {
+    if let Some(other) = foreign(own, learner) {
+        return Err(other.describe(server));
+    }
+
     match learner.and_then(|trailer| trailer.record.identity) {
-        Some(other) if is_foreign(own, other) || (!is_serving && contradicts(own, other)) => {
-            Err(belongs_to(server, other))
+        Some(other) if !is_serving && contradicts(&own.record, other) => {
+            Err(Foreign::Ensemble(other.id).describe(server))
         }
         _ => Ok(()),
     }
-}
-
-pub(super) fn belongs_to(server: ServerId, other: Identity) -> String {
-    format!("server {server} belongs to another ensemble, {}", other.id)
 }
 
 /// The record for a server that starts standalone, with a log that ends at `last`. The identity is drawn now, so that

@@ -18,6 +18,7 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, PeerTime};
 use proto::additions::identity::Trailer;
 use proto::additions::lease::{Lease, Lessee};
+use proto::additions::timeline::Timeline;
 use proto::membership::Membership;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
@@ -126,11 +127,19 @@ impl LearnerLink {
         self.trailer = greeting.trailer();
     }
 
-    pub(super) fn send_leader_info(&mut self, link: LinkId, epoch: Epoch, ctx: &mut Ctx<'_>) {
+    /// Proposes `epoch`, and announces the timeline that the learner stores with that epoch's history.
+    pub(super) fn send_leader_info(
+        &mut self,
+        link: LinkId,
+        epoch: Epoch,
+        next_timeline: Timeline,
+        ctx: &mut Ctx<'_>,
+    ) {
         self.phase = Phase::Promising;
         let zxid = Zxid::new(epoch, 0);
         let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid, PROTOCOL_VERSION);
-        ctx.send(link, self.stamped(packet, ctx.disk));
+        let add_timeline = |trailer: &mut Trailer| trailer.next_timeline = next_timeline;
+        ctx.send(link, self.stamped_with(packet, ctx.disk, add_timeline));
     }
 
     /// Sends the transactions (after, up_to] from the log, if there are any. Returns the zxid after which the rest
@@ -169,10 +178,10 @@ impl LearnerLink {
         };
         let zxid = Zxid::new(epoch, 0);
         let config = config.to_string().into_bytes();
-        self.stamped(
-            QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config),
-            disk,
-        )
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
+        self.stamped_with(packet, disk, |trailer| {
+            trailer.fenced_since = disk.fenced_since;
+        })
     }
 
     /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of them.
@@ -229,15 +238,23 @@ impl LearnerLink {
 
     /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.
     fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
+        self.stamped_with(packet, disk, |_| {})
+    }
+
+    /// Like [`Self::stamped`]. `add` sets the fields that only this kind of packet has.
+    fn stamped_with(
+        &mut self,
+        packet: QuorumPacket,
+        disk: &Disk,
+        add: impl FnOnce(&mut Trailer),
+    ) -> QuorumPacket {
         let is_known = packet.kind == PacketKind::PING && self.record_sent == disk.record_changes();
         if self.trailer.is_none() || is_known {
             return packet;
         }
         self.record_sent = disk.record_changes();
         let mut trailer = disk.trailer();
-        if packet.kind == PacketKind::NEWLEADER {
-            trailer.fenced_since = disk.fenced_since;
-        }
+        add(&mut trailer);
         packet.with_trailer(&trailer)
     }
 

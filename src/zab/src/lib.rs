@@ -35,6 +35,7 @@ mod role;
 pub mod sync_plan;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
+pub mod timeline;
 pub mod vote;
 
 use std::collections::VecDeque;
@@ -43,6 +44,7 @@ use std::time::Duration;
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, millis};
 pub use heartbeat::Heartbeat;
+use identity::Foreign;
 pub use leader::FORGOTTEN_EPOCHS_MAX;
 pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
@@ -100,7 +102,7 @@ pub struct PeerConfig {
     /// `None` the leader waits until `init_limit`.
     pub epoch_wait_max: Option<Duration>,
     /// A random number from the driver. Becomes the identity of an ensemble that has none when this server leads.
-    /// Also names this process in its leases.
+    /// Also names this process in its leases, and seeds the tags of its epochs.
     pub fresh_identity: EnsembleId,
 }
 
@@ -228,8 +230,8 @@ pub enum Output {
     /// Close the connection to the server's election port, and forget the last message. A foreign server holds that
     /// connection, so the next message has to go to the configured address.
     CloseElection(ServerId),
-    /// A server with this id and a foreign identity was turned away.
-    Foreign(ServerId, Identity),
+    /// A server with this id and foreign data was turned away.
+    Foreign(ServerId, Foreign),
     /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`] allows. A new `Dial`
     /// replaces the current one, and [`Output::Became`] cancels it.
     Dial(ServerId),

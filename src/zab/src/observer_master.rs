@@ -303,7 +303,8 @@ impl LearnerMaster for ObserverMaster {
         if self.admit(link, server, packet, ctx)
             && let Some(observer) = self.links.get_mut(&link)
         {
-            observer.send_leader_info(link, self.epoch, ctx);
+            let timeline = ctx.disk.record().timeline.clone();
+            observer.send_leader_info(link, self.epoch, timeline, ctx);
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use base::ids::{Epoch, ServerId, Zxid};
 
 use super::lease::Lessee;
+use super::timeline::Timeline;
 use crate::membership::ListenAddress;
 use crate::membership::address::listen_address;
 use crate::quorum::QuorumPacket;
@@ -64,6 +65,8 @@ pub struct StandaloneRun {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRecord {
     pub identity: Option<Identity>,
+    /// The recent epochs of the history that this member has, or has begun to receive.
+    pub timeline: Timeline,
     pub standalone: Option<StandaloneRun>,
     /// The members that are known to have had data.
     pub had_data: BTreeSet<ServerId>,
@@ -85,6 +88,9 @@ pub struct Trailer {
     pub record: MemberRecord,
     /// How far the sender's history reaches: the end of its log, or the start of its current epoch if that is later.
     pub history: Option<Zxid>,
+    /// The end of the sender's log, and its current epoch. They say how much of the record's timeline counts.
+    pub log_end: Option<Zxid>,
+    pub current_epoch: Option<Epoch>,
     /// The end of the sender's log, if the sender has lost its vote, and has a [copy](MemberRecord::copy_of).
     pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
@@ -95,6 +101,8 @@ pub struct Trailer {
     pub is_lossless: bool,
     /// The notification only tells the receiver that the sender takes no part in the receiver's elections.
     pub is_refusal: bool,
+    /// In LEADERINFO: the timeline of the history that the sender will send. It ends with the proposed epoch.
+    pub next_timeline: Timeline,
     /// In NEWLEADER: since this epoch, every leader has logged a fence for each session that moved.
     pub fenced_since: Option<Epoch>,
     /// In FOLLOWERINFO: the sender acts on a COMMIT only once the transaction is on the sender's own disk.
@@ -149,9 +157,10 @@ impl MemberRecord {
             lines.flag("confirmed", identity.is_confirmed);
             lines.value("predecessor", identity.predecessor);
         }
+        lines.list("timeline", self.timeline.epochs());
         let standalone = |run: StandaloneRun| format!("{},{}", run.id, run.began_at.0);
         lines.value("standalone", self.standalone.map(standalone));
-        lines.list("had-data", self.had_data.iter().map(|id| id.to_string()));
+        lines.list("had-data", &self.had_data);
         let reached = self.reached.iter();
         lines.list(
             "reached",
@@ -174,6 +183,7 @@ impl MemberRecord {
             }
             "confirmed" => self.identity.as_mut()?.is_confirmed = value.parse().ok()?,
             "predecessor" => self.identity.as_mut()?.predecessor = Some(value.parse().ok()?),
+            "timeline" => self.timeline = Timeline::decode(value)?,
             "standalone" => {
                 let (id, began_at) = value.split_once(',')?;
                 self.standalone = Some(StandaloneRun {
@@ -201,11 +211,14 @@ impl Trailer {
         let mut lines = Lines::default();
         self.record.write(&mut lines);
         lines.value("history", self.history.map(|zxid| zxid.0));
+        lines.value("log-end", self.log_end.map(|zxid| zxid.0));
+        lines.value("current-epoch", self.current_epoch);
         lines.value("copy-end", self.copy_end.map(|zxid| zxid.0));
         lines.flag("empty", self.is_empty);
         lines.flag("counts-lost", self.counts_lost_voters);
         lines.flag("lossless", self.is_lossless);
         lines.flag("refusal", self.is_refusal);
+        lines.list("next-timeline", self.next_timeline.epochs());
         lines.value("fenced-since", self.fenced_since);
         lines.flag("early-commits", self.takes_early_commits);
         lines.value("lessee", self.lessee.map(|lessee| lessee.0));
@@ -228,6 +241,9 @@ impl Trailer {
             "secure-client" => self.clients.secure = address(),
             "probes" => self.accepts_probes = value.parse().ok()?,
             "history" => self.history = Some(Zxid(value.parse().ok()?)),
+            "log-end" => self.log_end = Some(Zxid(value.parse().ok()?)),
+            "current-epoch" => self.current_epoch = Some(Epoch(value.parse().ok()?)),
+            "next-timeline" => self.next_timeline = Timeline::decode(value)?,
             "copy-end" => self.copy_end = Some(Zxid(value.parse().ok()?)),
             "lossless" => self.is_lossless = value.parse().ok()?,
             "empty" => self.is_empty = value.parse().ok()?,
@@ -278,7 +294,8 @@ impl Lines {
         self.value(key, is_set.then_some(true));
     }
 
-    fn list(&mut self, key: &str, items: impl Iterator<Item = String>) {
+    fn list(&mut self, key: &str, items: impl IntoIterator<Item: fmt::Display>) {
+        let items = items.into_iter().map(|item| item.to_string());
         self.value(key, items.reduce(|list, item| list + "," + &item));
     }
 }
@@ -312,8 +329,10 @@ mod tests {
 
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
+        timeline=1:a,3:ffffffffffffffff\n\
         standalone=0000000000000002,7\nhad-data=-1,3\nreached=1:8,3:9\nlost-data=true\ncopy-of=00000000000000cd\nrecovering=true\n\
-        history=9\ncopy-end=6\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\nfenced-since=4\n\
+        history=9\nlog-end=8\ncurrent-epoch=3\ncopy-end=6\nempty=true\ncounts-lost=true\nlossless=true\nrefusal=true\n\
+        next-timeline=1:a,4:b\nfenced-since=4\n\
         early-commits=true\nlessee=5\nclient=0.0.0.0:2181\nsecure-client=zk1:2281\nprobes=true\n";
 
     #[test]

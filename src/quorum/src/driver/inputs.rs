@@ -33,7 +33,6 @@ impl QuorumPeer {
         let alarms = &self.context.alarms;
         loop {
             let (from, notification) = inbox.recv().await;
-            let trailer = notification.trailer.clone();
             let successor = recovery::successor(&self.core.lock().peer, from, &notification);
             // The state machine does not know the tree.
             if let Some(recovered) = successor
@@ -46,7 +45,7 @@ impl QuorumPeer {
             self.input(Input::Notification(from, notification));
 
             let mut core = self.core.lock();
-            core.monitor.notified(&core.peer, from, trailer.as_deref());
+            core.monitor.notified(&core.peer, from);
             self.records.report_lost_data(&core.peer);
             self.check_exclusion(&mut core);
             self.finish(core);

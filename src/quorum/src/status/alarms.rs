@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use base::hooks::reached;
-use base::ids::ServerId;
-use proto::additions::identity::{EnsembleId, Identity, Trailer};
+use base::ids::{ServerId, Zxid};
+use proto::additions::identity::EnsembleId;
 use telemetry::alarms::{Alarm, AlarmKind};
 use zab::Peer;
-use zab::identity::{self, Exclusion};
+use zab::identity::{Exclusion, Foreign};
+use zab::timeline::Fork;
 
 use super::Monitor;
 
@@ -24,24 +25,33 @@ const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
 impl Monitor {
     /// Clears the alarm about the sender of a notification, unless the sender is still foreign.
-    pub(crate) fn notified(&self, peer: &Peer, from: ServerId, trailer: Option<&Trailer>) {
-        if identity::foreign(peer.record(), trailer).is_none() {
+    pub(crate) fn notified(&self, peer: &Peer, from: ServerId) {
+        if peer.why_foreign(from).is_none() {
             let alarms = &self.context.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);
         }
     }
 
-    /// Raises the alarm that `server` has the data of another ensemble. The text takes no side: either server may be
-    /// the one with the wrong data.
-    pub(crate) fn report_foreign(&self, peer: &Peer, server: ServerId, other: Identity) {
-        let (Some(own), None) = (peer.record().identity, peer.exclusion()) else {
+    /// Raises the alarm that `server` has foreign data. The text takes no side: either server may be the one with the
+    /// wrong data.
+    pub(crate) fn report_foreign(&self, peer: &Peer, server: ServerId, why: Foreign) {
+        let (Some(own), None) = (peer.record().origin(), peer.exclusion()) else {
             return;
         };
-        let text = format!(
-            "server {server} has the data of ensemble {}, and this server that of ensemble {}, so the two ignore each \
-             other. Check the address and the data directory of server {server}, and see its alarms",
-            other.id, own.id
-        );
+
+        let text = match why {
+            Foreign::Ensemble(other) => format!(
+                "server {server} has the data of ensemble {other}, and this server that of ensemble {own}, so the two \
+                 ignore each other. Check the address and the data directory of server {server}, and see its alarms"
+            ),
+            Foreign::Branch(fork) => format!(
+                "server {server} is on another branch of the history, as after a restore of only some members, so the \
+                 two ignore each other. {}. To keep this server's data, stop server {server}, run `ferrokeeper recover \
+                 zoo.cfg --empty` there, and start it. To keep that server's data instead, see `ferrokeeper help \
+                 recovery two-histories`",
+                parting(fork)
+            ),
+        };
         let alarm = Alarm::new(AlarmKind::ForeignMember, text).about(server);
         let alarms = &self.context.alarms;
         alarms.raise(alarm.lasting(FOREIGN_MEMBER_LIFETIME));
@@ -50,12 +60,12 @@ impl Monitor {
     /// Raises or clears the alarm about this server's own data. Returns whether that data is foreign.
     pub(crate) fn report_exclusion(&self, peer: &Peer) -> bool {
         let alarms = &self.context.alarms;
-        let (Some(own), Some(exclusion)) = (peer.record().identity, peer.exclusion()) else {
+        let (Some(own), Some(exclusion)) = (peer.record().origin(), peer.exclusion()) else {
             alarms.clear(AlarmKind::ForeignData);
             return false;
         };
         alarms.clear(AlarmKind::ForeignMember);
-        let text = advice(own.id, &exclusion);
+        let text = advice(own, &exclusion);
         alarms.raise(Alarm::new(AlarmKind::ForeignData, text));
         true
     }
@@ -72,6 +82,17 @@ impl Monitor {
     }
 }
 
+/// Says where two histories part, with zxids that `ferrokeeper history` shows.
+fn parting(fork: Fork) -> String {
+    match fork.last_shared {
+        Some(epoch) => format!(
+            "The histories part in epoch {epoch}, whose zxids begin at {}, and share no later epoch",
+            Zxid::new(epoch, 1)
+        ),
+        None => format!("The histories part before epoch {}", fork.unshared),
+    }
+}
+
 fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
     match exclusion {
         Exclusion::Outnumbered(servers) => {
@@ -84,6 +105,15 @@ fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
                 ServerId::list(servers.iter().copied())
             )
         }
+        Exclusion::Forked(servers, fork) => format!(
+            "these voters are on another branch of the history than this server, as after a restore of only some \
+             members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run \
+             `ferrokeeper recover zoo.cfg --empty`, and start it. To keep this server's data, stop all members, run \
+             `ferrokeeper recover zoo.cfg --empty` on each of the others and `ferrokeeper ensemble recover zoo.cfg` \
+             here, and start all, this one first. See `ferrokeeper help recovery two-histories`",
+            ServerId::list(servers.iter().copied()),
+            parting(*fork)
+        ),
         Exclusion::Superseded(server) => format!(
             "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \

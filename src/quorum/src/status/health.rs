@@ -30,7 +30,8 @@ const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of i
                        still have data, or see `ferrokeeper help recovery`";
 const STALLED: &str =
     "the server stays out until the disk of dataLogDir has caught up: check that disk";
-const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
+const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble, or to another branch \
+                       of the history";
 const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has yet to be added. It has no vote, but \
                             still serves clients: stop it, or run `ferrokeeper ensemble add`";
 

@@ -20,7 +20,7 @@ pub struct Durability {
 }
 
 impl Durability {
-    /// Records that a leader's current epoch became durable.
+    /// Records that a leader enters its epoch.
     pub fn leads_from(&mut self, epoch: Epoch, log_end: Zxid) {
         self.initial.entry(epoch).or_insert(log_end);
     }

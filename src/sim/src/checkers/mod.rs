@@ -8,6 +8,7 @@ pub mod durability;
 pub mod effects;
 pub mod ephemerals;
 pub mod foreign;
+pub mod forks;
 pub mod holders;
 pub mod leadership;
 pub mod leases;

@@ -133,7 +133,7 @@ impl World {
         let is_foreign = server.data.is_foreign();
         server.disk.crash(&mut self.rng, |stable, write| {
             if !is_foreign {
-                oracle.writes(node, stable, write, false);
+                oracle.writes(node, stable, write);
             }
         });
         self.check_disks();
@@ -272,14 +272,10 @@ impl World {
         }
         let oracle = &mut self.oracle;
         let server = &mut self.servers[node];
-        let leads = server
-            .process
-            .as_ref()
-            .is_some_and(|p| p.status == Status::Leading);
         let is_foreign = server.data.is_foreign();
         let marks = server.disk.finish(|stable, write| {
             if !is_foreign {
-                oracle.writes(node, stable, write, leads);
+                oracle.writes(node, stable, write);
             }
         });
         self.check_disks();

@@ -89,7 +89,11 @@ impl World {
                 let (wire, side) = WireId::of(link);
                 self.break_wire_end(wire, side);
             }
-            Output::CloseElection(_) | Output::Foreign(..) => {}
+            Output::CloseElection(_) => {}
+            Output::Foreign(other, why) => {
+                let verdict = self.oracle.forks.check_foreign(node, other, why);
+                self.oracle.note(verdict);
+            }
             Output::Stop(reason) => self
                 .oracle
                 .fail("stop", format!("server {node} stopped: {reason}")),
@@ -156,7 +160,12 @@ impl World {
         let mark = write.mark();
         let write = match write {
             Write::AcceptedEpoch(epoch) => disk::Write::AcceptedEpoch(epoch),
-            Write::CurrentEpoch(epoch) => disk::Write::CurrentEpoch(epoch),
+            Write::CurrentEpoch(epoch) => {
+                if process.status == Status::Leading && !server.data.is_foreign() {
+                    self.oracle.leader_enters(&server.disk.stable, epoch);
+                }
+                disk::Write::CurrentEpoch(epoch)
+            }
             Write::Append(txns) => {
                 process.log.txns.extend(txns.iter().cloned());
                 disk::Write::Append(txns)

@@ -217,6 +217,7 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
         let is_imported = has_had_data && view.config.replay == Replay::None;
         let copy_of = copied_ensemble(view.epochs.record()).filter(|_| is_imported);
+        let timeline = copy_of.map(|_| view.epochs.record().timeline.clone());
         // A cut does not change whose files these are. If all voters drew a new identity, their observers would be foreign.
         let own = view
             .epochs
@@ -228,6 +229,7 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
                 is_confirmed: false,
                 ..own
             }),
+            timeline: timeline.unwrap_or_default(),
             is_imported,
             copy_of,
             ..MemberRecord::default()

@@ -87,7 +87,9 @@ fn files_that_were_set_back_are_a_copy_unless_their_member_had_lost_data() {
         server.open().join_epoch(1);
         let mut record = server.open().epochs.record().clone();
         let ensemble = record.identity.unwrap().id;
+        let timeline = MemberRecord::decode("timeline=1:a").unwrap().timeline;
         record.has_lost_data = has_lost_data;
+        record.timeline = timeline.clone();
         server.open().epochs.set_record(record).unwrap();
         for last in [2, 1] {
             let log = server.file("log.1");
@@ -95,6 +97,7 @@ fn files_that_were_set_back_are_a_copy_unless_their_member_had_lost_data() {
             let record = server.open().epochs.record().clone();
             assert!(record.is_imported);
             assert_eq!(record.copy_of, (!has_lost_data).then_some(ensemble));
+            assert_eq!(record.timeline == timeline, !has_lost_data);
         }
     }
 }

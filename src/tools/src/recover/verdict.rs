@@ -5,6 +5,7 @@ use proto::additions::identity::{EnsembleId, Identity};
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use zab::quorum::is_quorum;
+use zab::timeline::Lineage;
 use zab::vote;
 
 /// What a query told about another member.
@@ -41,9 +42,17 @@ impl Survey {
         reports.filter(|(_, report)| !report.is_unused && !self.is_foreign(report))
     }
 
-    pub(crate) fn is_foreign(&self, report: &HistoryReport) -> bool {
+    fn is_foreign(&self, report: &HistoryReport) -> bool {
+        self.is_of_another_ensemble(report) || self.is_on_another_branch(report)
+    }
+
+    pub(crate) fn is_of_another_ensemble(&self, report: &HistoryReport) -> bool {
         let ids = confirmed(&self.own).zip(confirmed(report));
         ids.is_some_and(|(own, other)| own != other)
+    }
+
+    pub(crate) fn is_on_another_branch(&self, report: &HistoryReport) -> bool {
+        lineage(&self.own).fork(lineage(report)).is_some()
     }
 
     /// A member of an ensemble that has been recovered already, and that this server can join.
@@ -88,8 +97,8 @@ impl Survey {
             }
             if stays(id) {
                 return Some(format!(
-                    "server {id} is serving another ensemble, to which clients have written. To replace that data by \
-                     this server's, stop the members of that ensemble and run `ferrokeeper recover zoo.cfg --empty` on each"
+                    "server {id} is serving other data, to which clients have written. To replace that data by \
+                     this server's, stop the members that serve it and run `ferrokeeper recover zoo.cfg --empty` on each"
                 ));
             }
         }
@@ -143,6 +152,10 @@ impl Survey {
 fn confirmed(report: &HistoryReport) -> Option<EnsembleId> {
     let identity = report.record.identity?;
     identity.is_confirmed.then_some(identity.id)
+}
+
+fn lineage(report: &HistoryReport) -> Lineage<'_> {
+    Lineage::new(&report.record.timeline, report.current_epoch, report.last)
 }
 
 /// Histories are ordered as in an election.
@@ -218,7 +231,7 @@ mod tests {
             (5, None, vec![down(), looking(OWN, 6)], Some("3 is ahead")),
             (3, None, vec![looking(0xb, 9)], None),
             (3, None, vec![serving(0xb, 0), serving(0xb, 0)], None),
-            (3, None, vec![serving(0xb, 1)], Some("another ensemble")),
+            (3, None, vec![serving(0xb, 1)], Some("serving other data")),
             (3, Some(1), vec![serving(0xb, 1), down()], None),
             (5, Some(2), vec![down()], Some("sends no report")),
         ];
@@ -230,6 +243,22 @@ mod tests {
                 (Some(text), Some(part)) if text.contains(part) => {}
                 (objection, _) => panic!("{survey:?}: {objection:?}"),
             }
+        }
+    }
+
+    /// Such a member would never elect a leader together with this server.
+    #[test]
+    fn member_on_another_branch_is_no_survivor() {
+        let tag = |report: &mut HistoryReport, tag: &str| {
+            let text = format!("timeline={}:{tag}", report.last.epoch());
+            report.record.timeline = MemberRecord::decode(&text).unwrap().timeline;
+        };
+        for (other_tag, is_refused) in [("a", true), ("b", false)] {
+            let mut other = report(OWN, 9);
+            tag(&mut other, other_tag);
+            let mut survey = survey(vec![Response::Report(other)]);
+            tag(&mut survey.own, "a");
+            assert_eq!(survey.objection(&members(3), None).is_some(), is_refused);
         }
     }
 

@@ -113,7 +113,8 @@ impl Election {
     /// Whether this server has a vote, and the best history is the copy of a lost voter that is a candidate.
     ///
     /// False once this process has entered an epoch. If that followed a restore, the ensemble may have taken writes
-    /// under the copy's zxids, and the copy must not displace those.
+    /// under the copy's zxids, and the copy must not displace those. Timelines make such a copy foreign, but a copy from
+    /// 0.3.0 or earlier has none.
     fn expects_invitation(&self, round: &Round) -> bool {
         let others = &round.lost_voters;
         let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);

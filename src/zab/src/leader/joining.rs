@@ -148,9 +148,10 @@ impl Leader {
     }
 
     pub(super) fn leader_info(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+        let timeline = self.timeline(ctx);
         if let Some(learner) = self.links.get_mut(&link) {
             learner.heard = ctx.now;
-            learner.send_leader_info(link, self.epoch, ctx);
+            learner.send_leader_info(link, self.epoch, timeline, ctx);
         }
     }
 
@@ -265,7 +266,7 @@ impl Leader {
         };
         let trailer = learner.trailer.as_ref();
         let is_serving = self.phase == Phase::Serving;
-        identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
+        identity::check_sync(learner.server, trailer, is_serving, &ctx.disk.trailer())?;
         self.open_sync(link, plan, end, ctx)
     }
 

@@ -5,8 +5,9 @@
 //! outstanding proposals. Corresponds to Java's `Leader`.
 //!
 //! ```text
-//! CollectingEpochs -> AcceptingEpoch -> CollectingPromises -> EnteringEpoch -> Synchronising -> Serving
-//!   quorum of FOLLOWERINFO  acceptedEpoch durable   ACKEPOCH    currentEpoch durable    ACKs of NEWLEADER
+//! CollectingEpochs -> AcceptingEpoch -> CollectingPromises -> StoringRecord -> Synchronising -> Serving
+//!   quorum of FOLLOWERINFO  acceptedEpoch durable   ACKEPOCH         disk idle      currentEpoch durable,
+//!                                                                                   ACKs of NEWLEADER
 //! ```
 //! Differences from Java: a learner gets no proposals or commits between NEWLEADER and UPTODATE (ZOOKEEPER-4394). The
 //! ACK of NEWLEADER is recognised by its zxid, not by being the first (ZOOKEEPER-4685). Learners are pinged from
@@ -29,6 +30,7 @@ use base::time::PeerTime;
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use reconfig::Overlap;
@@ -49,6 +51,7 @@ pub(super) struct Leader {
     since: PeerTime,
     /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
     epoch: Epoch,
+    tag: EpochTag,
     /// The current epoch and last zxid when this leader started. A learner that is ahead of them should lead instead.
     credentials: (Epoch, Zxid),
     counting: Counting,
@@ -99,7 +102,8 @@ enum Phase {
     CollectingEpochs,
     AcceptingEpoch,
     CollectingPromises,
-    EnteringEpoch,
+    /// The identity, or the end of a loss, is being stored. An ordinary election changes neither, and does not wait.
+    StoringRecord,
     Synchronising,
     Serving,
 }
@@ -138,6 +142,7 @@ impl Leader {
             phase: Phase::CollectingEpochs,
             since: ctx.now,
             epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
+            tag: draw_tag(ctx),
             credentials: (current_epoch, history),
             counting,
             epochs_from: own.clone(),
@@ -169,6 +174,14 @@ impl Leader {
 
     pub(super) fn serving(&self) -> Option<Epoch> {
         (self.phase == Phase::Serving).then_some(self.epoch)
+    }
+
+    /// The timeline that ends with this leader's epoch.
+    fn timeline(&self, ctx: &Ctx<'_>) -> Timeline {
+        ctx.disk.lineage().continued_by(TaggedEpoch {
+            epoch: self.epoch,
+            tag: self.tag,
+        })
     }
 
     /// No member has applied more than this.
@@ -297,22 +310,8 @@ impl Leader {
                     self.leader_info(link, ctx);
                 }
             }
-            (Phase::EnteringEpoch, Mark::CurrentEpoch(epoch)) if epoch == self.epoch => {
-                self.enter(Phase::Synchronising, ctx);
+            (Phase::Synchronising, Mark::CurrentEpoch(epoch)) if epoch == self.epoch => {
                 self.history_at.insert(self.id);
-                let ready: Vec<(LinkId, Zxid)> = self
-                    .links
-                    .iter()
-                    .filter_map(|(link, learner)| match learner.phase {
-                        LinkPhase::Promised(zxid) => Some((*link, zxid)),
-                        _ => None,
-                    })
-                    .collect();
-                for (link, zxid) in ready {
-                    if let Err(why) = self.begin_sync(link, zxid, ctx) {
-                        self.disconnect(link, &why, ctx);
-                    }
-                }
             }
             (Phase::Serving, Mark::Log(durable)) => {
                 self.advance_commit(ctx);
@@ -339,13 +338,15 @@ impl Leader {
                 ctx.configs.quorum().met(|id| set.contains(&id))
             }
         };
+        let has_history = |id| self.history_at.contains(&id);
+
         match self.phase {
             Phase::CollectingEpochs if enough(&self.epochs_from, ctx) => {
                 self.enter(Phase::AcceptingEpoch, ctx);
                 ctx.disk.write(Write::AcceptedEpoch(self.epoch), ctx.out);
             }
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
-                self.enter(Phase::EnteringEpoch, ctx);
+                self.enter(Phase::StoringRecord, ctx);
                 ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
                 let continued = self.continued_ensemble(ctx);
                 identity::choose(self.identities.values().copied(), continued, ctx);
@@ -354,12 +355,37 @@ impl Leader {
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);
-                ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
+                self.advance(ctx);
             }
-            Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {
+            Phase::StoringRecord if ctx.disk.is_idle() => self.enter_epoch(ctx),
+            Phase::Synchronising if has_history(self.id) && ctx.configs.met(has_history) => {
                 self.activate(ctx);
             }
             _ => {}
+        }
+    }
+
+    /// Stores the timeline and the current epoch. The learners synchronise meanwhile, as in Java, and make the same two
+    /// writes. So the timeline adds no wait for a disk to a failover.
+    fn enter_epoch(&mut self, ctx: &mut Ctx<'_>) {
+        self.enter(Phase::Synchronising, ctx);
+
+        let timeline = self.timeline(ctx);
+        ctx.disk
+            .update_record(|record| record.timeline = timeline, ctx.out);
+        ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
+
+        let promised = self
+            .links
+            .iter()
+            .filter_map(|(link, learner)| match learner.phase {
+                LinkPhase::Promised(zxid) => Some((*link, zxid)),
+                _ => None,
+            });
+        for (link, zxid) in Vec::from_iter(promised) {
+            if let Err(why) = self.begin_sync(link, zxid, ctx) {
+                self.disconnect(link, &why, ctx);
+            }
         }
     }
 
@@ -427,4 +453,11 @@ impl Leader {
             _ => Ok(()),
         }
     }
+}
+
+/// A process leads each epoch only once, so its random number would do as a tag. The time tells apart two runs of a
+/// virtual machine that was reverted with its memory.
+fn draw_tag(ctx: &Ctx<'_>) -> EpochTag {
+    let time = ctx.now.as_millis().cast_unsigned();
+    EpochTag(ctx.config.fresh_identity.0 ^ time)
 }

@@ -50,11 +50,15 @@ impl Learner {
         if packet.kind != PacketKind::LEADERINFO {
             return packet_out_of_place(packet, "waiting for LEADERINFO");
         }
-        if let Some(other) = identity::foreign(ctx.disk.record(), packet.trailer().as_ref()) {
+
+        let trailer = packet.trailer();
+        if let Some(other) = identity::foreign(&ctx.disk.trailer(), trailer.as_ref()) {
             ctx.out.push(Output::Foreign(self.leader, other));
-            return Err(End::LookLater(identity::belongs_to(self.leader, other)));
+            return Err(End::LookLater(other.describe(self.leader)));
         }
-        self.is_upstream_ferrokeeper = packet.trailer().is_some();
+        self.is_upstream_ferrokeeper = trailer.is_some();
+        self.next_timeline = trailer.unwrap_or_default().next_timeline;
+
         let epoch = packet.zxid.epoch();
         let accepted = ctx.disk.accepted_epoch();
         if epoch < accepted {
@@ -99,6 +103,16 @@ impl Learner {
             link,
             QuorumPacket::with_number(PacketKind::ACKEPOCH, last, current),
         );
+    }
+
+    /// Replaces this server's timeline with the leader's, which is empty if the leader keeps none.
+    ///
+    /// Call when the leader begins to synchronise, which shows that a quorum has promised its epoch. The timeline precedes
+    /// the history, because after a crash the old timeline could give the leader's transactions a wrong tag.
+    pub(super) fn store_timeline(&mut self, ctx: &mut Ctx<'_>) {
+        let timeline = std::mem::take(&mut self.next_timeline);
+        ctx.disk
+            .update_record(|record| record.timeline = timeline, ctx.out);
     }
 }
 

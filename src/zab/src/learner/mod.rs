@@ -19,6 +19,7 @@ mod syncing;
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use discovery::begin_sync;
+use proto::additions::timeline::Timeline;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
@@ -43,6 +44,8 @@ pub(super) struct Learner {
     link: Option<LinkId>,
     /// LEADERINFO had a trailer.
     is_upstream_ferrokeeper: bool,
+    /// The timeline that LEADERINFO announced, until the synchronisation begins.
+    next_timeline: Timeline,
     /// When the leader was last heard from.
     heard_at: PeerTime,
     /// Present once the leader has announced heartbeats.
@@ -102,6 +105,7 @@ impl Learner {
             redial_at: None,
             link: None,
             is_upstream_ferrokeeper: false,
+            next_timeline: Timeline::default(),
             heard_at: ctx.now,
             monitor: None,
             is_leader_doubted: false,
@@ -283,6 +287,7 @@ impl Learner {
             Phase::Greeting => self.leader_info(link, &packet, ctx),
             Phase::Asking(epoch) => {
                 let epoch = *epoch;
+                self.store_timeline(ctx);
                 self.phase = begin_sync(link, epoch, self.wants_snapshot, &packet, ctx)?;
                 Ok(())
             }

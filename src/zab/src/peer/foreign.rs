@@ -1,4 +1,4 @@
-//! Keeps the notifications of other ensembles away from the election. [`crate::identity`] has the rules.
+//! Keeps the notifications of foreign members away from the election. [`crate::identity`] has the rules.
 //!
 //! A LOOKING foreign server gets a **refusal**, so that both sides know. A refusal holds no vote and gets no response.
 //!
@@ -8,18 +8,18 @@
 
 use base::ids::ServerId;
 use base::time::PeerTime;
-use proto::additions::identity::{Identity, Trailer};
+use proto::additions::identity::Trailer;
 use proto::election::{Notification, PeerState};
 
 use super::{Peer, Role};
 use crate::Output;
 use crate::election::ABSTENTION_TIMEOUT;
-use crate::identity::{self, Exclusion};
+use crate::identity::{self, Exclusion, Foreign};
 use crate::role::End;
 use crate::vote::Vote;
 
 impl Peer {
-    /// Why this server stays out, if the reason is the identity of its data.
+    /// Why this server stays out, if the reason is that its data is foreign.
     pub fn exclusion(&self) -> Option<Exclusion> {
         if let Some((successor, _)) = self.superseded_by {
             return Some(Exclusion::Superseded(successor));
@@ -30,13 +30,24 @@ impl Peer {
         }
         let voters = quorum.voters().iter().copied();
         let foreign: Vec<ServerId> = voters.filter(|id| self.is_foreign(*id)).collect();
-        (!foreign.is_empty()).then_some(Exclusion::Outnumbered(foreign))
+        let forks = foreign.iter().map(|id| match self.why_foreign(*id)? {
+            Foreign::Branch(fork) => Some(fork),
+            Foreign::Ensemble(_) => None,
+        });
+        match forks.collect::<Option<Vec<_>>>() {
+            Some(forks) => Some(Exclusion::Forked(foreign, *forks.first()?)),
+            None => Some(Exclusion::Outnumbered(foreign)),
+        }
     }
 
-    /// Whether the last notification with this server id was foreign.
+    /// Why the last notification with this server id is foreign to the data that this server has now, if it is.
+    pub fn why_foreign(&self, server: ServerId) -> Option<Foreign> {
+        let other = self.foreign.get(&server)?;
+        identity::foreign(&self.disk.trailer(), Some(other))
+    }
+
     fn is_foreign(&self, server: ServerId) -> bool {
-        let other = self.foreign.get(&server);
-        other.is_some_and(|other| identity::is_foreign(self.disk.record(), *other))
+        self.why_foreign(server).is_some()
     }
 
     /// Whether the election may see this notification. Removes a vote for a foreign server, which a member without
@@ -50,25 +61,22 @@ impl Peer {
     ) -> Result<bool, End> {
         let trailer = said.trailer.as_deref();
         let is_refusal = trailer.is_some_and(|trailer| trailer.is_refusal);
-        let record = self.disk.record();
-        let foreign = identity::foreign(record, trailer);
-        let last = self.disk.log().last();
-        let is_successor = trailer.is_some_and(|other| identity::is_successor(record, last, other));
+        let foreign = identity::foreign(&self.disk.trailer(), trailer);
 
         // A Java server would take a refusal for a vote.
         let is_asking = trailer.is_some() && !is_refusal && said.state == PeerState::Looking;
         if is_asking && foreign.is_some() {
             out.push(Output::Notify(from, self.refusal()));
         }
-        if let Some(other) = foreign {
+        if let Some((why, other)) = foreign.zip(trailer) {
             base::hooks::reached("foreign member");
-            out.push(Output::Foreign(from, other));
+            out.push(Output::Foreign(from, why));
             if is_refusal {
                 out.push(Output::CloseElection(from));
             }
             // Anyone can claim an unlisted id, and nobody votes for one.
             if self.configs.lists(from) {
-                self.note_foreign(now, from, other, is_successor, out)?;
+                self.note_foreign(now, from, why, other, out)?;
             }
             return Ok(false);
         }
@@ -118,11 +126,12 @@ impl Peer {
         &mut self,
         now: PeerTime,
         server: ServerId,
-        other: Identity,
-        is_successor: bool,
+        why: Foreign,
+        other: &Trailer,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        let is_news = self.foreign.insert(server, other).is_none();
+        let is_news = self.foreign.insert(server, other.clone()).is_none();
+        let is_successor = identity::is_successor(self.record(), self.log().last(), other);
         let heard = (server, now + ABSTENTION_TIMEOUT);
         let abstains = is_successor && self.serving().is_none();
         let begins_to_abstain = abstains && self.superseded_by.replace(heard).is_none();
@@ -131,11 +140,11 @@ impl Peer {
         }
         match &self.role {
             Role::Looking => self.look(now, out),
-            Role::Leading(_) if abstains => return End::look(identity::belongs_to(server, other)),
+            Role::Leading(_) if abstains => return End::look(why.describe(server)),
             Role::Learning(learner)
                 if learner.leader() == server && learner.serving().is_none() =>
             {
-                return End::look(identity::belongs_to(server, other));
+                return End::look(why.describe(server));
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use base::time::PeerTime;
-use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::identity::{MemberRecord, Trailer};
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, ServerLine};
 use proto::quorum::PacketKind;
@@ -63,8 +63,8 @@ pub struct Peer {
     deserted: u64,
     /// How often this server started leading since it last served.
     attempts: u32,
-    /// The listed servers whose last notification was foreign.
-    foreign: BTreeMap<ServerId, Identity>,
+    /// The listed servers whose last notification was foreign, with that notification's trailer.
+    foreign: BTreeMap<ServerId, Trailer>,
     /// While this server abstains: a server of an ensemble that succeeds this one, and until when it counts as heard.
     superseded_by: Option<(ServerId, PeerTime)>,
     /// In a role that began with a hand-over: by when the successor has to start an epoch.

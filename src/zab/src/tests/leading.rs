@@ -52,26 +52,42 @@ fn voter_with_later_epoch_forces_election_with_higher_epoch() {
     assert_eq!(script.greet(1, 2), ["write accepted 8"]);
 }
 
+/// Otherwise the write of the timeline would make each failover slower.
 #[test]
-fn history_is_sent_when_the_epoch_is_durable() {
+fn history_is_sent_while_the_leader_enters_its_epoch() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.persist_all();
-    assert_eq!(script.ack_epoch(1, 1, z(1, 1)), ["write current 2"]);
     let expected = [
+        "write record",
+        "write current 2",
         "1 <- DIFF 1.3",
         "1 <- history (1.1, 1.3] Committed",
         "1 <- NEWLEADER 2.0",
     ];
+    assert_eq!(script.ack_epoch(1, 1, z(1, 1)), expected);
+
+    assert_eq!(script.from(1, PacketKind::ACK, z(2, 0)), NONE);
+    assert_eq!(script.persist(), NONE);
+    let expected = ["write config 2.0", "serve 2", "1 <- UPTODATE -1"];
     assert_eq!(script.persist(), expected);
-    let expected = [
-        "deliver 1.3",
-        "write config 2.0",
-        "serve 2",
-        "1 <- UPTODATE -1",
-    ];
-    let out = script.from(1, PacketKind::ACK, z(2, 0));
-    assert_eq!(out, expected[1..], "all of it was delivered before");
+}
+
+#[test]
+fn leader_does_not_serve_before_its_own_epoch_is_durable() {
+    let mut script = Script::leading(used(3, 3));
+    for id in [1, 2] {
+        script.greet(id, 1);
+    }
+    script.persist_all();
+    for id in [1, 2] {
+        script.ack_epoch(id, 1, z(1, 3));
+        script.from(id, PacketKind::ACK, z(2, 0));
+    }
+    assert_eq!(script.peer.serving(), None);
+
+    script.persist_all();
+    assert_eq!(script.peer.serving(), Some(Epoch(2)));
 }
 
 #[test]
@@ -90,8 +106,7 @@ fn zookeeper_3104_newleader_follows_snapshot_and_its_txns() {
     let mut script = Script::leading(used(3, 1));
     script.greet(1, 0);
     script.persist_all();
-    script.ack_epoch(1, 0, z(0, 7));
-    assert_eq!(script.persist(), ["1 <- snapshot"]);
+    assert_eq!(script.ack_epoch(1, 0, z(0, 7))[2..], ["1 <- snapshot"]);
     let expected = ["1 <- history (1.1, 1.3] Committed", "1 <- NEWLEADER 2.0"];
     let out = script.step(Input::SentSnapshot(LinkId(1), z(1, 1)));
     assert_eq!(out, expected, "the tree has what is delivered");
@@ -110,8 +125,7 @@ fn leader_not_yet_serving_truncates_tail_of_later_epoch() {
         let mut script = Script::leading(durable);
         script.greet(1, 2);
         script.persist_all();
-        script.ack_epoch(1, 2, last);
-        script.persist()
+        script.ack_epoch(1, 2, last).split_off(2)
     };
     let cut = ["1 <- TRUNC 1.3", "1 <- NEWLEADER 4.0"];
     assert_eq!(answer(entered(), z(2, 1)), cut);
@@ -161,7 +175,8 @@ fn newer_history_disconnects_and_repeated_ackepoch_does_not_count() {
         "the epoch is compared first"
     );
     script.greet(1, 1);
-    assert_eq!(script.ack_epoch(1, 1, z(1, 3)), ["write current 2"]);
+    let out = script.ack_epoch(1, 1, z(1, 3));
+    assert_eq!(out[..2], ["write record", "write current 2"]);
 }
 
 #[test]
@@ -523,8 +538,8 @@ fn learners_are_pinged_from_newleader_on_twice_a_tick() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.persist_all();
-    script.ack_epoch(1, 1, z(1, 3));
     assert_eq!(script.pass(millis(500)), NONE);
+    script.ack_epoch(1, 1, z(1, 3));
     script.persist_all();
     assert_eq!(script.pass(millis(500)), ["1 <- PING 1.3"]);
     script.from(1, PacketKind::ACK, z(2, 0));
@@ -791,9 +806,7 @@ fn recovery_is_no_longer_repeatable_once_the_history_is_sent() {
     script.greet(1, 0);
     script.persist_all();
     assert_eq!(next_identity(&script), EnsembleId(1));
-    assert_eq!(
-        script.ack_epoch(1, 0, Zxid::ZERO),
-        ["write record", "write current 2"]
-    );
+    assert_eq!(script.ack_epoch(1, 0, Zxid::ZERO), ["write record"]);
     assert_eq!(next_identity(&script), EnsembleId(2));
+    assert!(script.persist().contains(&"1 <- NEWLEADER 2.0".to_owned()));
 }

@@ -15,8 +15,7 @@ fn force_snapshot_sync_applies_to_every_learner() {
     let mut script = Script::elected(config, used(3, 3));
     script.greet(1, 1);
     script.persist_all();
-    script.ack_epoch(1, 1, z(1, 3));
-    assert_eq!(script.persist(), ["1 <- snapshot"]);
+    assert_eq!(script.ack_epoch(1, 1, z(1, 3))[2..], ["1 <- snapshot"]);
 }
 
 /// Server 3 is the serving leader, with follower 1. One learner at a time may get a snapshot, and one a DIFF.
@@ -106,10 +105,9 @@ fn observers_that_came_before_the_epoch_are_limited_too() {
         script.greet(id, 1);
     }
     script.persist_all();
-    for id in [4, 5, 1] {
-        script.ack_epoch(id, 1, z(1, 3));
-    }
-    let out = script.persist_all();
+    let out = [4, 5, 1]
+        .map(|id| script.ack_epoch(id, 1, z(1, 3)))
+        .concat();
     let is_there = |line: &str| out.iter().any(|said| said == line);
     assert!(is_there("1 <- DIFF 1.3"), "{out:?}");
     assert!(is_there("5 close") && !is_there("4 close"), "{out:?}");

@@ -133,6 +133,7 @@ fn copies_of_different_ages_go_on_with_the_newest() {
 fn set_back(cluster: &mut Cluster, id: i64) {
     let record = &mut cluster.nodes.get_mut(&id).unwrap().store.record;
     *record = MemberRecord {
+        timeline: record.timeline.clone(),
         is_imported: true,
         copy_of: record.origin(),
         ..MemberRecord::default()

@@ -19,6 +19,7 @@ mod newcomers;
 mod observers;
 mod reconfiguring;
 mod script;
+mod timelines;
 mod tree_check;
 mod yielding;
 

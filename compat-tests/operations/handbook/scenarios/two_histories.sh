@@ -1,0 +1,36 @@
+# shellcheck shell=bash
+
+# Restores zk1 and zk2 from disk snapshots while zk3 is down, and starts zk3 after a write. Only zk3 has the value "old".
+part_histories() {
+  local host
+  settle zk1 zk2 zk3
+  crash zk1 zk2 zk3
+  for host in zk1 zk2; do cp -a $host/data $host/snapshot; done
+  for host in zk1 zk2 zk3; do ssh $host systemctl start; done
+  ferrokeeper ensemble --wait 10m
+  cli zk3 set /app old
+  settle zk1 zk2 zk3
+
+  crash zk1 zk2 zk3
+  for host in zk1 zk2; do
+    rm -r $host/data
+    mv $host/snapshot $host/data
+    ssh $host systemctl start
+  done
+  until cli zk1 set /app new; do sleep 0.1; done
+  : > zk3.log
+  ssh zk3 systemctl start
+  until grep "alarm foreign_data: .*The histories part in epoch" zk3.log; do sleep 0.1; done
+  expect_value /app new zk1 zk2
+}
+
+follow operations set-up-an-ensemble
+cli zk1 create /app first
+
+part_histories
+follow recovery lost-member
+expect_value /app new zk1 zk2 zk3
+
+part_histories
+follow recovery two-histories
+expect_value /app old zk1 zk2 zk3
