@@ -1,8 +1,11 @@
 """`snapshot.atStop`: a start with an empty dataLogDir serves if no write can be missing, and is refused otherwise."""
 
+import shutil
+
 import pytest
 
 from harness.project import FERROKEEPER
+from operations.java_files.files import put_back
 from operations.one_volume import AT_STOP, assert_only_its_log_serves, assert_refused, new_log_dir, stopped_server
 
 
@@ -114,5 +117,41 @@ def test_write_by_a_java_follower_needs_its_log(sandbox):
     member.connect().create("/second")
     member.kill()
     member.kind = "ferrokeeper"
-    new_log_dir(sandbox, member).start().wait_alarm("repaired")
-    assert member.connect().exists("/second")
+    assert new_log_dir(sandbox, member).start().connect().exists("/second")
+    assert "alarm lost_data" in member.log()
+
+
+def test_member_loses_its_log_any_number_of_times(sandbox):
+    """A kill leaves no final snapshot, like a stop with a proposal whose commit the member has not seen."""
+    ensemble = stopped_ensemble(sandbox).start()
+    member = ensemble.followers()[0]
+    for number in range(3):
+        member.connect().create(f"/write-{number}")
+        member.kill()
+        assert new_log_dir(sandbox, member).start().connect().exists(f"/write-{number}")
+        assert not member.alarms().keys() & {"repaired", "data_may_be_lost"}
+    assert not (member.data / "ferrokeeper/quarantine").exists()
+
+
+def test_member_without_its_log_keeps_what_the_leader_lacks(sandbox):
+    """The restored majority takes more writes than the third member has, under the same zxids."""
+    ensemble = stopped_ensemble(sandbox)
+    *restored, old = ensemble
+    for member in restored:
+        shutil.copytree(member.data, member.directory / "copy")
+    ensemble.start()
+    old.connect().create("/before-the-restore")
+    for member in (old, *restored):
+        member.stop()
+    (old.data / "version-2/next-start-needs-no-log.tmp").unlink()
+
+    for member in restored:
+        put_back(member.directory / "copy", member.data)
+    ensemble.wait_serving(*(new_log_dir(sandbox, member).spawn() for member in restored))
+    client = restored[0].connect()
+    for number in range(20):
+        client.create(f"/since-{number}")
+
+    assert new_log_dir(sandbox, old).start().connect().exists("/since-19")
+    dump = [FERROKEEPER, "tree", "dump", "--from", old.config, "--quarantine", "replaced"]
+    assert "/before-the-restore" in sandbox.run(dump).stdout

@@ -165,6 +165,7 @@ pub fn storage_config(config: &Config) -> StorageConfig {
                 .max(defaults.limits.field_bytes_max),
         },
         trusts_missing_snapshot: config.files.trusts_missing_snapshot,
+        expects_missing_log: config.files.snapshot_at_stop,
         ..defaults
     }
 }

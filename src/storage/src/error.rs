@@ -84,6 +84,10 @@ pub enum StorageError {
         why: String,
     },
 
+    /// dataLogDir is new or not mounted, although dataDir has data.
+    #[error("the log in {place} is damaged: its files are missing. {ADVICE}")]
+    LogMissing { place: PathBuf },
+
     #[error("{what} in {place} is damaged: {why}. {ADVICE}")]
     Damaged {
         what: &'static str,
@@ -199,6 +203,7 @@ impl StorageError {
             | Self::DiskFailed { .. }
             | Self::Poisoned { .. } => EXIT_DISK_FAILED,
             Self::Damaged { .. }
+            | Self::LogMissing { .. }
             | Self::RepairedRecently { .. }
             | Self::Restore { .. }
             | Self::NotRetained { .. }
@@ -225,6 +230,10 @@ impl StorageError {
             Self::Damaged { what, place, why } => {
                 Some(format!("{what} in {} is damaged: {why}", place.display()))
             }
+            Self::LogMissing { place } => Some(format!(
+                "the log in {} is damaged: its files are missing",
+                place.display()
+            )),
             Self::EpochsCrossed { .. } => Some(self.to_string()),
             _ => None,
         }

@@ -106,12 +106,15 @@ impl Install {
         quarantine::keep(&self.files.0.config, reason, why).map(drop)
     }
 
-    /// If an interim log is in use, gives up the damaged files.
+    /// If an interim log is in use, gives up the damaged files. They go into the quarantine, unless only the log is
+    /// missing, as expected: the caller then decides, as for intact files.
     pub fn replace_damaged(&self, epochs: &mut Epochs) -> Result<(), StorageError> {
         let Some(damage) = self.files.damage() else {
             return Ok(());
         };
-        quarantine::keep(&self.files.0.config, Reason::Damaged, &damage)?;
+        if self.files.remains_without_log().is_none() {
+            quarantine::keep(&self.files.0.config, Reason::Damaged, &damage)?;
+        }
         epochs.end_interim()
     }
 

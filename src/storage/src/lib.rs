@@ -54,7 +54,8 @@
 //! empty interim log as a member that lost its data. Nothing but the accepted epoch is written until a leader's
 //! snapshot is installed. Later damage that memory cannot repair restarts the process ([`restart_after_damage`]). There
 //! is at most one repair an hour, unless `version-2` was deleted, and none without another voter. The install keeps the
-//! old files in the **quarantine** (`disk/quarantine.rs`), where only the operator deletes them.
+//! old files in the **quarantine** (`disk/quarantine.rs`), where only the operator deletes them. A log that is
+//! missing under `snapshot.atStop` is replaced in the same way, but counts as no repair.
 //!
 //! **Salvage** (`start/salvage.rs`) is how `recover` and the other tools read files that the server refuses: the state or a
 //! snapshot, and the log up to the first gap, whichever reaches furthest.
@@ -127,6 +128,8 @@ pub struct StorageConfig {
     pub limits: Limits,
     /// `snapshot.trust.empty`.
     pub trusts_missing_snapshot: bool,
+    /// `snapshot.atStop`, which declares that dataLogDir may be new at any start.
+    pub expects_missing_log: bool,
 }
 
 /// How much of the log after the state's marker is replayed on open.
@@ -158,6 +161,7 @@ impl StorageConfig {
                 field_bytes_max: 256 << 20,
             },
             trusts_missing_snapshot: false,
+            expects_missing_log: false,
         }
     }
 

@@ -160,8 +160,12 @@ impl Synchroniser {
         if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
             install.keep_history();
         }
-        self.keep_replaced_data(&install, log.last_zxid(), diverged)?;
-        let damage = files.damage();
+        let remains = files.remains_without_log();
+        let damage = files.damage().filter(|_| remains.is_none());
+        if damage.is_none() {
+            self.keep_replaced_data(&install, log.last_zxid(), remains, diverged)?;
+        }
+        epochs.write(|epochs| install.replace_damaged(epochs))?;
         let is_newer = zxid > log.last_zxid();
         replace::install(
             &self.context,

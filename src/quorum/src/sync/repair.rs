@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use base::ids::Zxid;
 use storage::quarantine::Reason;
+use storage::repair::Remains;
 use storage::{Install, LastRepair, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
+use zab::timeline::Lineage;
 use zab::{FORGOTTEN_EPOCHS_MAX, TreeVerdict};
 
 use super::Synchroniser;
@@ -82,6 +84,7 @@ impl Synchroniser {
 
     /// Whether this member is intact, and the ensemble has skipped epochs since its last leader. The new leader's history
     /// may then come from a copy, which has other transactions under the zxids that this member has used since a restore.
+    /// Timelines keep such a leader out, but a copy from 0.3.0 or earlier has none.
     fn may_have_reused_zxids(&self) -> bool {
         self.records.epochs.read(|epochs| {
             let record = epochs.record();
@@ -92,19 +95,38 @@ impl Synchroniser {
         })
     }
 
-    /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their log ends at `last`.
+    /// Whether the leader's history includes what dataDir has without its log. `None` if that is unknown.
+    fn leader_has(&self, remains: &Remains) -> Option<bool> {
+        // Without a log this member has shown no timeline to the leader. Its record has the leader's timeline by now.
+        let own = Lineage::new(
+            &remains.timeline,
+            remains.committed.epoch(),
+            remains.committed,
+        );
+        let has_forked = self.records.epochs.read(|epochs| {
+            let epoch = epochs.accepted().unwrap_or_default();
+            let leader = Lineage::new(&epochs.record().timeline, epoch, Zxid::ZERO);
+            own.fork(leader).is_some()
+        });
+        let has = self.leader_history.lock().has(remains.committed);
+        if has_forked { Some(false) } else { has }
+    }
+
+    /// Decides whether the undamaged files that the leader's snapshot replaces go into the quarantine. Their log ends at
+    /// `last`, or is gone and has left `remains`.
     pub(super) fn keep_replaced_data(
         &self,
         install: &Install,
         last: Zxid,
+        remains: Option<Remains>,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
-        if files.damage().is_some() {
-            return epochs.write(|epochs| install.replace_damaged(epochs));
-        }
-        let committed = self.context.tree.read().applied_zxid();
-        let has = self.leader_history.lock().has(committed);
+        let applied = self.context.tree.read().applied_zxid();
+        let (committed, has) = match remains {
+            Some(remains) => (remains.committed, self.leader_has(&remains)),
+            None => (applied, self.leader_history.lock().has(applied)),
+        };
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
         }

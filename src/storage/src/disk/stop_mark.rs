@@ -27,7 +27,7 @@ use base::atomic_file;
 
 use super::layout::Layout;
 use super::mark;
-use crate::java;
+use crate::{StorageError, java};
 
 /// The name must match what `Directory::remove_staged` removes, in all releases.
 const STOP_MARK: &str = "next-start-needs-no-log.tmp";
@@ -56,14 +56,17 @@ pub(crate) enum StopMark {
 }
 
 impl LogEvidence {
-    /// Says what is wrong with the log, if acknowledged writes may be in another dataLogDir. Does no I/O.
-    pub(crate) fn objection(self) -> Option<&'static str> {
+    /// Says what is wrong with the log in `dir`, if acknowledged writes may be in another dataLogDir. Does no I/O.
+    pub(crate) fn objection(self, dir: &Path) -> Option<StorageError> {
         match self.mark {
             StopMark::NamesNewestSnapshot if !self.has_java_run => None,
-            StopMark::OnlyWithLog if !self.is_log_ahead => Some(
+            StopMark::OnlyWithLog if !self.is_log_ahead => Some(StorageError::damaged(
+                "the log",
+                dir,
                 "its newest files are missing, because the server has run with another dataLogDir",
-            ),
-            _ => self.is_log_gone.then_some("its files are missing"),
+            )),
+            _ if self.is_log_gone => Some(StorageError::LogMissing { place: dir.into() }),
+            _ => None,
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
 use crate::os::{self, reclaim};
 use crate::quarantine::Reason;
+use crate::repair::{Damage, Remains};
 use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
@@ -40,7 +41,7 @@ pub(crate) struct SharedFiles {
     pub log: LogHandle,
     /// The newest snapshot, unless that has vanished. The lock is held while files are changed.
     pub snapshot: Mutex<Option<Zxid>>,
-    pub damage: Mutex<Option<String>>,
+    pub damage: Mutex<Option<Damage>>,
     small: SmallFiles,
     repairs: Repairs,
     /// The budget of dataDir, unless the log is on the same disk.
@@ -98,7 +99,12 @@ impl Files {
 
     /// What is wrong with the server's files, while an interim log stands in for them.
     pub fn damage(&self) -> Option<String> {
-        self.0.damage.lock().clone()
+        Some(self.0.damage.lock().as_ref()?.text.clone())
+    }
+
+    /// What dataDir still has, if that damage is only a missing log which the settings expect.
+    pub fn remains_without_log(&self) -> Option<Remains> {
+        self.0.damage.lock().as_ref()?.remains.clone()
     }
 
     /// The zxid of the newest snapshot. `None` if Java could not start from the files, so that a snapshot is urgent.

@@ -5,28 +5,69 @@
 //! tools still find the data, and the next startup judges the files anew. A running member restarts if it finds damage
 //! that it cannot repair from memory.
 //!
+//! A container with one volume loses its log whenever it is replaced, and declares that with `snapshot.atStop`. Its member
+//! gets the data in the same way. But that says nothing about the disk, so it counts as no repair, and has no limit.
+//!
 //! A full disk, a permission, a lock and another format are not damage. Java refuses to start on damaged files.
 
 use std::sync::Arc;
 
 use base::hooks;
+use base::ids::Zxid;
 use datatree::tree::Tree;
+use proto::additions::timeline::Timeline;
 
 use crate::disk::layout::{self, Directory, Layout};
 use crate::log::SegmentTable;
 use crate::{
-    Epochs, Files, Log, LogHandle, Opened, Repairs, StateStore, Storage, StorageConfig,
-    StorageError, epochs, os,
+    Epochs, Files, Log, LogHandle, Opened, Repairs, StateStore, StateView, Storage, StorageConfig,
+    StorageError, epochs, java, os,
 };
+
+/// Why an interim log stands in for a member's files.
+pub(crate) struct Damage {
+    pub text: String,
+    /// Present if only the log is missing, and the settings expect that.
+    pub remains: Option<Remains>,
+}
+
+/// The history that dataDir holds without its log.
+#[derive(Clone, Debug)]
+pub struct Remains {
+    /// The last zxid that is known to have been committed.
+    pub committed: Zxid,
+    pub timeline: Timeline,
+}
+
+impl Remains {
+    fn read(config: &StorageConfig) -> Result<Remains, StorageError> {
+        let epochs = Epochs::salvage(&config.data_dir)?;
+        let of_state = StateView::open(config).ok().map(|state| state.marker.zxid);
+        let of_snapshot = java::snapshots(&config.data_dir)?
+            .pop()
+            .map(|(zxid, _)| zxid);
+        let committed = epochs.committed().max(of_state).max(of_snapshot);
+        Ok(Remains {
+            committed: committed.unwrap_or(Zxid::ZERO),
+            timeline: epochs.record().timeline.clone(),
+        })
+    }
+}
 
 /// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that can get the data
 /// from another voter.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     crate::open(config).or_else(|error| {
-        let damage = repairable(config, error)?;
+        let remains = is_expected(config, &error).then(|| Remains::read(config));
+        let text = repairable(config, error)?;
         hooks::reached("self-repair");
-        open_interim(config, damage)
+        let remains = remains.transpose()?;
+        open_beside(config, Damage { text, remains })
     })
+}
+
+fn is_expected(config: &StorageConfig, error: &StorageError) -> bool {
+    config.expects_missing_log && matches!(error, StorageError::LogMissing { .. })
 }
 
 /// Returns the damage if a self-repair may follow this error, and otherwise the error that ends the start.
@@ -35,10 +76,12 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
     // Deleting `version-2` is how operators reset a member.
     let is_reset = !layout::has_files(config);
     let may_repair = is_reset || epochs::was_member(&dir);
+    let is_limited = !is_reset && !is_expected(config, &error);
     let damage = error.damage().filter(|_| may_repair).ok_or(error)?;
+
     let repairs = Repairs::read(&dir.own);
     let wait = repairs.wait();
-    if !wait.is_zero() && !is_reset {
+    if is_limited && !wait.is_zero() {
         return Err(StorageError::RepairedRecently {
             damage,
             minutes: wait.as_secs().div_ceil(60),
@@ -49,10 +92,17 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
 }
 
 /// Opens an empty log beside the existing files. The next install must call [`crate::Install::replace_damaged`].
-pub fn open_interim(
-    config: &StorageConfig,
-    damage: String,
-) -> Result<(Storage, Tree), StorageError> {
+pub fn open_interim(config: &StorageConfig, text: String) -> Result<(Storage, Tree), StorageError> {
+    open_beside(
+        config,
+        Damage {
+            text,
+            remains: None,
+        },
+    )
+}
+
+fn open_beside(config: &StorageConfig, damage: Damage) -> Result<(Storage, Tree), StorageError> {
     let locks = Arc::new(layout::claim(config)?);
     let dir = layout::interim_dir(config);
     os::remove(&dir).map_err(|e| StorageError::io("removing", &dir, e))?;

@@ -181,8 +181,11 @@ impl View {
                 && (layout.was_used() || !layout.log.files.is_dir()),
             is_log_ahead: self.log.last_zxid() > *zxid,
         });
-        let objection = evidence.and_then(LogEvidence::objection);
-        if let Some(why) = objection.or(would_start_empty.then_some("its files are missing")) {
+        if let Some(error) = evidence.and_then(|evidence| evidence.objection(&layout.log.files)) {
+            return Err(error);
+        }
+        if would_start_empty {
+            let why = "its files are missing";
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
         // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in

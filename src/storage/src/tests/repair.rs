@@ -134,6 +134,35 @@ fn second_repair_within_an_hour_is_refused_unless_the_operator_has_deleted_the_f
 }
 
 #[test]
+fn missing_log_is_replaced_without_limit_or_copy_only_if_the_settings_expect_that() {
+    let mut server = member();
+    server.open().files.repairs().record("a test").unwrap();
+    server.config.data_log_dir = server.root.path().join("new");
+    let refusal = open_member(&server).err();
+    assert!(matches!(
+        refusal,
+        Some(StorageError::RepairedRecently { .. })
+    ));
+
+    server.config.expects_missing_log = true;
+    let mut storage = open_interim(&server);
+    let remains = storage.files.remains_without_log().unwrap();
+    assert_eq!(remains.committed, Zxid(1));
+    storage.install([1, 2, 3, 4]);
+    storage.append([5, 6]);
+    drop(storage);
+    assert!(!server.own("quarantine").exists());
+
+    // Other damage is still limited.
+    flip(&server.file("acceptedEpoch"), 0);
+    let refusal = open_member(&server).err();
+    assert!(matches!(
+        refusal,
+        Some(StorageError::RepairedRecently { .. })
+    ));
+}
+
+#[test]
 fn repair_that_ends_before_the_switch_is_repeated() {
     let server = member();
     flip_entry(&server.file("log.1"), 3);
