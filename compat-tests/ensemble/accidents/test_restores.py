@@ -77,6 +77,10 @@ def check_restore(sandbox, starts, elections=(), **options):
     ensemble.wait_serving(*joined)
     assert_all_have(joined, f"/write-{of_java}")
 
+    # A copy whose last write the ensemble has is on the same branch.
+    for sid, moment, _ in starts:
+        assert ensemble[sid] in joined or not joined[0].session().exists(f"/write-{moment}")
+
 
 def is_on_other_branch(member):
     return "another branch" in member.alarms().get("foreign_data", "")

@@ -59,11 +59,11 @@ struct Disk {
     current: Epoch,
     log: Vec<Txn>,
     timeline: Timeline,
-    standing: Standing,
+    data: DataState,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Standing {
+enum DataState {
     /// Also a restored member that nobody can date.
     #[default]
     Intact,
@@ -109,7 +109,7 @@ enum Action {
     /// The leader and these members log a write. The others have left.
     Write(&'static [usize]),
     Copy(usize),
-    Fault(usize, Fault, Standing),
+    Fault(usize, Fault, DataState),
 }
 
 /// The writes with which a member enters an epoch, in order.
@@ -142,7 +142,7 @@ impl Disk {
     }
 
     fn is_lost(&self) -> bool {
-        self.standing == Standing::Lost
+        self.data == DataState::Lost
     }
 
     /// Either of two equal histories may win.
@@ -224,7 +224,7 @@ impl Timelines {
         let members = group.iter().map(|member| &state.disks[*member]);
         let votes = members.clone().filter(|disk| !disk.is_lost()).count();
         let mut epoch = members.map(|disk| disk.accepted).max()?.next();
-        if own.standing != Standing::Intact || votes < QUORUM {
+        if own.data != DataState::Intact || votes < QUORUM {
             epoch.0 += FORGOTTEN_EPOCHS_MAX;
         }
 
@@ -290,7 +290,7 @@ impl Timelines {
         }
         if stored == Stored::Epoch {
             disk.current = leader.epoch;
-            disk.standing = Standing::Intact;
+            disk.data = DataState::Intact;
             leader.links[at] = Link::Entered;
             return Some(());
         }
@@ -328,7 +328,7 @@ impl Timelines {
         Some(())
     }
 
-    fn fault(state: &mut State, at: usize, fault: Fault, standing: Standing) -> Option<()> {
+    fn fault(state: &mut State, at: usize, fault: Fault, data: DataState) -> Option<()> {
         spend(&mut state.left.faults)?;
         let disk = &mut state.disks[at];
         match fault {
@@ -336,8 +336,8 @@ impl Timelines {
             Fault::Cut => drop(disk.log.pop()?),
             Fault::Wipe => *disk = Disk::default(),
         }
-        disk.standing = standing;
-        state.has_silent_fault |= standing != Standing::Lost;
+        disk.data = data;
+        state.has_silent_fault |= data != DataState::Lost;
 
         let holders = |txn| {
             state
@@ -378,7 +378,7 @@ impl Model for Timelines {
             current: epoch,
             log: vec![txn],
             timeline: timeline.clone(),
-            standing: Standing::Intact,
+            data: DataState::Intact,
         });
         vec![State {
             copies: disks.clone(),
@@ -396,7 +396,7 @@ impl Model for Timelines {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        use Standing::*;
+        use DataState::*;
         let left = state.left;
         for at in ALL {
             if left.elections > 0 {
@@ -420,7 +420,7 @@ impl Model for Timelines {
                     (Fault::Cut, Lost),
                     (Fault::Wipe, Lost),
                 ];
-                actions.extend(faults.map(|(fault, standing)| Action::Fault(at, fault, standing)));
+                actions.extend(faults.map(|(fault, data)| Action::Fault(at, fault, data)));
                 if self.is(Wrong::CutWithoutWitness) {
                     actions.push(Action::Fault(at, Fault::Cut, SetBack));
                 }
@@ -440,10 +440,10 @@ impl Model for Timelines {
             Action::Write(members) => Self::write(&mut state, members)?,
             Action::Copy(at) => {
                 spend(&mut state.left.copies)?;
-                require(state.disks[at].standing == Standing::Intact)?;
+                require(state.disks[at].data == DataState::Intact)?;
                 state.copies[at] = state.disks[at].clone();
             }
-            Action::Fault(at, fault, standing) => Self::fault(&mut state, at, fault, standing)?,
+            Action::Fault(at, fault, data) => Self::fault(&mut state, at, fault, data)?,
         }
         Some(state)
     }

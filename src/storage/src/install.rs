@@ -112,7 +112,7 @@ impl Install {
         let Some(damage) = self.files.damage() else {
             return Ok(());
         };
-        if self.files.remains_without_log().is_none() {
+        if self.files.history_without_log().is_none() {
             quarantine::keep(&self.files.0.config, Reason::Damaged, &damage)?;
         }
         epochs.end_interim()

@@ -42,7 +42,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// This member holds the data of another ensemble, and stays out.
+    /// This member holds the data of another ensemble or of another branch of the history, and stays out.
     ForeignData: "foreign_data", Critical;
     /// This member lost its data, and does not vote.
     LostData: "lost_data", Critical;
@@ -55,7 +55,7 @@ kinds! {
     WritesRefused: "writes_refused", Critical;
     /// No snapshot can be written, so the log grows until the disk is full.
     SnapshotsFailing: "snapshots_failing", Critical;
-    /// Another member holds the data of another ensemble.
+    /// Another member holds the data of another ensemble or of another branch of the history.
     ForeignMember: "foreign_member", Warning;
     NotAMember: "not_a_member", Warning;
     Synchronising: "synchronising", Warning;

@@ -56,7 +56,7 @@ impl Foreign {
 pub enum Exclusion {
     /// These voters are foreign, and the rest cannot form a quorum.
     Outnumbered(Vec<ServerId>),
-    /// The same, and all of these voters are on another branch. The fork is that with the first of them.
+    /// These voters are on another branch, and the rest cannot form a quorum. The fork is with the first of them.
     Forked(Vec<ServerId>, Fork),
     /// This server is heard from, and its ensemble continues the history of the member's ensemble.
     Superseded(ServerId),

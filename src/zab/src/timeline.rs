@@ -29,7 +29,7 @@ pub struct Lineage<'a> {
     /// From the first of these on, the history has no other epoch.
     epochs: &'a [TaggedEpoch],
     /// The epoch in which the log ends.
-    last_logged: Option<Epoch>,
+    last_logged: Epoch,
 }
 
 /// Where two histories part.
@@ -37,8 +37,6 @@ pub struct Lineage<'a> {
 pub struct Fork {
     /// The last epoch that both have entered. `None` if the timelines do not reach back that far.
     pub last_shared: Option<Epoch>,
-    /// A later epoch in which one of the two has transactions, and that the other has not been part of.
-    pub unshared: Epoch,
 }
 
 impl<'a> Lineage<'a> {
@@ -56,7 +54,7 @@ impl<'a> Lineage<'a> {
         let entered = stored.partition_point(|entry| entry.epoch <= reached);
         Lineage {
             epochs: &stored[..entered],
-            last_logged: Some(last.epoch()),
+            last_logged: last.epoch(),
         }
     }
 
@@ -77,26 +75,28 @@ impl<'a> Lineage<'a> {
 
     /// Where the two histories part, if they provably do.
     pub fn fork(self, other: Lineage<'_>) -> Option<Fork> {
-        if is_enabled(InjectedBug::TimelinesIgnored) {
+        let has_forked = self.lacks_end_of(other) || other.lacks_end_of(self);
+        if !has_forked || is_enabled(InjectedBug::TimelinesIgnored) {
             return None;
         }
 
-        let unshared = [self.missing_from(other), other.missing_from(self)];
-        let unshared = unshared.into_iter().flatten().min()?;
         let mut newest_first = self.epochs.iter().rev();
         let last_shared = newest_first.find(|entry| other.epochs.contains(entry));
         Some(Fork {
             last_shared: last_shared.map(|entry| entry.epoch),
-            unshared,
         })
     }
 
-    /// The epoch in which this log ends, if the other history provably does not have that epoch.
-    fn missing_from(self, other: Lineage<'_>) -> Option<Epoch> {
-        let epoch = self.last_logged?;
-        let own = self.epochs.iter().find(|entry| entry.epoch == epoch)?;
-        let covered = other.epochs.first()?.epoch..=other.epochs.last()?.epoch;
-        (covered.contains(&epoch) && !other.epochs.contains(own)).then_some(epoch)
+    /// Whether this history provably lacks the epoch in which the other's log ends.
+    fn lacks_end_of(self, other: Lineage<'_>) -> bool {
+        let mut of_other = other.epochs.iter();
+        let end = of_other.find(|entry| entry.epoch == other.last_logged);
+        end.is_some_and(|end| self.covers(end.epoch) && !self.epochs.contains(end))
+    }
+
+    fn covers(self, epoch: Epoch) -> bool {
+        let ends = self.epochs.first().zip(self.epochs.last());
+        ends.is_some_and(|(first, last)| (first.epoch..=last.epoch).contains(&epoch))
     }
 }
 
@@ -120,26 +120,26 @@ mod tests {
         Lineage::new(timeline, Epoch(current), Zxid::new(Epoch(last), 7))
     }
 
-    /// The last shared epoch and the unshared one. Both members must come to the same result.
-    fn fork(one: Member, other: Member) -> Option<(Option<i64>, i64)> {
+    /// The fork, with the last shared epoch. Both members must come to the same result.
+    fn fork(one: Member, other: Member) -> Option<Option<i64>> {
         let timelines = [timeline(one.0), timeline(other.0)];
         let one = lineage(&timelines[0], one);
         let other = lineage(&timelines[1], other);
         assert_eq!(one.fork(other), other.fork(one));
 
         let fork = one.fork(other)?;
-        Some((fork.last_shared.map(|epoch| epoch.0), fork.unshared.0))
+        Some(fork.last_shared.map(|epoch| epoch.0))
     }
 
     #[test]
     fn histories_fork_if_one_lacks_the_epoch_in_which_the_other_ends() {
         let restored = ("1:a,2:e", 2, 2);
         for (name, other, expected) in [
-            ("a reused number", ("1:a,2:b", 2, 2), (Some(1), 2)),
-            ("later elections", ("1:a,2:b,3:c", 3, 3), (Some(1), 2)),
-            ("only elections", ("1:a,2:b,3:c", 3, 1), (Some(1), 2)),
-            ("a skipped number", ("1:a,1002:b", 1002, 1), (Some(1), 2)),
-            ("an older fork", ("2:b,3:c", 3, 3), (None, 2)),
+            ("a reused number", ("1:a,2:b", 2, 2), Some(1)),
+            ("later elections", ("1:a,2:b,3:c", 3, 3), Some(1)),
+            ("only elections", ("1:a,2:b,3:c", 3, 1), Some(1)),
+            ("a skipped number", ("1:a,1002:b", 1002, 1), Some(1)),
+            ("an older fork", ("2:b,3:c", 3, 3), None),
         ] {
             assert_eq!(fork(restored, other), Some(expected), "{name}");
         }

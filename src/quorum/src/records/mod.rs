@@ -149,11 +149,14 @@ impl Records {
         self.context.alarms.set(AlarmKind::LostData, text);
     }
 
-    /// The text of the alarm `lost_data`, if the cause is damage.
+    /// The text of the alarm `lost_data`, if the cause is damage or a missing log.
     fn damage_advice(&self) -> Option<String> {
-        let damage = self.files.damage()?;
+        let mut cause = self.files.damage()?;
+        if self.files.history_without_log().is_some() {
+            cause = "dataLogDir is new, as snapshot.atStop allows".to_owned();
+        }
         Some(format!(
-            "{damage}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
+            "{cause}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
              If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
              voter has intact data, stop all members, run `ferrokeeper recover zoo.cfg` on each, and start them. If \
              the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \

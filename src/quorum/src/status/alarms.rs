@@ -86,10 +86,10 @@ impl Monitor {
 fn parting(fork: Fork) -> String {
     match fork.last_shared {
         Some(epoch) => format!(
-            "The histories part in epoch {epoch}, whose zxids begin at {}, and share no later epoch",
+            "The histories part in epoch {epoch}, the last that they share: compare them from zxid {} on",
             Zxid::new(epoch, 1)
         ),
-        None => format!("The histories part before epoch {}", fork.unshared),
+        None => "The histories share none of their recent epochs".to_owned(),
     }
 }
 

@@ -160,10 +160,10 @@ impl Synchroniser {
         if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
             install.keep_history();
         }
-        let remains = files.remains_without_log();
-        let damage = files.damage().filter(|_| remains.is_none());
+        let without_log = files.history_without_log();
+        let damage = files.damage().filter(|_| without_log.is_none());
         if damage.is_none() {
-            self.keep_replaced_data(&install, log.last_zxid(), remains, diverged)?;
+            self.keep_replaced_data(&install, log.last_zxid(), without_log, diverged)?;
         }
         epochs.write(|epochs| install.replace_damaged(epochs))?;
         let is_newer = zxid > log.last_zxid();

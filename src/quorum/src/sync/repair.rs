@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::ids::Zxid;
 use storage::quarantine::Reason;
-use storage::repair::Remains;
+use storage::repair::HistoryWithoutLog;
 use storage::{Install, LastRepair, StorageError};
 use telemetry::alarms::{Alarm, AlarmKind};
 use zab::timeline::Lineage;
@@ -95,36 +95,37 @@ impl Synchroniser {
         })
     }
 
-    /// Whether the leader's history includes what dataDir has without its log. `None` if that is unknown.
-    fn leader_has(&self, remains: &Remains) -> Option<bool> {
+    /// Whether the leader's history includes the transactions in dataDir, for a member whose log is missing. `None` if
+    /// that is unknown.
+    fn leader_has(&self, without_log: &HistoryWithoutLog) -> Option<bool> {
         // Without a log this member has shown no timeline to the leader. Its record has the leader's timeline by now.
         let own = Lineage::new(
-            &remains.timeline,
-            remains.committed.epoch(),
-            remains.committed,
+            &without_log.timeline,
+            without_log.committed.epoch(),
+            without_log.committed,
         );
         let has_forked = self.records.epochs.read(|epochs| {
             let epoch = epochs.accepted().unwrap_or_default();
             let leader = Lineage::new(&epochs.record().timeline, epoch, Zxid::ZERO);
             own.fork(leader).is_some()
         });
-        let has = self.leader_history.lock().has(remains.committed);
+        let has = self.leader_history.lock().has(without_log.committed);
         if has_forked { Some(false) } else { has }
     }
 
     /// Decides whether the undamaged files that the leader's snapshot replaces go into the quarantine. Their log ends at
-    /// `last`, or is gone and has left `remains`.
+    /// `last`, or is missing if `without_log` is given.
     pub(super) fn keep_replaced_data(
         &self,
         install: &Install,
         last: Zxid,
-        remains: Option<Remains>,
+        without_log: Option<HistoryWithoutLog>,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
         let applied = self.context.tree.read().applied_zxid();
-        let (committed, has) = match remains {
-            Some(remains) => (remains.committed, self.leader_has(&remains)),
+        let (committed, has) = match without_log {
+            Some(without_log) => (without_log.committed, self.leader_has(&without_log)),
             None => (applied, self.leader_history.lock().has(applied)),
         };
         if let Some(why) = diverged.filter(|_| has != Some(false)) {

@@ -1,5 +1,6 @@
 //! A member takes another for one on a different branch of the history only if a leader has begun such a branch. That
 //! needs a restore: no crash, partition or survivable accident does it. This checker sees epochs, and no timelines.
+//! So once a branch exists it accepts any pair as foreign, and only judges who still stays out at the end.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use zab::identity::Foreign;

@@ -23,7 +23,7 @@ use crate::disk::{budget, mark, quarantine};
 use crate::epochs::small_files::SmallFiles;
 use crate::os::{self, reclaim};
 use crate::quarantine::Reason;
-use crate::repair::{Damage, Remains};
+use crate::repair::{Damage, HistoryWithoutLog};
 use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
 /// A snapshot is synced in steps, because one large sync would delay the log's syncs.
@@ -103,8 +103,8 @@ impl Files {
     }
 
     /// What dataDir still has, if that damage is only a missing log which the settings expect.
-    pub fn remains_without_log(&self) -> Option<Remains> {
-        self.0.damage.lock().as_ref()?.remains.clone()
+    pub fn history_without_log(&self) -> Option<HistoryWithoutLog> {
+        self.0.damage.lock().as_ref()?.without_log.clone()
     }
 
     /// The zxid of the newest snapshot. `None` if Java could not start from the files, so that a snapshot is urgent.

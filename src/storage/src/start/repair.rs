@@ -28,26 +28,26 @@ use crate::{
 pub(crate) struct Damage {
     pub text: String,
     /// Present if only the log is missing, and the settings expect that.
-    pub remains: Option<Remains>,
+    pub without_log: Option<HistoryWithoutLog>,
 }
 
 /// The history that dataDir holds without its log.
 #[derive(Clone, Debug)]
-pub struct Remains {
+pub struct HistoryWithoutLog {
     /// The last zxid that is known to have been committed.
     pub committed: Zxid,
     pub timeline: Timeline,
 }
 
-impl Remains {
-    fn read(config: &StorageConfig) -> Result<Remains, StorageError> {
+impl HistoryWithoutLog {
+    fn read(config: &StorageConfig) -> Result<HistoryWithoutLog, StorageError> {
         let epochs = Epochs::salvage(&config.data_dir)?;
         let of_state = StateView::open(config).ok().map(|state| state.marker.zxid);
         let of_snapshot = java::snapshots(&config.data_dir)?
             .pop()
             .map(|(zxid, _)| zxid);
         let committed = epochs.committed().max(of_state).max(of_snapshot);
-        Ok(Remains {
+        Ok(HistoryWithoutLog {
             committed: committed.unwrap_or(Zxid::ZERO),
             timeline: epochs.record().timeline.clone(),
         })
@@ -58,11 +58,11 @@ impl Remains {
 /// from another voter.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     crate::open(config).or_else(|error| {
-        let remains = is_expected(config, &error).then(|| Remains::read(config));
+        let without_log = is_expected(config, &error).then(|| HistoryWithoutLog::read(config));
         let text = repairable(config, error)?;
         hooks::reached("self-repair");
-        let remains = remains.transpose()?;
-        open_beside(config, Damage { text, remains })
+        let without_log = without_log.transpose()?;
+        open_beside(config, Damage { text, without_log })
     })
 }
 
@@ -97,7 +97,7 @@ pub fn open_interim(config: &StorageConfig, text: String) -> Result<(Storage, Tr
         config,
         Damage {
             text,
-            remains: None,
+            without_log: None,
         },
     )
 }

@@ -185,7 +185,7 @@ impl View {
             return Err(error);
         }
         if would_start_empty {
-            let why = "its files are missing";
+            let why = "its files are missing, although this server has had transactions";
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
         // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in

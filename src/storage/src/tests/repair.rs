@@ -146,8 +146,8 @@ fn missing_log_is_replaced_without_limit_or_copy_only_if_the_settings_expect_tha
 
     server.config.expects_missing_log = true;
     let mut storage = open_interim(&server);
-    let remains = storage.files.remains_without_log().unwrap();
-    assert_eq!(remains.committed, Zxid(1));
+    let without_log = storage.files.history_without_log().unwrap();
+    assert_eq!(without_log.committed, Zxid(1));
     storage.install([1, 2, 3, 4]);
     storage.append([5, 6]);
     drop(storage);

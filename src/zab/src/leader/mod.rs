@@ -102,7 +102,8 @@ enum Phase {
     CollectingEpochs,
     AcceptingEpoch,
     CollectingPromises,
-    /// The identity, or the end of a loss, is being stored. An ordinary election changes neither, and does not wait.
+    /// The leader waits until a changed member record is durable: a new identity, or that its data is no longer lost. An
+    /// ordinary election changes neither.
     StoringRecord,
     Synchronising,
     Serving,
@@ -455,7 +456,9 @@ impl Leader {
     }
 }
 
-/// A process leads each epoch only once, so its random number would do as a tag. The time tells apart two runs of a
+/// Draws the tag of a new epoch from the process's random number and the time.
+///
+/// A process leads each epoch only once, so the number alone would do. The time tells apart two runs of a
 /// virtual machine that was reverted with its memory.
 fn draw_tag(ctx: &Ctx<'_>) -> EpochTag {
     let time = ctx.now.as_millis().cast_unsigned();
