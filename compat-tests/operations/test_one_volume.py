@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from ensemble.accidents.test_restores import remove_timeline
 from harness.project import FERROKEEPER
 from operations.java_files.files import put_back
 from operations.one_volume import AT_STOP, assert_only_its_log_serves, assert_refused, new_log_dir, stopped_server
@@ -133,7 +134,8 @@ def test_member_loses_its_log_any_number_of_times(sandbox):
     assert not (member.data / "ferrokeeper/quarantine").exists()
 
 
-def test_member_without_its_log_keeps_what_the_leader_lacks(sandbox):
+@pytest.mark.parametrize("copy", ["replaced", "without-log"], ids=["with tags", "without tags"])
+def test_member_without_its_log_keeps_what_the_leader_lacks(sandbox, copy):
     """The restored majority takes more writes than the third member has, under the same zxids."""
     ensemble = stopped_ensemble(sandbox)
     *restored, old = ensemble
@@ -144,6 +146,8 @@ def test_member_without_its_log_keeps_what_the_leader_lacks(sandbox):
     for member in (old, *restored):
         member.stop()
     (old.data / "version-2/next-start-needs-no-log.tmp").unlink()
+    if copy == "without-log":
+        remove_timeline(old)
 
     for member in restored:
         put_back(member.directory / "copy", member.data)
@@ -153,5 +157,5 @@ def test_member_without_its_log_keeps_what_the_leader_lacks(sandbox):
         client.create(f"/since-{number}")
 
     assert new_log_dir(sandbox, old).start().connect().exists("/since-19")
-    dump = [FERROKEEPER, "tree", "dump", "--from", old.config, "--quarantine", "replaced"]
+    dump = [FERROKEEPER, "tree", "dump", "--from", old.config, "--quarantine", copy]
     assert "/before-the-restore" in sandbox.run(dump).stdout

@@ -107,7 +107,7 @@ impl Install {
     }
 
     /// If an interim log is in use, gives up the damaged files. They go into the quarantine, unless only the log is
-    /// missing, as expected: the caller then decides, as for intact files.
+    /// missing, as expected: the caller then decides what to keep.
     pub fn replace_damaged(&self, epochs: &mut Epochs) -> Result<(), StorageError> {
         let Some(damage) = self.files.damage() else {
             return Ok(());

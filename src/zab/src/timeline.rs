@@ -87,11 +87,21 @@ impl<'a> Lineage<'a> {
         })
     }
 
-    /// Whether this history provably lacks the epoch in which the other's log ends.
+    /// Whether this history provably has the epoch in which the other's log ends, so that equal zxids name equal writes.
+    pub fn has_end_of(self, other: Lineage<'_>) -> bool {
+        other.end().is_some_and(|end| self.epochs.contains(&end))
+    }
+
+    /// Whether this history provably lacks that epoch.
     fn lacks_end_of(self, other: Lineage<'_>) -> bool {
-        let mut of_other = other.epochs.iter();
-        let end = of_other.find(|entry| entry.epoch == other.last_logged);
-        end.is_some_and(|end| self.covers(end.epoch) && !self.epochs.contains(end))
+        let is_covered = other.end().is_some_and(|end| self.covers(end.epoch));
+        is_covered && !self.has_end_of(other)
+    }
+
+    /// The epoch in which the log ends, if its tag is known.
+    fn end(self) -> Option<TaggedEpoch> {
+        let mut epochs = self.epochs.iter().copied();
+        epochs.find(|entry| entry.epoch == self.last_logged)
     }
 
     fn covers(self, epoch: Epoch) -> bool {

@@ -160,12 +160,9 @@ impl Synchroniser {
         if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
             install.keep_history();
         }
-        let without_log = files.history_without_log();
-        let damage = files.damage().filter(|_| without_log.is_none());
-        if damage.is_none() {
-            self.keep_replaced_data(&install, log.last_zxid(), without_log, diverged)?;
-        }
-        epochs.write(|epochs| install.replace_damaged(epochs))?;
+        self.keep_replaced_data(&install, log.last_zxid(), diverged)?;
+        let is_expected = files.history_without_log().is_some();
+        let damage = files.damage().filter(|_| !is_expected);
         let is_newer = zxid > log.last_zxid();
         replace::install(
             &self.context,

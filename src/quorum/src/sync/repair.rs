@@ -95,61 +95,75 @@ impl Synchroniser {
         })
     }
 
-    /// Whether the leader's history includes the transactions in dataDir, for a member whose log is missing. `None` if
-    /// that is unknown.
-    fn leader_has(&self, without_log: &HistoryWithoutLog) -> Option<bool> {
-        // Without a log this member has shown no timeline to the leader. Its record has the leader's timeline by now.
-        let own = Lineage::new(
-            &without_log.timeline,
-            without_log.committed.epoch(),
-            without_log.committed,
-        );
-        let has_forked = self.records.epochs.read(|epochs| {
-            let epoch = epochs.accepted().unwrap_or_default();
-            let leader = Lineage::new(&epochs.record().timeline, epoch, Zxid::ZERO);
-            own.fork(leader).is_some()
-        });
-        let has = self.leader_history.lock().has(without_log.committed);
-        if has_forked { Some(false) } else { has }
-    }
-
-    /// Decides whether the undamaged files that the leader's snapshot replaces go into the quarantine. Their log ends at
-    /// `last`, or is missing if `without_log` is given.
+    /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their log ends at `last`.
     pub(super) fn keep_replaced_data(
         &self,
         install: &Install,
         last: Zxid,
-        without_log: Option<HistoryWithoutLog>,
         diverged: Option<String>,
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
-        let applied = self.context.tree.read().applied_zxid();
-        let (committed, has) = match without_log {
-            Some(without_log) => (without_log.committed, self.leader_has(&without_log)),
-            None => (applied, self.leader_history.lock().has(applied)),
-        };
+        if let Some(history) = files.history_without_log() {
+            self.keep_history_without_log(install, &history)?;
+        }
+        if files.damage().is_some() {
+            return epochs.write(|epochs| install.replace_damaged(epochs));
+        }
+
+        let committed = self.context.tree.read().applied_zxid();
+        let has = self.leader_history.lock().has(committed);
         if let Some(why) = diverged.filter(|_| has != Some(false)) {
             return install.keep_old(Reason::Diverged, &why);
         }
+
         // The commit mark of a copy lags behind its log, so the rest of the log may have been committed too.
         let lacks_end_of_copy = epochs.read(|epochs| epochs.record().has_lost_data)
             && self.leader_history.lock().has(last) == Some(false);
-        let (lacks, end) = match has {
-            Some(false) => ("lacks", committed),
-            Some(true) | None if self.may_have_reused_zxids() => ("may lack", last),
+        let end = match has {
+            Some(false) => return self.keep_lost_writes(install, committed),
+            Some(true) | None if self.may_have_reused_zxids() => last,
             Some(true) if !lacks_end_of_copy => return Ok(()),
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
             _ if files.has_copy(Reason::Replaced) => return Ok(()),
-            Some(true) => ("may lack", last),
-            None => ("may lack", committed),
+            Some(true) => last,
+            None => committed,
         };
-        let why = format!(
-            "the leader {lacks} transactions that this member had committed, up to zxid {end}"
-        );
+        install.keep_old(Reason::Replaced, &leader_lacks("may lack", end))
+    }
+
+    /// Keeps the dataDir of a member whose log is missing as expected, unless the leader provably has all of it.
+    fn keep_history_without_log(
+        &self,
+        install: &Install,
+        history: &HistoryWithoutLog,
+    ) -> Result<(), StorageError> {
+        // Without a log this member has shown no timeline to the leader. Its record has the leader's timeline by now.
+        let (timeline, epoch) = self.records.epochs.read(|epochs| {
+            let epoch = epochs.accepted().unwrap_or_default();
+            (epochs.record().timeline.clone(), epoch)
+        });
+        let leader = Lineage::new(&timeline, epoch, Zxid::ZERO);
+        let committed = history.committed;
+        let own = Lineage::new(&history.timeline, committed.epoch(), committed);
+
+        let has = self.leader_history.lock().has(committed);
+        if has == Some(false) || own.fork(leader).is_some() {
+            self.keep_lost_writes(install, committed)
+        } else if has == Some(true) && leader.has_end_of(own) {
+            Ok(())
+        } else {
+            install.keep_old(Reason::WithoutLog, &leader_lacks("may lack", committed))
+        }
+    }
+
+    /// Keeps files with committed transactions that the leader lacks, and raises the alarm.
+    fn keep_lost_writes(&self, install: &Install, committed: Zxid) -> Result<(), StorageError> {
+        let why = leader_lacks("lacks", committed);
         install.keep_old(Reason::Replaced, &why)?;
+
         // Beside Java and with imported data, this member's idea of what was committed may be wrong.
-        let identity = epochs.read(|epochs| epochs.record().confirmed_identity());
-        if has == Some(false) && identity.is_some() {
+        let epochs = &self.records.epochs;
+        if epochs.read(|epochs| epochs.record().confirmed_identity().is_some()) {
             let text = format!(
                 "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper history` \
                  whether the applications need any of those writes"
@@ -160,4 +174,8 @@ impl Synchroniser {
         }
         Ok(())
     }
+}
+
+fn leader_lacks(lacks: &str, end: Zxid) -> String {
+    format!("the leader {lacks} transactions that this member had committed, up to zxid {end}")
 }

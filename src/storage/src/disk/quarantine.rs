@@ -6,8 +6,8 @@
 //! <dataLogDir>/ferrokeeper/quarantine/logs/        version-2/ with single files that the server has given up or cut
 //! ```
 //! A copy has the layout of a data directory. It consists of hard links, and is durable before any original is removed.
-//! Earlier copies, except of a diverged tree, are renamed to `<reason>-1` and so on, and only the operator deletes them.
-//! Java has no counterpart.
+//! Earlier copies, except of a diverged tree or a dataDir without its log, are renamed to `<reason>-1` and so on, and
+//! only the operator deletes them. Java has no counterpart.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -39,6 +39,9 @@ base::named_enum! {
         Reset = "reset",
         /// The state has transactions that `version-2` no longer has. The copy is only the state.
         RolledBack = "rolled-back",
+        /// The log was missing as expected, and nothing proves that the leader has the rest. That happens on ordinary days,
+        /// so such a copy replaces the previous one.
+        WithoutLog = "without-log",
     }
 }
 
@@ -105,7 +108,12 @@ pub fn make_copy(
     make_way(reason, [&data_copy, &log_copy]).map_err(failed)?;
     // The disk budget cannot purge a copy, so intact files are kept without the history before the newest snapshot.
     let skipped = match java::snapshots(&config.data_dir)?.pop() {
-        Some((newest, _)) if matches!(reason, Reason::Diverged | Reason::Replaced) => {
+        Some((newest, _))
+            if matches!(
+                reason,
+                Reason::Diverged | Reason::Replaced | Reason::WithoutLog
+            ) =>
+        {
             java::obsolete(&config.data_dir, &config.data_log_dir, newest)?.concat()
         }
         _ => Vec::new(),
@@ -195,7 +203,7 @@ fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
     }
     let mut existing = dirs.iter().filter(|dir| dir.exists());
     existing.try_for_each(|dir| match reason {
-        Reason::Diverged => os::remove(dir),
+        Reason::Diverged | Reason::WithoutLog => os::remove(dir),
         _ => fs::rename(dir, numbered(dir, number)).and_then(|()| atomic_file::sync_parent(dir)),
     })
 }
