@@ -8,6 +8,7 @@ use proto::additions::identity::EnsembleId;
 use telemetry::alarms::{Alarm, AlarmKind};
 use zab::Peer;
 use zab::identity::{Exclusion, Foreign};
+use zab::quorum::Quorum;
 use zab::timeline::Fork;
 
 use super::Monitor;
@@ -46,9 +47,7 @@ impl Monitor {
             ),
             Foreign::Branch(fork) => format!(
                 "server {server} is on another branch of the history, as after a restore of only some members, so the \
-                 two ignore each other. {}. To keep this server's data, stop server {server}, run `ferrokeeper recover \
-                 zoo.cfg --empty` there, and start it. To keep that server's data instead, see `ferrokeeper help \
-                 recovery two-histories`",
+                 two ignore each other. {}. To choose one, see `ferrokeeper help recovery two-histories`",
                 parting(fork)
             ),
         };
@@ -65,7 +64,11 @@ impl Monitor {
             return false;
         };
         alarms.clear(AlarmKind::ForeignMember);
-        let text = advice(own, &exclusion);
+        let voters = Quorum::new(peer.committed_config());
+        let can_lead = peer
+            .own_line()
+            .is_some_and(|line| voters.is_voter(line.id) && voters.has_weight(line.id));
+        let text = advice(own, &exclusion, can_lead);
         alarms.raise(Alarm::new(AlarmKind::ForeignData, text));
         true
     }
@@ -93,7 +96,7 @@ fn parting(fork: Fork) -> String {
     }
 }
 
-fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
+fn advice(own: EnsembleId, exclusion: &Exclusion, can_lead: bool) -> String {
     match exclusion {
         Exclusion::Outnumbered(servers) => {
             format!(
@@ -105,15 +108,22 @@ fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
                 ServerId::list(servers.iter().copied())
             )
         }
-        Exclusion::Forked(servers, fork) => format!(
-            "these voters are on another branch of the history than this server, as after a restore of only some \
-             members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run \
-             `ferrokeeper recover zoo.cfg --empty`, and start it. To keep this server's data, stop all members, run \
-             `ferrokeeper recover zoo.cfg --empty` on each of the others and `ferrokeeper ensemble recover zoo.cfg` \
-             here, and start all, this one first. See `ferrokeeper help recovery two-histories`",
-            ServerId::list(servers.iter().copied()),
-            parting(*fork)
-        ),
+        Exclusion::Forked(servers, fork) => {
+            let keep_own = if can_lead {
+                "stop all members, run `ferrokeeper recover zoo.cfg --empty` on each of the others and `ferrokeeper \
+                 ensemble recover zoo.cfg` here, and start all, this one first"
+            } else {
+                "stop this server, run `ferrokeeper backup zoo.cfg DIR`, and restore the ensemble from that backup"
+            };
+            format!(
+                "these voters are on another branch of the history than this server, as after a restore of only some \
+                 members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run \
+                 `ferrokeeper recover zoo.cfg --empty`, and start it. To keep this server's data, {keep_own}. See \
+                 `ferrokeeper help recovery two-histories`",
+                ServerId::list(servers.iter().copied()),
+                parting(*fork)
+            )
+        }
         Exclusion::Superseded(server) => format!(
             "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \

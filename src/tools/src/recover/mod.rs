@@ -282,7 +282,7 @@ impl fmt::Display for Survey {
                     "damaged files, which may be ahead: compare by running this command there with --dry-run".to_owned()
                 }
                 Response::Report(report) if report.is_unused => "empty".to_owned(),
-                Response::Report(report) if self.is_of_another_ensemble(report) => {
+                Response::Report(report) if self.is_foreign(report) => {
                     format!("data of another ensemble, up to zxid {}", report.last)
                 }
                 Response::Report(report) if self.is_on_another_branch(report) => {

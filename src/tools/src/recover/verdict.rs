@@ -42,11 +42,7 @@ impl Survey {
         reports.filter(|(_, report)| !report.is_unused && !self.is_foreign(report))
     }
 
-    fn is_foreign(&self, report: &HistoryReport) -> bool {
-        self.is_of_another_ensemble(report) || self.is_on_another_branch(report)
-    }
-
-    pub(crate) fn is_of_another_ensemble(&self, report: &HistoryReport) -> bool {
+    pub(crate) fn is_foreign(&self, report: &HistoryReport) -> bool {
         let ids = confirmed(&self.own).zip(confirmed(report));
         ids.is_some_and(|(own, other)| own != other)
     }
@@ -85,6 +81,15 @@ impl Survey {
         members: &Membership,
         kept: Option<&Membership>,
     ) -> Option<String> {
+        // The recovered ensemble would succeed that member's too, which would then stop voting.
+        let mut survivors = self.survivors();
+        if let Some((id, _)) = survivors.find(|(_, report)| self.is_on_another_branch(report)) {
+            return Some(format!(
+                "server {id} is running on another branch of the history, and may have writes that this server lacks. \
+                 To choose between the two, see `ferrokeeper help recovery two-histories`"
+            ));
+        }
+
         let stays = |id| kept.is_none_or(|kept| kept.is_voter(id));
         for (id, report) in self.reports() {
             if !report.is_serving || report.is_unused {
@@ -97,8 +102,8 @@ impl Survey {
             }
             if stays(id) {
                 return Some(format!(
-                    "server {id} is serving other data, to which clients have written. To replace that data by \
-                     this server's, stop the members that serve it and run `ferrokeeper recover zoo.cfg --empty` on each"
+                    "server {id} is serving another ensemble, to which clients have written. To replace that data by \
+                     this server's, stop the members of that ensemble and run `ferrokeeper recover zoo.cfg --empty` on each"
                 ));
             }
         }
@@ -231,7 +236,7 @@ mod tests {
             (5, None, vec![down(), looking(OWN, 6)], Some("3 is ahead")),
             (3, None, vec![looking(0xb, 9)], None),
             (3, None, vec![serving(0xb, 0), serving(0xb, 0)], None),
-            (3, None, vec![serving(0xb, 1)], Some("serving other data")),
+            (3, None, vec![serving(0xb, 1)], Some("another ensemble")),
             (3, Some(1), vec![serving(0xb, 1), down()], None),
             (5, Some(2), vec![down()], Some("sends no report")),
         ];
@@ -246,19 +251,22 @@ mod tests {
         }
     }
 
-    /// Such a member would never elect a leader together with this server.
     #[test]
-    fn member_on_another_branch_is_no_survivor() {
+    fn running_member_on_another_branch_prevents_a_recovery() {
         let tag = |report: &mut HistoryReport, tag: &str| {
             let text = format!("timeline={}:{tag}", report.last.epoch());
             report.record.timeline = MemberRecord::decode(&text).unwrap().timeline;
         };
-        for (other_tag, is_refused) in [("a", true), ("b", false)] {
-            let mut other = report(OWN, 9);
+        for (ensemble, other_tag, is_refused) in
+            [(OWN, "a", false), (OWN, "b", true), (0xb, "b", false)]
+        {
+            let mut other = report(ensemble, 1);
             tag(&mut other, other_tag);
             let mut survey = survey(vec![Response::Report(other)]);
             tag(&mut survey.own, "a");
-            assert_eq!(survey.objection(&members(3), None).is_some(), is_refused);
+
+            let objection = survey.objection(&members(5), Some(&members(1)));
+            assert_eq!(objection.is_some(), is_refused, "{objection:?}");
         }
     }
 
