@@ -19,6 +19,10 @@ openssl pkcs12 -export -legacy -macalg sha512 -keypbe PBE-SHA1-RC2-128 -certpbe 
   -in "$work/bob.crt" -inkey "$work/bob.key" -passout pass:secret -out "$to/rc2.p12"
 openssl pkcs8 -topk8 -v2 aes-256-cbc -v2prf hmacWithSHA1 -passout pass:secret -in "$work/bob.key" -out "$work/bob.sha1"
 cat "$work/bob.sha1" "$work/bob.crt" > "$to/bob-sha1.pem"
+# The older ciphers that Java reads in a PEM key.
+for cipher in MD5-DES SHA1-3DES SHA1-RC2-40 SHA1-RC2-128 SHA1-RC4-40 SHA1-RC4-128; do
+  openssl pkcs8 -topk8 -provider legacy -provider default -v1 PBE-$cipher -passout pass:secret -in "$work/bob.key"
+done > "$to/bob-older-ciphers.pem"
 : > "$to/names.pem"
 while IFS= read -r subject; do
   openssl req -x509 -utf8 -multivalue-rdn -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 \

@@ -14,7 +14,7 @@ mod der;
 mod error;
 mod jks;
 pub mod names;
-mod pbes2;
+mod pbe;
 mod pem;
 mod pkcs12;
 mod revocation;

@@ -2,11 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::contents::{Contents, KeyEntry};
-use super::pbes2::{self, Refused};
+use super::pbe::{self, Refused};
 
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
@@ -40,15 +39,15 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
     if password.is_empty() {
         return Err("the private key is encrypted, and no password is set".to_owned());
     }
-    let info = EncryptedPrivateKeyInfoRef::try_from(der)
-        .map_err(|e| format!("the encrypted private key cannot be read: {e}"))?;
-    let sealed = info.encrypted_data.as_bytes();
-    let key = pbes2::open(&info.encryption_algorithm, password, sealed);
-    let key = key.map_err(|refused| match refused {
-        Refused::TooMuchWork => "the private key is too expensive to decrypt; encrypt it with fewer iterations",
-        Refused::WrongPassword => {
-            "the password does not decrypt the private key (or its cipher is not PBES2 with AES or 3DES)"
+    let key = pbe::decrypt_key(der, password).map_err(|refused| match refused {
+        Refused::Malformed => "the encrypted private key is damaged",
+        Refused::UnknownCipher => {
+            "the private key has an unsupported cipher; convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc"
         }
+        Refused::TooMuchWork => {
+            "the private key is too expensive to decrypt; encrypt it with fewer iterations"
+        }
+        Refused::WrongPassword => "the password does not decrypt the private key",
     })?;
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }

@@ -1,16 +1,8 @@
 //! Reads PKCS12 stores (RFC 7292), in the current and legacy formats of keytool and openssl. Corresponds to the JDK's
 //! `PKCS12KeyStore`.
 
-use cbc::Decryptor;
-use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
-use des::TdesEde3;
-use hmac::{Mac, SimpleHmac};
-use pkcs8::pkcs5::EncryptionScheme;
-use rc2::Rc2;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use sha1::digest::block_api::BlockSizeUser;
-use sha1::{Digest, Sha1};
+use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 
 use super::aws_lc::X509;
@@ -18,7 +10,7 @@ use super::contents::{Contents, KeyEntry};
 use super::der::{
     Element, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, SET, field, only, plain_field,
 };
-use super::pbes2::{self, ROUNDS_MAX, Refused};
+use super::pbe::{self, Refused, Secret, pkcs};
 
 type Reason = &'static str;
 const DAMAGED: Reason = "not a PKCS12 store, or the file is damaged";
@@ -29,10 +21,13 @@ const UNKNOWN: Reason =
 const TOO_MUCH_WORK: Reason =
     "the store is too expensive to decrypt; convert it with keytool -importkeystore";
 
-/// Strips the prefix 1.2.840.113549.1, which nearly all OIDs in a store share.
-fn pkcs(identifier: &[u8]) -> &[u8] {
-    const PKCS: [u8; 7] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01];
-    identifier.strip_prefix(&PKCS).unwrap_or_default()
+fn reason(refused: Refused) -> Reason {
+    match refused {
+        Refused::Malformed => DAMAGED,
+        Refused::UnknownCipher => UNKNOWN,
+        Refused::TooMuchWork => TOO_MUCH_WORK,
+        Refused::WrongPassword => WRONG_PASSWORD,
+    }
 }
 
 const DATA: [u8; 2] = [7, 1];
@@ -61,7 +56,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
             content.take(OCTET_STRING).ok_or(DAMAGED)?.contents
         } else if kind == ENCRYPTED_DATA {
             let (algorithm, sealed) = encrypted(content).ok_or(DAMAGED)?;
-            opened = decrypt(algorithm, sealed, password)?;
+            opened = pbe::decrypt(algorithm, sealed, password).map_err(reason)?;
             &opened
         } else {
             return Err(UNKNOWN.into());
@@ -93,105 +88,6 @@ fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
     Some((info.take(SEQUENCE)?, info.take(plain_field(0))?.contents))
 }
 
-fn decrypt(algorithm: Element<'_>, sealed: &[u8], password: &str) -> Result<Vec<u8>, Reason> {
-    let mut parts = Reader::new(algorithm.contents);
-    let kind = parts.take(OBJECT_IDENTIFIER).ok_or(DAMAGED)?.contents;
-    let opened = match pkcs(kind) {
-        [5, 13] => {
-            let scheme = EncryptionScheme::try_from(algorithm.whole).map_err(|_| UNKNOWN)?;
-            return pbes2::open(&scheme, password, sealed).map_err(|refused| match refused {
-                Refused::TooMuchWork => TOO_MUCH_WORK,
-                Refused::WrongPassword => WRONG_PASSWORD,
-            });
-        }
-        [12, 1, older] => {
-            let mut parameters = parts.enter(SEQUENCE).ok_or(DAMAGED)?;
-            let salt = parameters.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
-            let secret = Secret::new(password, salt, parameters.number().ok_or(DAMAGED)?)?;
-            match older {
-                3 => secret.open::<TdesEde3>(24, sealed),
-                5 => secret.open::<Rc2>(16, sealed),
-                6 => secret.open::<Rc2>(5, sealed),
-                _ => return Err(UNKNOWN),
-            }
-        }
-        _ => return Err(UNKNOWN),
-    };
-    opened.ok_or(WRONG_PASSWORD)
-}
-
-/// Input to the legacy PKCS12 key derivation.
-struct Secret<'a> {
-    password: Vec<u8>,
-    salt: &'a [u8],
-    rounds: u32,
-}
-
-const FOR_KEY: u8 = 1;
-const FOR_IV: u8 = 2;
-const FOR_MAC: u8 = 3;
-
-impl<'a> Secret<'a> {
-    fn new(password: &str, salt: &'a [u8], rounds: u32) -> Result<Secret<'a>, Reason> {
-        if rounds > ROUNDS_MAX {
-            return Err(TOO_MUCH_WORK);
-        }
-        let units = password.encode_utf16().chain([0]);
-        Ok(Secret {
-            password: units.flat_map(u16::to_be_bytes).collect(),
-            salt,
-            rounds,
-        })
-    }
-
-    /// Derives key material from the password, as in RFC 7292, appendix B.2.
-    fn derive<D: Digest + BlockSizeUser>(&self, purpose: u8, bytes: usize) -> Vec<u8> {
-        let block = D::block_size();
-        let fill = |text: &'_ [u8]| {
-            let blocks = text.len().div_ceil(block);
-            Vec::from_iter(text.iter().copied().cycle().take(blocks * block))
-        };
-        let mut input = [fill(self.salt), fill(&self.password)].concat();
-        let mut out = Vec::new();
-        while out.len() < bytes {
-            let first = D::new().chain_update(vec![purpose; block]);
-            let mut hash = first.chain_update(&input).finalize();
-            for _ in 1..self.rounds {
-                hash = D::digest(&hash);
-            }
-            out.extend_from_slice(&hash);
-            // Treat each block as a big-endian integer, and add the hash plus one.
-            for block in input.chunks_mut(block) {
-                let mut carry = 1;
-                for (at, byte) in block.iter_mut().enumerate().rev() {
-                    carry += u16::from(*byte) + u16::from(hash[at % hash.len()]);
-                    *byte = carry as u8;
-                    carry >>= 8;
-                }
-            }
-        }
-        out.truncate(bytes);
-        out
-    }
-
-    fn verifies<D: Digest + BlockSizeUser>(&self, content: &[u8], expected: &[u8]) -> bool {
-        let key = self.derive::<D>(FOR_MAC, <D as Digest>::output_size());
-        let mac = SimpleHmac::<D>::new_from_slice(&key);
-        mac.is_ok_and(|mac| mac.chain_update(content).verify_slice(expected).is_ok())
-    }
-
-    fn open<C: BlockCipherDecrypt + KeyInit>(
-        &self,
-        key_bytes: usize,
-        sealed: &[u8],
-    ) -> Option<Vec<u8>> {
-        let key = self.derive::<Sha1>(FOR_KEY, key_bytes);
-        let start = self.derive::<Sha1>(FOR_IV, C::block_size());
-        let cipher = Decryptor::<C>::new_from_slices(&key, &start).ok()?;
-        cipher.decrypt_padded_vec::<Pkcs7>(sealed).ok()
-    }
-}
-
 /// Verifies the password and the file's integrity. `mac` is: SEQUENCE { algorithm, expected }, salt, rounds
 fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), Reason> {
     let mut info = mac.enter(SEQUENCE).ok_or(DAMAGED)?;
@@ -199,7 +95,7 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
     let expected = info.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
     let salt = mac.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
     let rounds = mac.is_empty().then_some(1).or_else(|| mac.number());
-    let secret = Secret::new(password, salt, rounds.ok_or(DAMAGED)?)?;
+    let secret = Secret::new(password, salt, rounds.ok_or(DAMAGED)?).map_err(reason)?;
     let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(DAMAGED)?.contents {
         [0x2b, 0x0e, 0x03, 0x02, 0x1a] => secret.verifies::<Sha1>(content, expected),
         [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
@@ -271,11 +167,9 @@ impl Found {
                 self.keys.push((attrs, key.whole.to_vec()));
             }
             [12, 10, 1, 2] => {
-                let mut key = value.enter(SEQUENCE).ok_or(DAMAGED)?;
-                let algorithm = key.take(SEQUENCE).ok_or(DAMAGED)?;
-                let sealed = key.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
-                self.keys
-                    .push((attrs, decrypt(algorithm, sealed, password)?));
+                let sealed = value.take(SEQUENCE).ok_or(DAMAGED)?;
+                let key = pbe::decrypt_key(sealed.whole, password).map_err(reason)?;
+                self.keys.push((attrs, key));
             }
             [12, 10, 1, 3] => {
                 let (kind, mut value) = value.any().and_then(content).ok_or(DAMAGED)?;
@@ -397,7 +291,10 @@ mod tests {
         let work = written(SEQUENCE, &[&salt, &rounds]);
         let algorithm = written(SEQUENCE, &[&identifier(&[12, 1, 3]), &work]);
         let algorithm = only(&algorithm, SEQUENCE).unwrap();
-        assert_eq!(decrypt(algorithm, &[0; 8], ""), Err(TOO_MUCH_WORK));
+        assert_eq!(
+            pbe::decrypt(algorithm, &[0; 8], ""),
+            Err(Refused::TooMuchWork)
+        );
     }
 
     proptest! {
@@ -419,7 +316,7 @@ mod tests {
             let within = written(SEQUENCE, &[&written(INTEGER, &[&[3]]), &data(&written(SEQUENCE, &[&bytes]))]);
             let _ = read(&within, "");
             if let Some(algorithm) = Reader::new(&written(SEQUENCE, &[&bytes])).any() {
-                let _ = decrypt(algorithm, &bytes, "");
+                let _ = pbe::decrypt(algorithm, &bytes, "");
             }
         }
     }

@@ -120,6 +120,24 @@ fn older_and_encrypted_forms_are_read() {
 }
 
 #[test]
+fn pem_keys_with_the_older_ciphers_of_java_are_read() {
+    let clear = store::read_keys(&a_store("bob.pem", "")).unwrap().remove(0);
+    let text = std::fs::read_to_string(data("bob-older-ciphers.pem")).unwrap();
+    let files = Vec::from_iter(text.split_inclusive("-----END ENCRYPTED PRIVATE KEY-----\n"));
+    assert_eq!(files.len(), 6);
+
+    for file in files {
+        let read = |password| super::pem::read(file.as_bytes(), password);
+        let key = read("secret").unwrap().keys.remove(0).key;
+        assert_eq!(key.secret_der(), clear.key.secret_der(), "{file}");
+        assert!(
+            read("wrong").is_err_and(|why| why.contains("does not decrypt")),
+            "{file}"
+        );
+    }
+}
+
+#[test]
 fn store_format_is_detected_from_the_content() {
     let mut misnamed = a_store("server.p12", "secret");
     misnamed.format = StoreFormat::Jks;
