@@ -107,8 +107,16 @@ fn ports(config: &Config) -> Vec<Port> {
             is_required,
         });
     };
-    for address in election_addresses(config) {
-        add("the election port", &address, true);
+    // One election address is enough.
+    let of_elections = election_addresses(config);
+    let is_local = |address| local_address(address, config).is_ok();
+    let has_local = of_elections.iter().any(is_local);
+    for address in &of_elections {
+        add(
+            "the election port",
+            address,
+            !has_local || is_local(address),
+        );
     }
     if config.admin.enabled {
         add(

@@ -25,71 +25,96 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 /// See [`stays_silent`]. Shorter than the pause between two dials, each of which makes the peer close its connection.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
-pub(super) async fn bind_all(
-    own: &[PeerAddress],
-    config: &ElectionNetConfig,
-) -> Result<Vec<Listener>, ElectionNetError> {
-    let mut listeners = Vec::new();
-    let mut ports = Vec::new();
-    for address in own {
-        let text = match config.listen_on_all_addresses {
-            true if ports.contains(&address.election_port) => continue,
-            true => format!("0.0.0.0:{}", address.election_port),
-            false => address.election(),
-        };
-        ports.push(address.election_port);
-        listeners.push(bind(&text, config).await?);
-    }
-    Ok(listeners)
+/// One of this server's election addresses, and its listener once the address is bound.
+pub(super) struct OwnAddress {
+    text: String,
+    listener: Option<Listener>,
+    trouble: RepeatFilter,
 }
 
-async fn bind(address: &str, config: &ElectionNetConfig) -> Result<Listener, ElectionNetError> {
-    let mut attempts = 0;
-    let mut trouble = RepeatFilter::default();
-    loop {
-        let resolved = names::look_up_address(address).await;
-        let error =
-            match resolved.and_then(|resolved| listener::for_members(&resolved, config.family)) {
-                Ok(listener) => {
-                    tracing::info!("listening for elections on {address}");
-                    return Ok(listener);
-                }
-                Err(error) => error,
+impl OwnAddress {
+    /// The addresses to listen on, none of them bound yet.
+    pub(super) fn all(own: &[PeerAddress], config: &ElectionNetConfig) -> Vec<OwnAddress> {
+        let mut all: Vec<OwnAddress> = Vec::new();
+        for address in own {
+            let text = if config.listen_on_all_addresses {
+                format!("0.0.0.0:{}", address.election_port)
+            } else {
+                address.election()
             };
+            if all.iter().all(|earlier| earlier.text != text) {
+                all.push(OwnAddress {
+                    text,
+                    listener: None,
+                    trouble: RepeatFilter::default(),
+                });
+            }
+        }
+        all
+    }
+
+    /// Makes one attempt, and logs the result.
+    async fn bind(&mut self, config: &ElectionNetConfig) -> io::Result<()> {
+        let address = &self.text;
+        let resolved = names::look_up_address(address).await;
+        let bound = resolved.and_then(|resolved| listener::for_members(&resolved, config.family));
+        self.listener = Some(bound.inspect_err(|error| {
+            if self.trouble.should_log(&error.to_string(), Instant::now()) {
+                tracing::warn!(
+                    "cannot listen on the election address {address}, retrying: {error}"
+                );
+            }
+        })?);
+        tracing::info!("listening for elections on {address}");
+        Ok(())
+    }
+
+    /// Accepts connections until the task is aborted. Binds first if necessary, and retries that forever: meanwhile this
+    /// server can still dial others.
+    pub(super) async fn serve(mut self, shared: Arc<Shared>) {
+        loop {
+            if let Some(listener) = self.listener.take() {
+                return run(shared, listener).await;
+            }
+            if self.bind(&shared.config).await.is_err() {
+                tokio::time::sleep(BIND_RETRY).await;
+            }
+        }
+    }
+}
+
+/// Binds the addresses at the start. As in Java, one is enough: the others may be on a network that is down.
+pub(super) async fn bind_any(
+    own: &[PeerAddress],
+    config: &ElectionNetConfig,
+) -> Result<Vec<OwnAddress>, ElectionNetError> {
+    let mut addresses = OwnAddress::all(own, config);
+    let mut attempts = 0;
+    loop {
         attempts += 1;
+        let mut failures = Vec::new();
+        for address in &mut addresses {
+            if let Err(error) = address.bind(config).await {
+                failures.push((address.text.clone(), error));
+            }
+        }
+        if failures.is_empty() || failures.len() < addresses.len() {
+            return Ok(addresses);
+        }
+
         if config.bind_attempts_max > 0 && attempts >= config.bind_attempts_max {
+            let (address, error) = failures.swap_remove(0);
             return Err(ElectionNetError::Bind {
-                address: address.to_owned(),
+                address,
                 attempts,
                 error,
             });
-        }
-        if trouble.should_log(&error.to_string(), Instant::now()) {
-            tracing::warn!("cannot listen on the election address {address}, retrying: {error}");
         }
         tokio::time::sleep(BIND_RETRY).await;
     }
 }
 
-/// Rebinds to a new address. Retries forever: meanwhile this server can still dial others.
-pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
-    shared.runtime.clone().spawn(async move {
-        shared.accept_on(Vec::new());
-        let for_ever = ElectionNetConfig {
-            bind_attempts_max: 0,
-            ..shared.config.clone()
-        };
-        if let Ok(listeners) = bind_all(&own, &for_ever).await
-            // The address may have changed again in the meantime.
-            && shared.configs.lock().listens == own
-        {
-            shared.accept_on(listeners);
-        }
-    });
-}
-
-/// Accepts connections until the task is aborted.
-pub(super) async fn run(shared: Arc<Shared>, listener: Listener) {
+async fn run(shared: Arc<Shared>, listener: Listener) {
     let mut trouble = RepeatFilter::default();
     loop {
         let (stream, remote) = listener::accept(&listener, "election", &mut trouble).await;

@@ -36,8 +36,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use self::listen::OwnAddress;
 use crate::fair_semaphore::FairSemaphore;
-use crate::listener::Listener;
 use crate::peer_auth::PeerAuth;
 use crate::peer_stream::{PeerSecurity, PeerStream};
 use crate::slots::ConnectionSlots;
@@ -161,7 +161,7 @@ impl ElectionNet {
             addresses: config.adopt(committed, last_seen),
             listens: own.addresses.clone(),
         };
-        let listeners = listen::bind_all(&own.addresses, &config).await?;
+        let bound = listen::bind_any(&own.addresses, &config).await?;
         let inbox = ElectionInbox::default();
         let shared = Arc::new(Shared {
             peers: Mutex::new(Peers::new(config.id)),
@@ -179,7 +179,7 @@ impl ElectionNet {
             runtime: Handle::current(),
             config,
         });
-        shared.accept_on(listeners);
+        shared.accept_on(bound);
         Ok((ElectionNet { shared }, inbox))
     }
 
@@ -222,19 +222,20 @@ impl ElectionNet {
         {
             configs.listens.clone_from(&own.addresses);
             drop(configs);
-            listen::rebind(self.shared.clone(), own.addresses.clone());
+            let addresses = OwnAddress::all(&own.addresses, &self.shared.config);
+            self.shared.accept_on(addresses);
         }
     }
 }
 
 impl Shared {
     /// Replaces the previous listeners.
-    fn accept_on(self: &Arc<Self>, listeners: Vec<Listener>) {
+    fn accept_on(self: &Arc<Self>, addresses: Vec<OwnAddress>) {
         let mut listening = self.listening.lock();
         // Dropping the previous set aborts its tasks.
         *listening = JoinSet::new();
-        for listener in listeners {
-            listening.spawn_on(listen::run(self.clone(), listener), &self.runtime);
+        for address in addresses {
+            listening.spawn_on(address.serve(self.clone()), &self.runtime);
         }
     }
 

@@ -355,6 +355,30 @@ async fn a_port_that_is_taken_is_an_error() {
 }
 
 #[tokio::test]
+async fn one_address_is_enough_to_start_and_the_others_follow() {
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let late = taken.local_addr().unwrap().port();
+    let [free] = ports();
+    let mut committed = membership(&[late]);
+    let addresses = &mut committed.servers.get_mut(&ServerId(1)).unwrap().addresses;
+    for (host, election_port) in [("nowhere.invalid", free), ("127.0.0.1", free)] {
+        addresses.push(PeerAddress {
+            host: host.to_owned(),
+            quorum_port: 9,
+            election_port,
+        });
+    }
+
+    let (_net, _inbox) = start(1, &committed).await;
+    TcpStream::connect(("127.0.0.1", free)).await.unwrap();
+
+    drop(taken);
+    while TcpStream::connect(("127.0.0.1", late)).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
 async fn any_thread_may_send() {
     let committed = membership(&ports::<2>());
     let (net, _inbox) = start(1, &committed).await;
