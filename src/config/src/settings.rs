@@ -22,7 +22,6 @@ pub(crate) const KILOBYTES: &str = "a number of kilobytes";
 pub(crate) const INT: RangeInclusive<i64> = i32::MIN as i64..=i32::MAX as i64;
 pub(crate) const NATURAL: RangeInclusive<i64> = 0..=i32::MAX as i64;
 pub(crate) const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
-pub(crate) const NATURAL_LONG: RangeInclusive<i64> = 0..=i64::MAX;
 pub(crate) const LONG: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// The effective value of a key.
@@ -361,6 +360,12 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn positive_duration(&mut self, name: &str, default: i64) -> Duration {
         self.duration(name, default, POSITIVE)
+    }
+
+    /// Reads a timeout. 0 and a negative number mean none, and count as Java's longest, which is 24 days.
+    pub(crate) fn timeout(&mut self, name: &str, default: i64) -> Duration {
+        let timeout = self.duration_unless_zero(name, default, INT);
+        timeout.unwrap_or(millis(i32::MAX))
     }
 
     /// `None` for 0 and for a negative number.

@@ -68,8 +68,8 @@ pub(super) fn ensemble(
         reachability_check: reachability_check(r),
         election: election_port(tick * sync_limit_ticks, r),
         leader_connect_retry: r.duration("leaderConnectDelayDuringRetryMs", 100, NATURAL),
-        observer_reconnect_max: r.duration("observer.reconnectDelayMs", 0, NATURAL),
-        observer_election_max: r.duration("observer.election.DelayMs", 200, NATURAL),
+        observer_reconnect_max: r.duration("observer.reconnectDelayMs", 0, INT),
+        observer_election_max: r.duration("observer.election.DelayMs", 200, INT),
     }
 }
 
@@ -93,7 +93,7 @@ fn observer_master_port(r: &mut Reader<'_>) -> Option<u16> {
 
 fn reachability_check(r: &mut Reader<'_>) -> Option<Duration> {
     let is_enabled = r.boolean("multiAddress.reachabilityCheckEnabled", true);
-    let timeout = r.positive_duration("multiAddress.reachabilityCheckTimeoutMs", 1000);
+    let timeout = r.timeout("multiAddress.reachabilityCheckTimeoutMs", 1000);
     is_enabled.then_some(timeout)
 }
 
@@ -102,7 +102,7 @@ fn election_port(sync_limit: Duration, r: &mut Reader<'_>) -> ElectionPort {
     let notification_min = r.positive_duration("fastleader.minNotificationInterval", 200);
     let notification_max = r.positive_duration("fastleader.maxNotificationInterval", 60_000);
     ElectionPort {
-        connect_timeout: r.positive_duration("cnxTimeout", 5000),
+        connect_timeout: r.timeout("cnxTimeout", 5000),
         handshake_timeout: handshake_timeout.unwrap_or(sync_limit),
         tcp_keepalive: r.boolean("tcpKeepAlive", false),
         bind_attempts_max: r.int("electionPortBindRetry", 3, NATURAL, COUNT) as u32,

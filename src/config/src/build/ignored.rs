@@ -2,12 +2,12 @@
 //! ignore (encryption, authentication) are rejected where they are read.
 
 use crate::keys::{JAVA_FILES, RESPONSE_CACHE, THROTTLE_SHUTDOWN, Verdict};
-use crate::settings::{KILOBYTES, POSITIVE, Reader, Setting};
+use crate::settings::{KILOBYTES, LONG, Reader, Setting};
 use crate::{Config, Impact};
 
 /// Checks that the values are valid for Java.
 pub(super) fn check_values(r: &mut Reader<'_>) {
-    r.int("preAllocSize", 65_536, POSITIVE, KILOBYTES);
+    r.int("preAllocSize", 65_536, LONG, KILOBYTES);
     r.boolean("serializeLastProcessedZxid.enabled", true);
     r.count("maxResponseCacheSize", 0);
     r.count("maxGetChildrenResponseCacheSize", 0);

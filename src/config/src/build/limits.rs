@@ -4,19 +4,22 @@
 
 use base::time::AsMillis;
 
-use crate::settings::{BYTES, COUNT, INT, LONG, NATURAL_LONG, POSITIVE, Reader};
+use crate::settings::{BYTES, COUNT, INT, LONG, NATURAL, POSITIVE, Reader};
 use crate::{
     ConnectionThrottleSettings, Container, GroupCommitSettings, Impact, LargeRequestSettings,
     MultiRead, RequestThrottleSettings, values,
 };
 
 pub(super) fn group_commit(r: &mut Reader<'_>) -> GroupCommitSettings {
-    let flush_delay = r.duration_unless_zero("flushDelay", 0, NATURAL_LONG);
+    let flush_delay = r.duration_unless_zero("flushDelay", 0, LONG);
     let poll_default = flush_delay.map_or(0, AsMillis::millis_i64) / 3;
     GroupCommitSettings {
         flush_delay,
-        write_queue_poll: r.duration("maxWriteQueuePollTime", poll_default, NATURAL_LONG),
-        batch_max: r.positive("maxBatchSize", 1000) as usize,
+        write_queue_poll: r.duration("maxWriteQueuePollTime", poll_default, LONG),
+        batch_max: match r.count("maxBatchSize", 1000) {
+            0 => i32::MAX as usize,
+            count => count as usize,
+        },
     }
 }
 
@@ -32,7 +35,7 @@ pub(super) fn container(r: &mut Reader<'_>) -> Container {
 pub(super) fn request_throttle(r: &mut Reader<'_>) -> Option<RequestThrottleSettings> {
     let settings = RequestThrottleSettings {
         requests_max: r.count("request_throttle_max_requests", 0) as usize,
-        stall: r.positive_duration("request_throttle_stall_time", 100),
+        stall: r.timeout("request_throttle_stall_time", 100),
         drop_stale: r.boolean("request_throttle_drop_stale", true),
         stale_connection_check: r.boolean("request_stale_connection_check", true),
         stale_latency_check: r.boolean("request_stale_latency_check", false),
@@ -52,7 +55,7 @@ pub(super) fn connection_throttle(
     let settings = ConnectionThrottleSettings {
         tokens_max: i64::from(r.count("connection_throttle_tokens", 0)) * global,
         fill_interval: r.positive_duration("connection_throttle_fill_time", 1),
-        fill_tokens: i64::from(r.positive("connection_throttle_fill_count", 1)) * global,
+        fill_tokens: r.int("connection_throttle_fill_count", 1, NATURAL, COUNT) * global,
         freeze,
         drop_increase: r.decimal("connection_throttle_drop_increase", 0.02),
         drop_decrease: r.decimal("connection_throttle_drop_decrease", 0.002),

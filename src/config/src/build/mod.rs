@@ -24,9 +24,7 @@ pub(crate) use sasl::super_password;
 use crate::diagnostics::{Diagnostics, Invalid, Origin};
 use crate::load::{self, SourceFile, Sources};
 use crate::membership::{self, is_membership_key};
-use crate::settings::{
-    BYTES, COUNT, INT, NATURAL, NATURAL_LONG, POSITIVE, RawSetting, Reader, Settings,
-};
+use crate::settings::{BYTES, COUNT, INT, LONG, POSITIVE, RawSetting, Reader, Settings};
 use crate::system_properties::SystemProperties;
 use crate::{
     Auth, Config, ConfigSource, Impact, Loaded, Membership, Positional, Reloadable, ServerLine,
@@ -288,7 +286,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     }
     let (tick, session_timeout_min, session_timeout_max) = addresses::session_times(r);
     let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
-    let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, NATURAL, BYTES);
+    let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, INT, BYTES);
     let read_only_mode = r.boolean("readonlymode.enabled", false);
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
@@ -346,12 +344,12 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         sessionless_timeout: r.positive_duration("nio.sessionlessCnxnTimeout", 10_000),
         client_threads: limits::client_threads(r),
         client_threads_min: r.int("nio.numSelectorThreads", 1, POSITIVE, COUNT) as usize,
-        global_outstanding_limit: r.positive("globalOutstandingLimit", 1000),
+        global_outstanding_limit: r.count("globalOutstandingLimit", 1000).max(1),
         frame_bytes_max: frame_bytes_max as u32,
-        frame_bytes_extra: frame_bytes_extra as u32,
+        frame_bytes_extra: frame_bytes_extra.max(0) as u32,
         force_sync,
         group_commit: limits::group_commit(r),
-        fsync_warning_threshold: r.duration("fsync.warningthresholdms", 1000, NATURAL_LONG),
+        fsync_warning_threshold: r.duration("fsync.warningthresholdms", 1000, LONG),
         files: operation::files(r),
         log_retention: operation::log_retention(r),
         retained_txns_min: r.int("commitLogCount", 500, INT, COUNT).max(500) as u32,

@@ -120,7 +120,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         address: ListenAddress::new(Some(host.as_deref().unwrap_or(ADMIN_HOST)), port),
         is_address_explicit: host.is_some(),
         command_url: format!("/{}", url.trim_matches('/')),
-        idle_timeout: r.positive_duration("admin.idleTimeout", 30_000),
+        idle_timeout: r.timeout("admin.idleTimeout", 30_000),
         accepts_plaintext: !forced,
         tls,
         users,
@@ -129,7 +129,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         allowed_hosts: r.nonempty("admin.allowedHosts").map_or(Vec::new(), |list| {
             list.split(',').map(|name| name.trim().to_owned()).collect()
         }),
-        rate_interval: r.positive_duration("admin.rateLimiterIntervalInMS", 300_000),
+        rate_interval: r.duration("admin.rateLimiterIntervalInMS", 300_000, INT),
         trusts_forwarded_for: r.boolean("IPAuthenticationProvider.usexforwardedfor", false),
     }
 }

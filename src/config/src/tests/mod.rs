@@ -4,6 +4,7 @@
 mod cluster;
 mod contract;
 mod messages;
+mod ranges;
 mod reference;
 mod refusals;
 mod reload;

@@ -260,7 +260,7 @@ fn bad_property_values_fall_back_as_in_java_and_say_so() {
     let warning = only_warning("globalOutstandingLimit=lots");
     assert_eq!(
         warning,
-        "./zoo.cfg:3: globalOutstandingLimit: For input string: \"lots\": expected a whole number from 1 to \
+        "./zoo.cfg:3: globalOutstandingLimit: For input string: \"lots\": expected a whole number up to \
          2147483647; the default of 1000 is used"
     );
     let yes = read("enforceQuota=yes");
