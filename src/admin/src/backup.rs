@@ -131,8 +131,9 @@ impl Backup {
     /// The reason why this server cannot restore a snapshot, if any.
     pub fn refuses(&self) -> Option<&'static str> {
         self.config.is_distributed().then_some(
-            "a snapshot cannot be restored on a single member of an ensemble: stop all members, replace the files \
-             in version-2 with the snapshot on each, and start them",
+            "a snapshot cannot be restored on a single member of an ensemble: stop all members, empty version-2 on each, \
+             put the snapshot there, and start them. See `ferrokeeper help recovery routine-practice`. For a backup of \
+             Ferrokeeper, see `ferrokeeper help recovery restore-an-ensemble`",
         )
     }
 
