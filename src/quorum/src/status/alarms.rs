@@ -113,7 +113,7 @@ fn advice(own: EnsembleId, exclusion: &Exclusion, can_lead: bool) -> String {
                 "stop all members, run `ferrokeeper recover zoo.cfg --empty` on each of the others and `ferrokeeper \
                  ensemble recover zoo.cfg` here, and start all, this one first"
             } else {
-                "stop this server, run `ferrokeeper backup zoo.cfg DIR`, and restore the ensemble from that backup"
+                "copy it to a voter, because this server cannot lead"
             };
             format!(
                 "these voters are on another branch of the history than this server, as after a restore of only some \

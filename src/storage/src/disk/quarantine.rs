@@ -15,9 +15,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
+use base::ids::Zxid;
 
 use super::layout::{self, Directory, Layout};
-use crate::{StorageConfig, StorageError, java, os};
+use crate::{StateView, StorageConfig, StorageError, java, os};
 
 const QUARANTINE: &str = "ferrokeeper/quarantine";
 const REASON: &str = "reason";
@@ -40,7 +41,7 @@ base::named_enum! {
         /// The state has transactions that `version-2` no longer has. The copy is only the state.
         RolledBack = "rolled-back",
         /// The log was missing as expected, and nothing proves that the leader has the rest. That happens on ordinary days,
-        /// so such a copy replaces the previous one.
+        /// so such a copy replaces the previous one, unless that has later writes.
         WithoutLog = "without-log",
     }
 }
@@ -88,8 +89,12 @@ pub(crate) fn keep(
     why: &str,
 ) -> Result<PathBuf, StorageError> {
     let data_copy = make_copy(config, reason, why)?;
+    let end = match reason {
+        Reason::Diverged | Reason::WithoutLog => "the next such copy replaces it",
+        _ => "you delete it",
+    };
     tracing::warn!(
-        "the previous data stays in {} until you delete it. See `ferrokeeper help recovery quarantine`",
+        "the previous data stays in {} until {end}. See `ferrokeeper help recovery quarantine`",
         data_copy.display()
     );
     Ok(data_copy)
@@ -105,7 +110,19 @@ pub fn make_copy(
     let [data_copy, log_copy] =
         [&config.data_dir, &config.data_log_dir].map(|base| reason.dir(base));
     let failed = |e| StorageError::io("quarantining the data", &data_copy, e);
-    make_way(reason, [&data_copy, &log_copy]).map_err(failed)?;
+    let replaces = match reason {
+        Reason::Diverged => true,
+        // An install that a crash has interrupted leaves less in dataDir than its copy has.
+        Reason::WithoutLog => {
+            let previous = StorageConfig {
+                data_dir: data_copy.clone(),
+                ..config.clone()
+            };
+            newest_tree(&previous)? <= newest_tree(config)?
+        }
+        _ => false,
+    };
+    make_way(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
     // The disk budget cannot purge a copy, so intact files are kept without the history before the newest snapshot.
     let skipped = match java::snapshots(&config.data_dir)?.pop() {
         Some((newest, _))
@@ -139,6 +156,13 @@ pub fn make_copy(
         return Err(failed(e));
     }
     Ok(data_copy)
+}
+
+/// The zxid of the newest tree that dataDir holds without a log: that of the state or of a snapshot.
+pub(crate) fn newest_tree(config: &StorageConfig) -> Result<Option<Zxid>, StorageError> {
+    let of_state = StateView::open(config).ok().map(|state| state.marker.zxid);
+    let of_snapshot = java::snapshots(&config.data_dir)?.pop();
+    Ok(of_state.max(of_snapshot.map(|(zxid, _)| zxid)))
 }
 
 /// Moves all data of a stopped server into the quarantine, and returns the copy's dataDir. The caller holds the locks.
@@ -192,7 +216,7 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
 
 /// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash has left without
 /// its number gets the number of the other half.
-fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
+fn make_way(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;
     while dirs
@@ -202,9 +226,11 @@ fn make_way(reason: Reason, dirs: [&Path; 2]) -> io::Result<()> {
         number += 1;
     }
     let mut existing = dirs.iter().filter(|dir| dir.exists());
-    existing.try_for_each(|dir| match reason {
-        Reason::Diverged | Reason::WithoutLog => os::remove(dir),
-        _ => fs::rename(dir, numbered(dir, number)).and_then(|()| atomic_file::sync_parent(dir)),
+    existing.try_for_each(|dir| {
+        if replaces {
+            return os::remove(dir);
+        }
+        fs::rename(dir, numbered(dir, number)).and_then(|()| atomic_file::sync_parent(dir))
     })
 }
 

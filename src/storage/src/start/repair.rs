@@ -18,10 +18,11 @@ use datatree::tree::Tree;
 use proto::additions::timeline::Timeline;
 
 use crate::disk::layout::{self, Directory, Layout};
+use crate::disk::quarantine;
 use crate::log::SegmentTable;
 use crate::{
-    Epochs, Files, Log, LogHandle, Opened, Repairs, StateStore, StateView, Storage, StorageConfig,
-    StorageError, epochs, java, os,
+    Epochs, Files, Log, LogHandle, Opened, Repairs, StateStore, Storage, StorageConfig,
+    StorageError, epochs, os,
 };
 
 /// Why an interim log stands in for a member's files.
@@ -42,11 +43,7 @@ pub struct HistoryWithoutLog {
 impl HistoryWithoutLog {
     fn read(config: &StorageConfig) -> Result<HistoryWithoutLog, StorageError> {
         let epochs = Epochs::salvage(&config.data_dir)?;
-        let of_state = StateView::open(config).ok().map(|state| state.marker.zxid);
-        let of_snapshot = java::snapshots(&config.data_dir)?
-            .pop()
-            .map(|(zxid, _)| zxid);
-        let committed = epochs.committed().max(of_state).max(of_snapshot);
+        let committed = epochs.committed().max(quarantine::newest_tree(config)?);
         Ok(HistoryWithoutLog {
             committed: committed.unwrap_or(Zxid::ZERO),
             timeline: epochs.record().timeline.clone(),

@@ -202,6 +202,19 @@ fn only_the_copy_of_a_diverged_tree_is_displaced() {
 }
 
 #[test]
+fn copy_without_a_log_displaces_only_an_older_one() {
+    let server = member();
+    let mut storage = server.open();
+    for zxid in [20, 30, 25, 40] {
+        storage.install([zxid]);
+        quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
+    }
+    assert_eq!(server.quarantined("without-log-1"), [30]);
+    assert_eq!(server.quarantined("without-log"), [40]);
+    assert_eq!(os::list(&server.own("quarantine")).unwrap().len(), 2);
+}
+
+#[test]
 fn reset_leaves_an_empty_server_and_a_copy() {
     let server = member();
     server.open().checkpoint(2);
