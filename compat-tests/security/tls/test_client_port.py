@@ -4,6 +4,7 @@ import contextlib
 import functools
 import http.client
 import shutil
+import socket
 import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,13 +15,16 @@ from kazoo.exceptions import KazooException, NoAuthError
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
 
+from harness.authority import Authority
 from harness.ports import free_port
 from harness.project import IS_JAVA
 from harness.waiting import PATIENCE, eventually
 from security import java_cli
+from security.servers import start_standalone
 from security.tls import pki
 from security.tls.stores import (
     CERTIFICATES_SH,
+    NETTY,
     PASSWORD,
     TlsServer,
     accepts,
@@ -382,3 +386,25 @@ def test_metrics_over_https_and_http_on_one_port(start_server):
     assert scrape(port, "mallory") is None
     assert scrape(port) == 200
     assert scrape(port, tls=False) == 200
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", "java"])
+def test_client_hostname_verification(sandbox, kind):
+    """Java checks every client's certificate against localhost, wherever the client is. compatibility.md declares that."""
+    authority = Authority(sandbox)
+    settings = authority.server_settings(authority.issue("server", "IP:127.0.0.1"))
+    start_standalone(sandbox, settings | NETTY | {"ssl.clientHostnameVerification": "true", "fips-mode": "false"}, kind)
+
+    def accepts_from_elsewhere(file, name):
+        context = authority.client_context(authority.issue(file, name))
+        address = ("127.0.0.1", settings["secureClientPort"])
+        try:
+            with socket.create_connection(address, PATIENCE, ("127.0.0.2", 0)) as plain:
+                with context.wrap_socket(plain) as secure:
+                    secure.sendall(b"ruok")
+                    return secure.recv(100) == b"imok"
+        except (ssl.SSLError, ConnectionError):
+            return False
+
+    assert accepts_from_elsewhere("own-address", "IP:127.0.0.2") == (kind == "ferrokeeper")
+    assert accepts_from_elsewhere("localhost", "DNS:localhost") == (kind == "java")
