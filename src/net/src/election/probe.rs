@@ -125,14 +125,21 @@ impl ElectionNetConfig {
         false
     }
 
-    /// Fails if a new process could not listen at the hosts of its own line.
+    /// Fails if a new process could listen at none of the hosts of its own line.
     pub async fn check_own_hosts(&self) -> io::Result<()> {
-        if !self.listen_on_all_addresses {
-            for address in self.listed(self.id) {
-                UdpSocket::bind(&*self.resolve(address).await?)?;
+        if self.listen_on_all_addresses {
+            return Ok(());
+        }
+
+        let mut outcome = Ok(());
+        for address in self.listed(self.id) {
+            let resolved = self.resolve(address).await;
+            outcome = resolved.and_then(|found| UdpSocket::bind(&*found).map(drop));
+            if outcome.is_ok() {
+                break;
             }
         }
-        Ok(())
+        outcome
     }
 
     async fn resolve(&self, address: &PeerAddress) -> io::Result<Vec<SocketAddr>> {

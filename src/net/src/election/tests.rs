@@ -369,8 +369,10 @@ async fn one_address_is_enough_to_start_and_the_others_follow() {
         });
     }
 
-    let (_net, _inbox) = start(1, &committed).await;
+    let (net, _inbox) = start(1, &committed).await;
     TcpStream::connect(("127.0.0.1", free)).await.unwrap();
+    let settings = net.running_settings(committed);
+    settings.check_own_hosts().await.unwrap();
 
     drop(taken);
     while TcpStream::connect(("127.0.0.1", late)).await.is_err() {
