@@ -97,12 +97,16 @@ fn reachability_check(r: &mut Reader<'_>) -> Option<Duration> {
     is_enabled.then_some(timeout)
 }
 
+/// When Linux gives up a connection attempt by default. With `cnxTimeout=0`, Java waits that long.
+const KERNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
+
 fn election_port(sync_limit: Duration, r: &mut Reader<'_>) -> ElectionPort {
     let handshake_timeout = r.duration_unless_zero("quorumCnxnTimeoutMs", -1, INT);
     let notification_min = r.positive_duration("fastleader.minNotificationInterval", 200);
     let notification_max = r.positive_duration("fastleader.maxNotificationInterval", 60_000);
+    let connect_timeout = r.duration_unless_zero("cnxTimeout", 5000, INT);
     ElectionPort {
-        connect_timeout: r.timeout("cnxTimeout", 5000),
+        connect_timeout: connect_timeout.unwrap_or(KERNEL_CONNECT_TIMEOUT),
         handshake_timeout: handshake_timeout.unwrap_or(sync_limit),
         tcp_keepalive: r.boolean("tcpKeepAlive", false),
         bind_attempts_max: r.int("electionPortBindRetry", 3, NATURAL, COUNT) as u32,

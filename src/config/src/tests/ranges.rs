@@ -89,6 +89,6 @@ fn zero_turns_a_limit_off_as_in_java() {
         assert_eq!(config.admin.rate_interval, Duration::ZERO);
         assert_eq!(config.admin.idle_timeout, millis(i32::MAX));
         assert_eq!(config.group_commit.batch_max, i32::MAX as usize);
-        assert_eq!(config.ensemble.election.connect_timeout, millis(i32::MAX));
+        assert_eq!(config.ensemble.election.connect_timeout, millis(127_000));
     }
 }
