@@ -30,14 +30,14 @@ POM = """<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0<
 <groupId>compat</groupId><artifactId>classpath</artifactId><version>1</version><packaging>pom</packaging>
 <dependencies>{}</dependencies></project>
 """
-DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
+COORDINATES = ("groupId", "artifactId", "version", "classifier")
 
 LOGBACK = """<configuration>
-  <appender name="out" class="ch.qos.logback.core.ConsoleAppender">
+  <appender name="CONSOLE" class="ch.qos.logback.core.ConsoleAppender">
     <target>{target}</target>
     <encoder><pattern>%d{{HH:mm:ss.SSS}} %-5level [%thread] %logger{{0}} - %msg%n</pattern></encoder>
   </appender>
-  <root level="{level}"><appender-ref ref="out"/></root>
+  <root level="{level}"><appender-ref ref="CONSOLE"/></root>
 </configuration>
 """
 
@@ -46,12 +46,17 @@ def maven_environment():
     return {**os.environ, "MAVEN_OPTS": " ".join((*SHORT_JVM, os.environ.get("MAVEN_OPTS", "")))}
 
 
+def dependency(artifact):
+    parts = "".join(f"<{tag}>{value}</{tag}>" for tag, value in zip(COORDINATES, artifact.split(":")))
+    return f"<dependency>{parts}</dependency>"
+
+
 @functools.cache
 def maven_classpath(name, *artifacts):
-    """The class path of GROUP:ARTIFACT:VERSION and their dependencies. `name` is its directory in the cache."""
+    """The class path of GROUP:ARTIFACT:VERSION[:CLASSIFIER] and their dependencies, kept in the cache as `name`."""
 
     def fill(directory):
-        dependencies = "".join(DEPENDENCY.format(*artifact.split(":")) for artifact in artifacts)
+        dependencies = "".join(map(dependency, artifacts))
         (directory / "pom.xml").write_text(POM.format(dependencies))
         command = ["mvn", "-q", "-B", "dependency:build-classpath", "-Dmdep.outputFile=classpath"]
         with lock("maven"):  # Maven does not lock its local repository.

@@ -146,8 +146,11 @@ def start_ensemble(sandbox):
 
 @pytest.fixture
 def describe_row(record_property):
-    """describe_row(version, left_out) records what the test's row runs, and how many of upstream's cases it omits."""
-    return lambda version, left_out=0: record_property("row", {"version": version, "left_out": left_out})
+    """describe_row(version, left_out) records what the test's row runs, and how many of upstream's cases it omits.
+
+    `declared=N` counts further cases, which show a difference that compatibility.md declares.
+    """
+    return lambda version, left_out=0, **more: record_property("row", {"version": version, "left_out": left_out} | more)
 
 
 # -- report --

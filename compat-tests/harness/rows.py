@@ -16,7 +16,9 @@ class Row(NamedTuple):
 
 ROWS = {
     "java": Row("Java client", "ours"),
+    "upstream-zookeeper": Row("ZooKeeper, with its Java client", "upstream's"),
     "curator": Row("Curator", "ours"),
+    "upstream-curator": Row("Curator", "upstream's"),
     "kazoo": Row("Kazoo", "upstream's"),
     "go": Row("go-zookeeper/zk", "upstream's, patched"),
     "c": Row("C client", "ours"),

@@ -41,7 +41,8 @@ def readme(results):
         return fill(README, [f"**The tests of clients failed or were interrupted** on `{result.version}`."])
     if not result or "rows" not in result.details:
         return fill(README, ["No qualification has recorded results for this table yet."])
-    rows = [client_row(name, result.details["rows"].get(name)) for name in ROWS]
+    recorded = result.details["rows"]
+    rows = [client_row(name, recorded[name]) for name in ROWS if name in recorded]
     header = ["Client or product", "Version", "Suite", "Cases passed", "Test name"]
     attempt = f", at attempt {result.failed_attempts + 1}" if result.failed_attempts else ""
     return fill(README, [table(header, rows), f"Passed on `{result.version}`{attempt}."])
@@ -51,7 +52,8 @@ def client_row(name, totals):
     title, suite, _ = ROWS[name]
     if not totals:
         return [title, "", suite, "**not run**", f"`{name}`"]
-    left_out = f" ({totals['left_out']} more left out)" if totals["left_out"] else ""
+    declared = f", and {totals['declared']} that show declared differences" if totals.get("declared") else ""
+    left_out = f" ({totals['left_out']:,} more left out{declared})" if totals["left_out"] else ""
     return [title, totals["version"], suite, f"{totals['passed']:,}{left_out}", f"`{name}`"]
 
 

@@ -25,6 +25,7 @@ import tempfile
 from harness import needs
 from harness.plugin import TIERS
 from harness.project import ROOT, TARGET, TESTS
+from harness.rows import ROWS
 from packages.docker import running_engine
 from qualification import evidence
 from qualification.result import PARTS, RESULTS, SUITES, Result, missing_parts, read_results
@@ -112,6 +113,9 @@ class Qualification:
             result.details = self.soak(program, hours)
         else:
             result.details = self.suite(program, SUITES[part])
+        if part == "clients":
+            # Tells a row that did not run from a row that is newer than the result.
+            result.details["rows"] = dict.fromkeys(ROWS) | result.details.get("rows", {})
         result.passed = True
         self.save(part, result)
 

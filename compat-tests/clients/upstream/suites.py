@@ -1,0 +1,207 @@
+"""Runs the JUnit tests that a Java project publishes in its `tests` jars, with a process for each embedded server.
+
+A suite's text file sorts every test class into a section, which is one of RUN or a reason for leaving it out.
+A line `Class#method` overrides the line of its class. SUITE_ARGS is a regular expression that selects by `Class#method`.
+"""
+
+import collections
+import concurrent.futures
+import hashlib
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import NamedTuple
+
+from harness import cases, java
+from harness.needs import UNSHARE
+from harness.project import FERROKEEPER, IS_JAVA, KIND, cached
+
+HERE = Path(__file__).parent
+EMBEDDED = HERE.parent / "embedded/src/main"
+JUNIT = ("org.junit.jupiter:junit-jupiter:5.10.5", "org.junit.platform:junit-platform-launcher:1.10.5")
+
+# Cases that fail at times by a race inside the test, and are retried. The file names the race.
+RACY = "race in the test"
+# Classes that would take too long in one JVM.
+APART = "run each method apart"
+# The classes of `[standard]` are in the row too.
+RUN = ("run", APART, "standard", RACY)
+# Cases that show a difference which compatibility.md declares. They must fail against Ferrokeeper, and pass against Java.
+DECLARED = "declared difference"
+REASONS = ("needs no server", "uses the server's objects", "fails with Java too")
+LEFT_OUT_BY_OUTCOME = {"offline": "needs no server", "skipped": "disabled upstream"}
+
+# The suites mostly sleep.
+JVMS_AT_ONCE = 4 * os.cpu_count()
+# A case that takes this long hangs.
+HANG = "10m"
+# The tests choose their own ports, and some connect to the machine's name.
+ISOLATED = (*UNSHARE, "--uts", "sh", "-c", 'hostname localhost && ip link set lo up && exec "$@"', "sh")
+OPENED = ("java.lang", "java.math", "java.net", "java.text", "java.util", "java.util.concurrent", "sun.nio.ch")
+
+
+class Method(NamedTuple):
+    type: str
+    name: str
+
+    @property
+    def entry(self):
+        """The class as a suite's file names it. ZooKeeper has classes of one name in two packages."""
+        return re.sub(r"^org\.apache\.(zookeeper|curator(\.[a-z]+)*)\.", "", self.type)
+
+    def __str__(self):
+        return f"{self.entry}#{self.name}"
+
+
+class Report(NamedTuple):
+    """A line of the runner's results. The method is empty for the class itself."""
+
+    method: str
+    case: str
+    outcome: str
+    details: str
+
+
+def sections(path):
+    """Maps each class or method in a suite's file to its section, in the file's order."""
+    found, section = {}, None
+    for line in path.read_text().splitlines():
+        entry = re.sub(r"(^|\s)#.*", "", line).strip()
+        if entry.startswith("["):
+            section = entry.strip("[]")
+            assert section in (*RUN, DECLARED, *REASONS), f"{path}: unknown section {entry}"
+        elif entry:
+            assert entry not in found, f"{path}: {entry} is listed twice"
+            found[entry] = section
+    return found
+
+
+def sort(methods, listed):
+    """Maps each method to its section. Fails unless the list and the jars name the same classes."""
+    types = {method.entry for method in methods}
+    assert len(types) == len({method.type for method in methods}), "two classes have one name"
+    assert not (unsorted := types - listed.keys()), f"put these classes into a section: {sorted(unsorted)}"
+    assert not (gone := listed.keys() - types - set(map(str, methods))), f"the jars lack these: {sorted(gone)}"
+    return {method: listed.get(str(method), listed[method.entry]) for method in methods}
+
+
+class Suite:
+    def __init__(self, sandbox, name, jars, flags=(), sources=None):
+        """`name` is that of the text file, and of a directory with more stand-ins. The tests see `sources` as ./src."""
+        self.sandbox = sandbox
+        self.sources = sources
+        self.classpath = ":".join([str(compile_stand_ins(name, jars)), str(EMBEDDED / "resources"), *jars])
+        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={server_program(sandbox)}", *flags]
+        listed = sections(HERE / f"{name}.txt")
+        self.order = list(listed)
+        self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
+
+    def java(self, *arguments, flags=()):
+        opened = (f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in OPENED)
+        options = ["-Xmx1g", *java.SHORT_JVM, "-ea", "-XX:-UsePerfData", *opened, *self.flags, *flags]
+        return ["java", *options, "-cp", self.classpath, "Runner", *arguments]
+
+    def discover(self, jars):
+        found = self.sandbox.path / "methods.tsv"
+        self.sandbox.run(self.java("list", found, *jars))
+        return sorted({Method(*line.split("\t")) for line in found.read_text().splitlines()})
+
+    def select(self, *wanted):
+        """The methods of these sections that SUITE_ARGS selects."""
+        pattern = " ".join(cases.SUITE_ARGS)
+        return [each for each, section in self.sections.items() if section in wanted and re.search(pattern, str(each))]
+
+    def run_standard(self):
+        return counted(self.run(self.select("standard"), jvms_at_once=1, wrapper=[]).values())
+
+    def report_row(self, subtests, describe_row, version):
+        """Runs all that can run, each class in its own network."""
+        results = self.run(self.select(*RUN, DECLARED), JVMS_AT_ONCE, ISOLATED)
+        declared = [] if IS_JAVA else [results.pop(method) for method in self.select(DECLARED)]
+        stale = [cases.Case(case.name, "failed", "no difference") for case in declared if case.outcome != "failed"]
+
+        left_out = collections.Counter(section for section in self.sections.values() if section in REASONS)
+        left_out.update(filter(None, (LEFT_OUT_BY_OUTCOME.get(case.outcome) for case in results.values())))
+        print(f"left out: {dict(left_out)}; declared differences: {len(declared)}")
+        describe_row(version, left_out=left_out.total(), declared=len(declared))
+        cases.report(subtests, counted(results.values()) + stale)
+
+    def run(self, methods, jvms_at_once, wrapper):
+        """Maps each method to its result. Each class gets a JVM, because tests leave static fields and properties behind."""
+        groups = collections.defaultdict(list)
+        for method in sorted(methods, key=lambda method: self.order.index(method.entry)):
+            # A declared difference fails, and may leave its servers running.
+            is_apart = self.sections[method] in (APART, DECLARED)
+            groups[f"{method.entry}.{method.name}" if is_apart else method.entry].append(method)
+        with concurrent.futures.ThreadPoolExecutor(jvms_at_once) as pool:
+            results = pool.map(lambda name: self.run_jvm(name, groups[name], wrapper), groups)
+            return {method: case for of_jvm in results for method, case in of_jvm.items()}
+
+    def run_jvm(self, name, methods, wrapper):
+        directory = self.sandbox.directory(name)
+        if self.sources:
+            (directory / "src").symlink_to(self.sources)
+        results = directory / "results.tsv"
+        results.touch()
+
+        racy = ",".join(method.name for method in methods if self.sections[method] == RACY)
+        flags = [f"-Djava.io.tmpdir={directory}", f"-Dracy={racy}", f"-Djunit.jupiter.execution.timeout.default={HANG}"]
+        if "SSL" in name:
+            # They generate many RSA keys, which is slow without the optimising compiler.
+            flags.append("-XX:TieredStopAtLevel=4")
+        command = self.java("run", results, methods[0].type, *(method.name for method in methods), flags=flags)
+        status = self.sandbox.spawn([*wrapper, *command], log=name, cwd=directory).wait()
+
+        # A server that the test has not stopped leaves 64 MiB behind.
+        for ballast in directory.rglob("ballast"):
+            ballast.unlink()
+
+        reports = [Report(*line.split("\t")) for line in results.read_text().splitlines()]
+        if status != 0:
+            reports.append(Report("", name, "failed", f"the JVM has exited with status {status}"))
+        for report in reports:
+            if report.outcome == "retried":
+                print(f"retried: {name}#{report.case}")
+        return {method: result_of(method, reports) for method in methods}
+
+
+def result_of(method, reports):
+    """Sums up the cases of a method, which has several if it has parameters. A failure of the class counts for each method."""
+    own = [report for report in reports if report.method in (method.name, "")]
+    if failures := [f"{report.case}: {report.details}" for report in own if report.outcome == "failed"]:
+        return cases.Case(str(method), "failed", "\n".join(failures).replace("\\n", "\n"))
+    for outcome in ("passed", *LEFT_OUT_BY_OUTCOME):
+        if any(report.outcome == outcome for report in own):
+            return cases.Case(str(method), outcome)
+    return cases.Case(str(method), "failed", "did not run")
+
+
+def counted(results):
+    """A pass counts only if the case has had a session, or has sent a four-letter command or an HTTP request."""
+    return [case for case in results if case.outcome in ("passed", "failed")]
+
+
+def compile_stand_ins(name, jars):
+    sources = sorted([*EMBEDDED.rglob("*.java"), HERE / "Runner.java", *(HERE / name).rglob("*.java")])
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()
+
+    def fill(directory):
+        subprocess.run(["javac", "-proc:none", "-d", directory, "-cp", ":".join(jars), *sources], check=True)
+        if (directory / "standin/Patch.class").exists():
+            subprocess.run(["java", "-cp", ":".join([str(directory), *jars]), "standin.Patch", directory], check=True)
+
+    return cached(f"upstream-{name}", (digest, jars), fill)
+
+
+def server_program(sandbox):
+    """The program under test. With SERVER=java, a script that takes the arguments of `ferrokeeper server`."""
+    if not IS_JAVA:
+        return FERROKEEPER
+    script = sandbox.path / "java-server"
+    options = " ".join([*java.TEST_JVM, "-XX:-UsePerfData", java.logging_flag(sandbox.path)])
+    main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+    arguments = f'{options} "${{@:2:$#-2}}" -cp {java.classpath(KIND, admin=True)} {main} "${{@: -1}}"'
+    script.write_text(f"#!/usr/bin/env bash\nexec java {arguments}\n")
+    script.chmod(0o755)
+    return script
