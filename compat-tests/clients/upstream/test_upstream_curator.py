@@ -18,6 +18,8 @@ LIBRARIES = (
     "org.awaitility:awaitility:4.1.1",
     "org.mockito:mockito-core:4.11.0",
 )
+# A case that fails can leave a thread of the common pool blocked. On two cores that is the only one, and every retry fails.
+SPARE_THREADS = "-Djava.util.concurrent.ForkJoinPool.common.parallelism=32"
 
 
 @pytest.fixture
@@ -27,7 +29,7 @@ def suite(sandbox):
     jars = java.release_classpath("upstream-curator", java.VERSIONS["java"], *JUNIT, *own, *LIBRARIES, *java.NETTY)
     plain = tuple(f"curator-{module}-{VERSION}.jar" for module in MODULES)
     jars = [jar for jar in jars.split(":") if not jar.endswith(plain)]
-    return Suite(sandbox, "curator", [*jars, *java.logback().split(":")])
+    return Suite(sandbox, "curator", [*jars, *java.logback().split(":")], [SPARE_THREADS])
 
 
 @pytest.mark.standard
