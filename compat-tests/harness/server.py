@@ -68,13 +68,18 @@ def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None, bi
 
 
 @functools.cache
-def class_archive(kind):
-    """The classes that a Java server loads, parsed and verified once. The tests start hundreds of such servers."""
+def class_archive(kind, admin=False):
+    """The classes that a Java server loads, parsed and verified once. The tests start hundreds of such servers.
+
+    The archive fits each class path that begins with `java.classpath(kind, admin)`.
+    """
+    classpath = java.classpath(kind, admin)
 
     def record(directory):
         settings = {"server.1": f"127.0.0.1:{free_port()}:{free_port()}", "standaloneEnabled": "false"}
         jvm = (*java.TEST_JVM, f"-XX:ArchiveClassesAtExit={directory / 'classes.jsa'}")
-        server = Server(directory / "server", kind, settings | {"initLimit": 10, "syncLimit": 10}, jvm=jvm)
+        settings |= {"initLimit": 10, "syncLimit": 10}
+        server = Server(directory / "server", kind, settings, admin=admin, jvm=jvm, classpath=classpath)
         server.data.mkdir()
         (server.data / "myid").write_text("1")
         try:
@@ -84,7 +89,7 @@ def class_archive(kind):
             server.stop()
         shutil.rmtree(server.directory)
 
-    return cached(f"classes-{kind}", java.classpath(kind), record) / "classes.jsa"
+    return cached(f"classes-{kind}{'-admin' * admin}", classpath, record) / "classes.jsa"
 
 
 def disk_library():

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from harness import cases, java
 from harness.needs import UNSHARE
 from harness.project import FERROKEEPER, IS_JAVA, KIND, cached
+from harness.server import MAIN_CLASS, class_archive
 
 HERE = Path(__file__).parent
 EMBEDDED = HERE.parent / "embedded/src/main"
@@ -92,7 +93,8 @@ class Suite:
         self.sandbox = sandbox
         self.sources = sources
         self.classpath = ":".join([str(compile_stand_ins(name, jars)), str(EMBEDDED / "resources"), *jars])
-        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={server_program(sandbox)}", *flags]
+        program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
+        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={program}", *flags]
         listed = sections(HERE / f"{name}.txt")
         self.order = list(listed)
         self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
@@ -118,6 +120,12 @@ class Suite:
     def report_row(self, subtests, describe_row, version):
         """Runs all that can run, each class in its own network."""
         results = self.run(self.select(*RUN, DECLARED), JVMS_AT_ONCE, ISOLATED)
+        if IS_JAVA:
+            # The tests expect a server to start at once. Beside other classes, a JVM can take longer than their timeouts.
+            failed = [method for method, case in results.items() if case.outcome == "failed"]
+            print(f"run again, one class at a time: {', '.join(map(str, failed))}")
+            results |= self.run(failed, 1, ISOLATED, suffix="-alone")
+
         declared = [] if IS_JAVA else [results.pop(method) for method in self.select(DECLARED)]
         stale = [cases.Case(case.name, "failed", "no difference") for case in declared if case.outcome != "failed"]
 
@@ -127,7 +135,7 @@ class Suite:
         describe_row(version, left_out=left_out.total(), declared=len(declared))
         cases.report(subtests, counted(results.values()) + stale)
 
-    def run(self, methods, jvms_at_once, wrapper):
+    def run(self, methods, jvms_at_once, wrapper, suffix=""):
         """Maps each method to its result. Each class gets a JVM, because tests leave static fields and properties behind."""
         groups = collections.defaultdict(list)
         for method in sorted(methods, key=lambda method: self.order.index(method.entry)):
@@ -135,7 +143,7 @@ class Suite:
             is_apart = self.sections[method] in (APART, DECLARED)
             groups[f"{method.entry}.{method.name}" if is_apart else method.entry].append(method)
         with concurrent.futures.ThreadPoolExecutor(jvms_at_once) as pool:
-            results = pool.map(lambda name: self.run_jvm(name, groups[name], wrapper), groups)
+            results = pool.map(lambda name: self.run_jvm(name + suffix, groups[name], wrapper), groups)
             return {method: case for of_jvm in results for method, case in of_jvm.items()}
 
     def run_jvm(self, name, methods, wrapper):
@@ -194,14 +202,15 @@ def compile_stand_ins(name, jars):
     return cached(f"upstream-{name}", (digest, jars), fill)
 
 
-def server_program(sandbox):
-    """The program under test. With SERVER=java, a script that takes the arguments of `ferrokeeper server`."""
-    if not IS_JAVA:
-        return FERROKEEPER
+def java_server(sandbox, jars):
+    """A script that takes the arguments of `ferrokeeper server`, and starts Java's server with the tests' libraries."""
+    archive = f"-XX:SharedArchiveFile={class_archive(KIND, admin=True)}"
+    options = " ".join([*java.TEST_JVM, archive, "-XX:-UsePerfData", java.logging_flag(sandbox.path)])
+    libraries = (jar for jar in jars if not jar.endswith("-tests.jar"))
+    classpath = ":".join([java.classpath(KIND, admin=True), *libraries])
+    arguments = f'{options} "${{@:2:$#-2}}" -cp {classpath} {MAIN_CLASS} "${{@: -1}}"'
+
     script = sandbox.path / "java-server"
-    options = " ".join([*java.TEST_JVM, "-XX:-UsePerfData", java.logging_flag(sandbox.path)])
-    main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-    arguments = f'{options} "${{@:2:$#-2}}" -cp {java.classpath(KIND, admin=True)} {main} "${{@: -1}}"'
     script.write_text(f"#!/usr/bin/env bash\nexec java {arguments}\n")
     script.chmod(0o755)
     return script
