@@ -132,6 +132,13 @@ def foreign_election_address(member):
     )
 
 
+def election_port_under_two_names(member):
+    addresses, separator, client = member.line.split("=")[1].partition(";")
+    own = ":".join(addresses.split(":")[:3])
+    again = own.replace("127.0.0.1", "localhost")
+    member.edit({"multiAddress.enabled": "true", "server.1": f"{own}|{again}{separator}{client}"})
+
+
 STANDALONE = {
     new_log_directory: "Snapshot directory has log files",
     new_data_directory: "Log directory has snapshot files",
@@ -158,6 +165,7 @@ MEMBER = {
     missing_myid: "myid",
     unlisted_myid: "9",
     foreign_election_address: "does not have that address",
+    election_port_under_two_names: None,
 }
 
 

@@ -107,16 +107,13 @@ fn ports(config: &Config) -> Vec<Port> {
             is_required,
         });
     };
-    // One election address is enough.
+    // One election address is enough, and the first that this machine has cannot fail.
     let of_elections = election_addresses(config);
-    let is_local = |address| local_address(address, config).is_ok();
-    let has_local = of_elections.iter().any(is_local);
+    let has_local = of_elections
+        .iter()
+        .any(|address| local_address(address, config).is_ok());
     for address in &of_elections {
-        add(
-            "the election port",
-            address,
-            !has_local || is_local(address),
-        );
+        add("the election port", address, !has_local);
     }
     if config.admin.enabled {
         add(

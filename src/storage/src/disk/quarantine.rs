@@ -41,7 +41,7 @@ base::named_enum! {
         /// The state has transactions that `version-2` no longer has. The copy is only the state.
         RolledBack = "rolled-back",
         /// The log was missing as expected, and nothing proves that the leader has the rest. That happens on ordinary days,
-        /// so such a copy replaces the previous one, unless that has later writes.
+        /// so such a copy replaces the previous one, unless that has a higher zxid.
         WithoutLog = "without-log",
     }
 }
