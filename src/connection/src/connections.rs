@@ -46,8 +46,6 @@ pub struct Connections {
 /// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
 /// transactions.
 const OVERRUNS_BYTES_MAX: usize = 128 << 20;
-/// Watches that use at most this much memory are removed immediately when their connection closes.
-const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
     pub fn new(context: &Arc<Context>) -> Connections {
@@ -138,11 +136,6 @@ impl Connections {
         }
         MutexGuard::unlock_fair(watchers);
         more
-    }
-
-    /// Whether cleaning up many connections like this one would delay other clients.
-    pub fn has_many_watches(&self, client: &Client) -> bool {
-        self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
     }
 
     /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be faster than a

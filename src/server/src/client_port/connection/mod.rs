@@ -93,7 +93,7 @@ pub(crate) fn serve(
     }
 }
 
-/// Removes the watches of a closed connection. Thousands may close at once, so many watches count as slow work.
+/// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow work.
 async fn remove_watches(pipeline: &Pipeline, client: &Client) {
     let connections = pipeline.connections();
     let scheduler = &client.outbox().scheduler;
@@ -121,8 +121,8 @@ impl Connection {
         }
     }
 
-    /// Removes the connection's watches inline if there are few. Removing many may take seconds, so in that case this
-    /// releases the permits and buffers, shuts down the socket's write side, and returns the removal as a future.
+    /// Ends the connection, and returns the removal of its watches as a future, if it has any. The removal may wait for
+    /// seconds, so this first releases the permits and buffers, and shuts down the socket's write side.
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let pipeline = self.pipeline;
         let client = self.client;
@@ -139,7 +139,8 @@ impl Connection {
             pipeline.log_busy_for(),
         );
         connections.leave(&client);
-        if !connections.has_many_watches(&client) {
+
+        if connections.watch_count_of(client.id) == 0 {
             while connections.forget_some(&client) {}
             return None;
         }

@@ -224,10 +224,10 @@ fn received(client: &Client) -> u64 {
 }
 
 #[tokio::test]
-async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
+async fn closed_connection_leaves_its_queue_and_waits_to_remove_its_watches() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
-    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+    let watch = request(1, OpCode::ADD_WATCH, &("/", 1));
     rig.pipeline
         .receive(&client, &watch, &mut Default::default());
     let admission = &rig.pipeline.connections().limits.admission;
