@@ -96,6 +96,10 @@ impl AclTable {
         Some(&self.slots.get(id as usize)?.as_ref()?.list)
     }
 
+    pub(super) fn id_bound(&self) -> usize {
+        self.slots.len()
+    }
+
     pub(super) fn has_one_node(&self, id: u32) -> bool {
         matches!(self.slots.get(id as usize), Some(Some(slot)) if slot.nodes == 1)
     }

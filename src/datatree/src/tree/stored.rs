@@ -94,6 +94,16 @@ impl Tree {
         self.acls.lists()
     }
 
+    /// All ids of ACLs are below this one.
+    pub fn acl_id_bound(&self) -> usize {
+        self.acls.id_bound()
+    }
+
+    /// `None` if the id is unused.
+    pub fn acl_with_id(&self, id: u32) -> Option<&AclList> {
+        self.acls.find(id)
+    }
+
     /// The id of the node's ACL, if no other node has that ACL.
     pub(crate) fn unshared_acl_id(&self, path: &str) -> Option<u32> {
         Some(self.get(path)?.acl).filter(|id| self.acls.has_one_node(*id))

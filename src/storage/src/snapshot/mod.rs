@@ -16,6 +16,7 @@
 //!
 //! This module does not open files or sockets.
 
+mod acl_copy;
 mod reader;
 mod state;
 #[cfg(test)]

@@ -447,6 +447,43 @@ fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
     let _ = tree.create(node);
 }
 
+/// Ids of ACLs are freed and reused between the batches of the copy, both behind it and ahead of it.
+#[test]
+fn acls_are_copied_in_batches_and_no_node_gets_the_acl_of_another() {
+    const NODES: i32 = 10_000;
+    let path = |n: i32| format!("/{n}");
+    let acl = |perms| AclList::from([datatree::auth::AclEntry::world(perms)]);
+    let mut tree = Tree::new(true);
+    for n in 0..NODES {
+        create(&mut tree, &path(n), 0, 100 + n);
+    }
+
+    let mut writer = SnapshotWriter::packet(&tree);
+    let mut bytes = Vec::new();
+    let mut changed = Vec::new();
+    let mut batches = 0;
+    while writer.fill(&tree, 1000, &mut bytes) {
+        if bytes.is_empty() {
+            batches += 1;
+            for n in [batches, NODES - batches, 10 + batches] {
+                tree.set_acl(tree.find(&path(n)).unwrap(), acl(-n), 1);
+                changed.push(n);
+            }
+        }
+    }
+    assert!(batches > 1);
+
+    let written = content(&read(false, &bytes, 1000).unwrap().tree).0;
+    for n in 0..NODES {
+        let (.., written) = &written[&path(n)];
+        if changed.contains(&n) {
+            assert!([acl(-n), acl(0)].contains(written), "{n}: {written:?}");
+        } else {
+            assert_eq!(*written, acl(100 + n));
+        }
+    }
+}
+
 proptest! {
     /// Writes continue between chunks. A node that existed throughout appears once, after its parent, with its own ACL
     /// or the deny-all ACL. A node created after the start does not appear.

@@ -3,19 +3,15 @@
 //! Uses one bit of memory per node, a few bytes per session and one reference per distinct ACL. The caller holds the
 //! tree lock for only one chunk at a time.
 
-use base::hashing::RandomState;
 use base::ids::Zxid;
 use base::time::AsMillis;
-use datatree::auth::AclEntry;
 use datatree::ops::put;
-use datatree::tree::acl::AclList;
 use datatree::tree::cursor::Cursor;
 use datatree::tree::{Tree, digest};
-use hashbrown::HashMap;
 
+use super::acl_copy::AclCopy;
 use super::{
-    DigestRecord, END, FILE_HEADER, FINAL_FILE_HEADER, OPEN_KEY, SIGNATURE, SessionRecord,
-    put_node, put_seal,
+    DigestRecord, END, FILE_HEADER, FINAL_FILE_HEADER, SIGNATURE, SessionRecord, put_node, put_seal,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +22,11 @@ enum Form {
 }
 
 enum Stage {
+    CopyAcls,
     Header,
     Sessions(std::vec::IntoIter<SessionRecord>),
-    Acls(usize),
+    /// With the id of the next ACL.
+    Acls(u32),
     Nodes,
     End,
     Done,
@@ -40,10 +38,7 @@ pub struct SnapshotWriter {
     stage: Stage,
     cursor: Cursor,
     sessions: Vec<SessionRecord>,
-    acls: Vec<(u32, AclList)>,
-    keys: HashMap<AclList, i64, RandomState>,
-    /// The key of a deny-all ACL, used for nodes whose ACL was created after the ACL table was written.
-    closed_key: i64,
+    acls: AclCopy,
     sum: simd_adler32::Adler32,
 }
 
@@ -92,30 +87,12 @@ impl SnapshotWriter {
             id,
             timeout_ms: timeout.millis_i32(),
         });
-        let mut acls: Vec<(u32, AclList)> =
-            tree.acl_lists().map(|(id, l)| (id, l.clone())).collect();
-        let mut keys = HashMap::default();
-        keys.insert(tree.open_acl(), OPEN_KEY);
-        for (id, list) in &acls {
-            keys.insert(list.clone(), i64::from(*id));
-        }
-        let closed = AclList::from([AclEntry::world(0)]);
-        let closed_key = match keys.get(&closed) {
-            Some(key) => *key,
-            None => {
-                let id = acls.last().map_or(1, |(id, _)| id + 1);
-                acls.push((id, closed));
-                i64::from(id)
-            }
-        };
         SnapshotWriter {
             form,
-            stage: Stage::Header,
+            stage: Stage::CopyAcls,
             cursor: Cursor::new(tree),
             sessions: sessions.collect(),
-            acls,
-            keys,
-            closed_key,
+            acls: AclCopy::new(tree),
             sum: simd_adler32::Adler32::new(),
         }
     }
@@ -125,13 +102,16 @@ impl SnapshotWriter {
         self.cursor.as_of()
     }
 
-    /// Appends a chunk of about `bytes_max` bytes (one node may exceed that). Returns false once everything is written.
-    /// The tree may be modified between calls, but must be the same tree.
+    /// Appends a chunk of about `bytes_max` bytes (one node may exceed that), or nothing while many ACLs are being copied.
+    /// Returns false once everything is written. The tree may be modified between calls, but must be the same tree.
     pub fn fill(&mut self, tree: &Tree, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let mut summed = start;
         while out.len() - start < bytes_max && !matches!(self.stage, Stage::Done) {
             self.step(tree, start + bytes_max, &mut summed, out);
+            if matches!(self.stage, Stage::CopyAcls) {
+                break;
+            }
         }
         self.add_to_sum(&out[summed..]);
         !matches!(self.stage, Stage::Done)
@@ -145,6 +125,11 @@ impl SnapshotWriter {
 
     fn step(&mut self, tree: &Tree, end: usize, summed: &mut usize, out: &mut Vec<u8>) {
         match &mut self.stage {
+            Stage::CopyAcls => {
+                if !self.acls.advance(tree) {
+                    self.stage = Stage::Header;
+                }
+            }
             Stage::Header => {
                 match self.form {
                     Form::Packet => {}
@@ -165,20 +150,16 @@ impl SnapshotWriter {
                 self.stage = Stage::Acls(0);
             }
             Stage::Acls(next) => {
-                let Some((key, list)) = self.acls.get(*next) else {
+                let Some((id, list)) = self.acls.first_from(*next) else {
                     self.stage = Stage::Nodes;
                     return;
                 };
-                *next += 1;
-                put(out, &(i64::from(*key), &**list));
+                *next = id + 1;
+                put(out, &(i64::from(id), &**list));
             }
             Stage::Nodes => {
                 let more = self.cursor.advance(tree, |path, node| {
-                    let key = if tree.acl_is_open(node) {
-                        OPEN_KEY
-                    } else {
-                        *self.keys.get(tree.acl(node)).unwrap_or(&self.closed_key)
-                    };
+                    let key = self.acls.key_of(tree, node);
                     put_node(out, path, node.data(), key, node.stat_fields());
                     out.len() < end
                 });
