@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::hooks;
 use base::ids::{LinkId, SessionId};
 use base::time::{SessionTime, WallTime, millis};
+use base::time_slice::TimeSlice;
 use connection::client::Client;
 use connection::flow::liveness::{Expiry, Liveness};
 use connection::waits::WaitRecorder;
@@ -19,6 +21,8 @@ use crate::stages::Stages;
 
 /// How often a session is checked while a member's report is missing.
 const REPORT_POLL: Duration = Duration::from_millis(100);
+/// The time that the simulator charges for the check of one session.
+const CHECK_TIME: Duration = Duration::from_micros(50);
 
 /// Renews and ends sessions.
 #[derive(Clone, Copy)]
@@ -119,49 +123,66 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Time until [`SessionTracker::expire_sessions`] may have work.
+    /// Time until [`SessionTracker::expire_sessions`] should be called again. That is at least one time slice, in which
+    /// the closes of the last call are applied. Otherwise a client's write would queue behind all sessions that are due.
     pub fn until_expiry(self) -> Duration {
         let now = self.0.context.now();
         let deadline = self.0.context.sessions.next_deadline(now);
-        (deadline - now).max(millis(1))
+        (deadline - now).max(TimeSlice::STANDARD)
     }
 
-    /// Expires the sessions whose clients have been silent for too long.
+    /// Expires sessions whose clients have been silent for too long, for one time slice.
     pub fn expire_sessions(self) {
         let now = self.0.context.now();
         self.0.connections.liveness.detect_process_pause(now);
-        self.check_sessions(now);
+        self.check_sessions_for(TimeSlice::STANDARD, now);
     }
 
-    pub(crate) fn check_sessions(self, now: SessionTime) {
+    /// Checks the sessions that are due at `now`: at least one, and more until `time` is over.
+    pub(crate) fn check_sessions_for(self, time: Duration, now: SessionTime) {
         let context = &self.0.context;
-        let mut due = Vec::new();
+        let slice = TimeSlice::new(Instant::now(), time);
         let role_before = context.role();
-        context.sessions.expired(now, &mut due);
-        for session in due {
-            if let Some(deadline) = self.extended_deadline(&session, now) {
-                context.sessions.prolong(session, deadline);
-                continue;
-            }
-            // A new role has given the session a new deadline. On a learner the old one said nothing about the client.
-            if context.role() != role_before {
-                context.sessions.keep(session, now);
-                continue;
-            }
-            match self.0.connections.liveness.expire(&session, role_before) {
-                Expiry::EndLocal => {
-                    self.log_expiry(&session);
-                    self.forget_local(&session);
-                }
-                Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),
-                Expiry::Keep => context.sessions.keep(session, now),
-                Expiry::Close => {
-                    self.log_expiry(&session);
-                    self.close(&session);
-                }
-                Expiry::AlreadyClosing => {}
+        while let Some(session) = context.sessions.next_expired(now) {
+            self.check_session(session, role_before, now);
+
+            hooks::charge(CHECK_TIME);
+            if slice.is_over() {
+                return hooks::reached("expiry slice");
             }
         }
+    }
+
+    /// Extends or expires a session that has reached its deadline. `role_before` was read before that deadline.
+    fn check_session(self, session: Arc<Session>, role_before: Role, now: SessionTime) {
+        let context = &self.0.context;
+        if let Some(deadline) = self.extended_deadline(&session, now) {
+            return context.sessions.prolong(session, deadline);
+        }
+        // A new role has given the session a new deadline. On a learner the old one said nothing about the client.
+        if context.role() != role_before {
+            return context.sessions.keep(session, now);
+        }
+
+        match self.0.connections.liveness.expire(&session, role_before) {
+            Expiry::EndLocal => {
+                self.log_expiry(&session);
+                self.forget_local(&session);
+            }
+            Expiry::Forget => self.forget(&session, ConnectionState::NoQuorum),
+            Expiry::Keep => context.sessions.keep(session, now),
+            Expiry::Close => {
+                self.log_expiry(&session);
+                self.close(&session);
+            }
+            Expiry::AlreadyClosing => {}
+        }
+    }
+
+    /// Checks all sessions that are due at `now`.
+    #[cfg(test)]
+    pub(crate) fn check_sessions(self, now: SessionTime) {
+        self.check_sessions_for(Duration::from_secs(3600), now);
     }
 
     /// Records that a local session has expired, and forgets the session.

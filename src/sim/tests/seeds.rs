@@ -53,6 +53,7 @@ fn servers_as_they_ship_lose_nothing() {
         "scheduler queue",
         "admission wait",
         "queued watch",
+        "expiry slice",
         "failover: silent leader",
         "failover: hand-over",
         "dead session ended",

@@ -393,6 +393,20 @@ impl Table {
         session.check_at.store(at, Ordering::Relaxed);
         self.buckets.entry(at).or_default().push(session);
     }
+
+    /// Removes an entry whose check is due, and returns it with the time of its bucket.
+    fn pop_due(&mut self, now: SessionTime) -> Option<(SessionTime, Arc<Session>)> {
+        let mut bucket = self
+            .buckets
+            .first_entry()
+            .filter(|bucket| *bucket.key() <= now)?;
+        let at = *bucket.key();
+        let session = bucket.get_mut().pop().expect("an empty bucket is removed");
+        if bucket.get().is_empty() {
+            bucket.remove();
+        }
+        Some((at, session))
+    }
 }
 
 /// Sessions that time out within the same fraction of a tick expire together. Java rounds up to a whole tick.
@@ -587,7 +601,7 @@ impl Sessions {
         }
     }
 
-    /// When to call [`Sessions::expired`] next. New sessions live for at least a tick.
+    /// When to call [`Sessions::next_expired`] next. New sessions live for at least a tick.
     pub fn next_deadline(&self, now: SessionTime) -> SessionTime {
         let latest = now + self.tick;
         let table = self.table.lock();
@@ -595,36 +609,29 @@ impl Sessions {
         first.map_or(latest, |(at, _)| latest.min(*at))
     }
 
-    /// Adds the sessions that have timed out to `out`, in no particular order. They stay tracked until they are
-    /// removed.
-    pub fn expired(&self, now: SessionTime, out: &mut Vec<Arc<Session>>) {
+    /// Returns one of the sessions that have timed out, in no particular order. It stays tracked until it is removed.
+    pub fn next_expired(&self, now: SessionTime) -> Option<Arc<Session>> {
         let mut table = self.table.lock();
-        while let Some(entry) = table.buckets.first_entry() {
-            if *entry.key() > now {
-                break;
+        while let Some((at, session)) = table.pop_due(now) {
+            let is_tracked = table
+                .by_id
+                .get(&session.id)
+                .is_some_and(|tracked| Arc::ptr_eq(tracked, &session));
+            let is_stale_entry = session.check_at.load(Ordering::Relaxed) != at;
+            if !is_tracked || is_stale_entry || session.is_closing() {
+                continue;
             }
-            let (at, sessions) = entry.remove_entry();
-            for session in sessions {
-                if session.check_at.load(Ordering::Relaxed) != at
-                    || session.is_closing()
-                    || table
-                        .by_id
-                        .get(&session.id)
-                        .is_none_or(|s| !Arc::ptr_eq(s, &session))
-                {
-                    continue;
-                }
-                let expires = session.expires_at();
-                if expires > now {
-                    table.schedule_check(expires, session);
-                } else {
-                    out.push(session);
-                }
+
+            let expires = session.expires_at();
+            if expires <= now {
+                return Some(session);
             }
+            table.schedule_check(expires, session);
         }
+        None
     }
 
-    /// Keeps a session that [`Sessions::expired`] returned, because another server decides when it expires. The session
+    /// Keeps a session that [`Sessions::next_expired`] returned, because another server decides when it expires. The session
     /// is checked again later.
     pub fn keep(&self, session: Arc<Session>, now: SessionTime) {
         self.renew(&session, now);
@@ -632,7 +639,7 @@ impl Sessions {
         self.table.lock().schedule_check(expires, session);
     }
 
-    /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
+    /// Extends a session that [`Sessions::next_expired`] returned, although its client has not been heard from.
     pub fn prolong(&self, session: Arc<Session>, until: SessionTime) {
         let before = session.expires_at();
         let until = self.bucket(until);
@@ -701,9 +708,8 @@ mod tests {
     }
 
     fn expired(sessions: &Sessions, now: i64) -> Vec<i64> {
-        let mut out = Vec::new();
-        sessions.expired(at(now), &mut out);
-        out.into_iter().map(|s| s.id.0).collect()
+        let due = std::iter::from_fn(|| sessions.next_expired(at(now)));
+        due.map(|session| session.id.0).collect()
     }
 
     /// Even if the session is tracked at time zero, like all sessions after a restart.
@@ -793,9 +799,8 @@ mod tests {
         let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), millis(2000), at(0));
         let silent_since = session.silent_since();
-        let mut out = Vec::new();
-        sessions.expired(at(2500), &mut out);
-        sessions.prolong(out.pop().expect("its time is up"), at(4000));
+        let due = sessions.next_expired(at(2500));
+        sessions.prolong(due.expect("its time is up"), at(4000));
         assert_eq!(session.silent_since(), silent_since);
         assert_eq!(expired(&sessions, 3900), [0i64; 0]);
         sessions.touch(&session, at(3900));
@@ -808,11 +813,10 @@ mod tests {
     fn touch_before_extension_keeps_full_timeout() {
         let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
         let session = sessions.track(SessionId(7), millis(30_000), at(0));
-        let mut out = Vec::new();
-        sessions.expired(at(31_000), &mut out);
+        let due = sessions.next_expired(at(31_000));
         sessions.touch(&session, at(31_000));
         let expires = session.expires_at();
-        sessions.prolong(out.pop().expect("its time was up"), at(32_000));
+        sessions.prolong(due.expect("its time was up"), at(32_000));
         assert_eq!(
             (session.expires_at(), session.given()),
             (expires, Duration::ZERO)
@@ -844,11 +848,8 @@ mod tests {
     fn kept_session_is_checked_again() {
         let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
         sessions.track(SessionId(7), millis(2000), at(0));
-        let mut out = Vec::new();
-        sessions.expired(at(3000), &mut out);
-        for session in out {
-            sessions.keep(session, at(3000));
-        }
+        let due = sessions.next_expired(at(3000));
+        sessions.keep(due.expect("its time is up"), at(3000));
         assert_eq!(expired(&sessions, 5000), [0i64; 0]);
         assert_eq!(expired(&sessions, 6000), [7]);
     }

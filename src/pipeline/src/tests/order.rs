@@ -120,11 +120,8 @@ fn a_session_whose_client_left_before_it_began_can_expire() {
     rig.send(&peer, &connect());
     rig.pipeline.disconnect(&peer.client);
     rig.disk();
-    let mut expired = Vec::new();
-    rig.pipeline
-        .sessions()
-        .expired(SessionTime::MAX, &mut expired);
-    assert_eq!(expired.len(), 1);
+    let expired = std::iter::from_fn(|| rig.pipeline.sessions().next_expired(SessionTime::MAX));
+    assert_eq!(expired.count(), 1);
     assert_eq!(rig.pipeline.tree().sessions().count(), 1);
 }
 

@@ -179,6 +179,30 @@ fn sync_gets_no_response_after_role_ends() {
 }
 
 #[test]
+fn expiry_stops_after_a_time_slice_and_spares_a_session_that_returns_meanwhile() {
+    let rig = Rig::new();
+    let peers = [(); 3].map(|()| rig.connected());
+    let sessions = peers.each_ref().map(|peer| peer.client.session().unwrap());
+    for peer in &peers {
+        rig.pipeline.disconnect(&peer.client);
+    }
+    let tracker = rig.pipeline.session_tracker();
+    let later = rig.pipeline.now() + millis(100_000);
+    let open = || Vec::from_iter(sessions.iter().filter(|session| !session.is_closing()));
+
+    tracker.check_sessions_for(std::time::Duration::ZERO, later);
+    assert_eq!(open().len(), 2);
+
+    let returned = open()[0];
+    rig.pipeline.sessions().touch(returned, later);
+    tracker.check_sessions(later);
+    assert_eq!(
+        Vec::from_iter(open().iter().map(|session| session.id)),
+        [returned.id]
+    );
+}
+
+#[test]
 fn server_pause_does_not_expire_sessions() {
     let rig = Rig::new();
     let peer = rig.connected();
