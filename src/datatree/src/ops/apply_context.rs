@@ -121,6 +121,11 @@ impl<O: ChangeListener> Apply<'_, O> {
             }
             return Err(ErrorCode::NO_NODE);
         };
+        self.delete_node(id, path)
+    }
+
+    /// Like [`Apply::delete`], for a znode that is known to exist.
+    pub(super) fn delete_node(&mut self, id: NodeId, path: &str) -> Result<(), ErrorCode> {
         if path::is_reserved(path::shown(path)) {
             // Only possible with a corrupt log.
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -136,26 +141,28 @@ impl<O: ChangeListener> Apply<'_, O> {
 
     /// Removes a node without children.
     fn remove(&mut self, id: NodeId, path: &str) {
-        let data_len = self.tree.node(id).data_len();
+        let node = self.tree.node(id);
+        let data_len = node.data_len();
+        let parent = node.parent_or_root();
+        // The ACL may leave the tree with the node.
+        let watched_acl = self
+            .listener
+            .is_watching()
+            .then(|| self.tree.acl(node).clone());
+
         self.listener.written(path, 0);
-        if let Kind::Ttl(_) = self.tree.kind(self.tree.node(id)) {
+        if let Kind::Ttl(_) = self.tree.kind(node) {
             self.listener.ttl_node_deleted();
         }
-        if !self.listener.is_watching() {
-            self.tree.delete(id, self.zxid);
-            quota::deleted(self.tree, path, data_len);
-            return;
-        }
-        let acl = self.tree.acl(self.tree.node(id)).clone();
-        self.tree.delete(id, self.zxid);
+        self.tree.delete_with_path(id, path, self.zxid);
         quota::deleted(self.tree, path, data_len);
-        let parent = path::parent_of(path);
-        if let Some(parent_node) = self.tree.get(parent) {
+
+        if let Some(acl) = &watched_acl {
             let change = Change::Deleted {
                 path,
-                acl: &acl,
-                parent: path::shown(parent),
-                parent_acl: self.tree.acl(parent_node),
+                acl,
+                parent: path::shown(path::parent_of(path)),
+                parent_acl: self.tree.acl(self.tree.node(parent)),
             };
             self.listener.changed(self.zxid, change);
         }

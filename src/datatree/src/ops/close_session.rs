@@ -8,7 +8,7 @@ use proto::txn::{CloseSessionTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
 
 use super::apply_context::{Applied, Apply};
-use super::outstanding::Effect;
+use super::outstanding::{ChangeRecord, Effect, Ephemeral};
 use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, put};
 use crate::tree::path::parent_of;
@@ -19,55 +19,74 @@ const LENGTH_BYTES: usize = 4;
 const BESIDE_PATHS_BYTES: usize = TxnHeader::LEN + LENGTH_BYTES + DIGEST_BYTES;
 
 pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpCode, ErrorCode> {
-    // Sort, so that the same requests produce the same bytes: hash table order varies.
-    let mut paths = ctx.pending.ephemerals(ctx.tree, ctx.session);
-    paths.sort_unstable();
-    ctx.pending.reserve(paths.len());
-    for siblings in paths.chunk_by(|a, b| parent_of(a) == parent_of(b)) {
-        if let Ok(mut parent) = ctx.node(parent_of(&siblings[0])) {
-            parent.stat.pzxid = ctx.zxid;
-            parent.children -= siblings.len() as u32;
-            ctx.record_change(parent_of(&siblings[0]), parent, Effect::StatFields);
-        }
-        for path in siblings {
-            if let Ok(node) = ctx.node(path) {
-                ctx.record_change(path, node, Effect::Gone);
-            }
-        }
+    let ephemerals = ctx.pending.ephemerals(ctx.tree, ctx.session);
+    ctx.pending.reserve(ephemerals.len());
+    for siblings in ephemerals.chunk_by(are_siblings) {
+        record_deletes(ctx, siblings);
     }
+
     if ctx.rules.close_session_lists_paths {
-        // The list may be truncated to fit, because every member also deletes unlisted ephemerals. The list only
-        // matters to members whose tree is ahead (a fuzzy snapshot) and no longer has the znodes.
-        let mut room = if is_enabled(InjectedBug::SessionEndsTooLong) {
+        let bytes_max = if is_enabled(InjectedBug::SessionEndsTooLong) {
             usize::MAX
         } else {
             ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES)
         };
-        let bytes = paths.iter().map(|path| LENGTH_BYTES + path.len());
-        if bytes.sum::<usize>() > room {
-            paths = one_of_each_parent_first(paths);
-        }
-        let fits = |path: &String| {
-            let left = room.checked_sub(LENGTH_BYTES + path.len());
-            room = left.unwrap_or(0);
-            left.is_some()
-        };
-        let listed = paths.into_iter().take_while(fits).map(Text::from);
-        let paths2_delete = listed.collect();
+        let paths2_delete = listed_paths(&ephemerals, bytes_max);
         put(out, &CloseSessionTxn { paths2_delete });
     }
     Ok(OpCode::CLOSE_SESSION)
 }
 
-/// Moves one child of each parent to the front. A fuzzy snapshot may contain a parent from before this transaction but
-/// none of its ephemerals, and only a listed child then updates the parent's pzxid.
-#[cold]
-fn one_of_each_parent_first(paths: Vec<String>) -> Vec<String> {
+fn are_siblings(a: &Ephemeral, b: &Ephemeral) -> bool {
+    parent_of(&a.path) == parent_of(&b.path)
+}
+
+/// Records the deletion of the siblings as outstanding changes, with one change of their parent.
+fn record_deletes(ctx: &mut WriteContext<'_>, siblings: &[Ephemeral]) {
+    let parent_path = parent_of(&siblings[0].path);
+    if let Ok(mut parent) = ctx.node(parent_path) {
+        parent.stat.pzxid = ctx.zxid;
+        parent.children -= siblings.len() as u32;
+        ctx.record_change(parent_path, parent, Effect::StatFields);
+    }
+
+    for Ephemeral { path, unchanged } in siblings {
+        let node = match unchanged {
+            Some(id) => Ok(ChangeRecord::of(ctx.tree, ctx.tree.node(*id))),
+            None => ctx.node(path),
+        };
+        if let Ok(node) = node {
+            ctx.record_change(path, node, Effect::Gone);
+        }
+    }
+}
+
+/// As many paths as fit into `bytes_max`.
+///
+/// Every member also deletes the ephemerals that are not listed. The list only matters to a member whose tree is ahead (a
+/// fuzzy snapshot), and no longer has the znodes. That member may have a parent from before this transaction, whose
+/// pzxid only a listed child updates. So one child of each parent comes first.
+fn listed_paths(ephemerals: &[Ephemeral], bytes_max: usize) -> Vec<Text<'_>> {
     let mut parents = BTreeSet::new();
-    let is_first = |path: &String| parents.insert(parent_of(path).to_owned());
-    let (mut first, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_first);
-    first.extend(others);
-    first
+    let mut firsts = Vec::new();
+    let mut others = Vec::new();
+    for siblings in ephemerals.chunk_by(are_siblings) {
+        let is_new_parent = parents.insert(parent_of(&siblings[0].path));
+        let (first, rest) = siblings.split_at(usize::from(is_new_parent));
+        firsts.extend(first);
+        others.push(rest);
+    }
+
+    let mut bytes = 0;
+    let fits = |ephemeral: &&Ephemeral| {
+        bytes += LENGTH_BYTES + ephemeral.path.len();
+        bytes <= bytes_max
+    };
+    let ordered = firsts.into_iter().chain(others.into_iter().flatten());
+    let listed = ordered.take_while(fits);
+    listed
+        .map(|ephemeral| Text::from(&*ephemeral.path))
+        .collect()
 }
 
 pub(super) fn apply<'a>(
@@ -85,10 +104,14 @@ pub(super) fn apply<'a>(
             let _ = cx.delete(path.or_empty());
         }
     }
-    let left: Vec<_> = cx.tree.ephemerals_of(cx.session).collect();
-    for id in left {
-        let path = cx.tree.path_of(id);
-        let _ = cx.delete(&path);
+
+    let mut path = String::new();
+    for id in Vec::from_iter(cx.tree.ephemerals_of(cx.session)) {
+        // After a fuzzy snapshot, an ephemeral may be below another one, and so be gone already.
+        if cx.tree.live_node(id).is_some() {
+            cx.tree.path_into(id, &mut path);
+            let _ = cx.delete_node(id, &path);
+        }
     }
     Ok(Applied::Nothing)
 }

@@ -13,7 +13,7 @@ use proto::{Stat, StatPersisted};
 
 use crate::tree::acl::AclList;
 use crate::tree::digest::{self, NodeDigest};
-use crate::tree::{Kind, Tree, client_stat, path, usage};
+use crate::tree::{Kind, Node, NodeId, Tree, client_stat, path, usage};
 
 /// The state of a znode once all earlier transactions are applied.
 #[derive(Clone)]
@@ -54,6 +54,19 @@ impl ChangeRecord {
         }
     }
 
+    /// The state of a znode that has no outstanding change.
+    pub(crate) fn of(tree: &Tree, node: &Node) -> ChangeRecord {
+        ChangeRecord {
+            exists: true,
+            kind: tree.kind(node),
+            stat: node.stat_fields(),
+            children: node.child_count(),
+            data_len: node.data_len(),
+            acl: tree.acl(node).clone(),
+            digest: node.digest(),
+        }
+    }
+
     /// The owning session, if the znode exists and is ephemeral.
     fn ephemeral_session(&self) -> Option<SessionId> {
         match self.kind {
@@ -71,6 +84,13 @@ impl ChangeRecord {
     pub(crate) fn client_stat(&self) -> Stat {
         client_stat(&self.stat, self.kind, self.data_len, self.children)
     }
+}
+
+/// An ephemeral that exists once all outstanding changes are applied.
+pub(crate) struct Ephemeral {
+    pub path: String,
+    /// The znode in the tree, unless it has an outstanding change.
+    pub unchanged: Option<NodeId>,
 }
 
 /// How a change affects the digest of the tree.
@@ -163,16 +183,7 @@ impl Pending {
             let node = &outstanding.node;
             return node.exists.then(|| node.clone());
         }
-        let node = tree.get(path)?;
-        Some(ChangeRecord {
-            exists: true,
-            kind: tree.kind(node),
-            stat: node.stat_fields(),
-            children: node.child_count(),
-            data_len: node.data_len(),
-            acl: tree.acl(node).clone(),
-            digest: node.digest(),
-        })
+        tree.get(path).map(|node| ChangeRecord::of(tree, node))
     }
 
     /// The tree's digest once all changes are applied; `None` if digests are disabled.
@@ -261,6 +272,8 @@ impl Pending {
     /// Reserves capacity up front, to avoid repeated reallocation.
     pub fn reserve(&mut self, changes: usize) {
         self.changes.reserve(changes);
+        let hash = |number: &u64| self.changes[(number - self.first) as usize].hash;
+        self.newest.reserve(changes, hash);
     }
 
     pub fn begin(&mut self) {
@@ -371,30 +384,31 @@ impl Pending {
         }
     }
 
-    /// The ephemerals that a session will have.
-    pub fn ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<String> {
-        // Outstanding changes may have deleted the znode, and another session may have recreated it.
-        let is_still_owned = |path: &str| {
-            let outstanding = self.latest_change(self.hash(path), path);
-            outstanding
-                .is_none_or(|outstanding| outstanding.node.ephemeral_session() == Some(session))
-        };
-        let mut paths: Vec<String> = tree
-            .ephemerals_of(session)
-            .map(|id| tree.path_of(id))
-            .filter(|path| is_still_owned(path))
-            .collect();
-        let session_range = (session, 0)..=(session, u64::MAX);
-        for (_, number) in self.ephemerals.range(session_range) {
-            let OutstandingChange {
-                path, node, hash, ..
-            } = self.outstanding(*number);
-            let is_latest = self.newest.find(*hash, |last| last == number).is_some();
-            if is_latest && tree.get(path).is_none_or(|n| tree.kind(n) != node.kind) {
-                paths.push(path.clone());
-            }
-        }
-        paths
+    /// The ephemerals that a session will have. Siblings without outstanding changes are adjacent.
+    pub(crate) fn ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<Ephemeral> {
+        let mut ids = Vec::from_iter(tree.ephemerals_of(session));
+        ids.sort_by_key(|id| tree.node(*id).parent_or_root());
+
+        // An outstanding change may have deleted the znode, and another session may have recreated it.
+        let unchanged = ids.into_iter().filter_map(|id| {
+            let path = tree.path_of(id);
+            let is_changed = self.latest_change(self.hash(&path), &path).is_some();
+            let unchanged = Some(id);
+            (!is_changed).then_some(Ephemeral { path, unchanged })
+        });
+        let changes = self.ephemerals.range((session, 0)..=(session, u64::MAX));
+        let latest = changes.filter(|(_, number)| self.is_latest(*number));
+        let changed = latest.map(|(_, number)| Ephemeral {
+            path: self.outstanding(*number).path.clone(),
+            unchanged: None,
+        });
+        unchanged.chain(changed).collect()
+    }
+
+    /// Whether no later change has the same path.
+    fn is_latest(&self, number: u64) -> bool {
+        let hash = self.outstanding(number).hash;
+        self.newest.find(hash, |last| *last == number).is_some()
     }
 
     /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding
@@ -436,15 +450,11 @@ impl Pending {
             let rest = path.strip_prefix(top);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let is_latest = |number: u64, outstanding: &OutstandingChange| {
-            let newest = self.newest.find(outstanding.hash, |last| *last == number);
-            newest.is_some()
-        };
         let mut made = Vec::new();
         let mut gone = HashSet::new();
         for (number, outstanding) in (self.first..).zip(&self.changes) {
             let path = &*outstanding.path;
-            if !is_in(path) || !is_latest(number, outstanding) {
+            if !is_in(path) || !self.is_latest(number) {
                 continue;
             }
             *work += LOOKUP_COST + path.len() / LOOKUP_BYTES;

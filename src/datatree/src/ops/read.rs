@@ -20,7 +20,7 @@ use super::{
 };
 use crate::auth::{self, AclEntry, Id, perm};
 use crate::tree::Tree;
-use crate::tree::first_names::FirstNames;
+use crate::tree::first_names::{FirstNames, Page};
 use crate::tree::watch::Modes;
 
 /// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response, which the caller
@@ -283,26 +283,27 @@ fn page(
     let path = required(&request.path)?;
     let after = request.after.or_empty();
     let mut first = FirstNames::new(limit.min(PAGE_NAMES_MAX), PAGE_BYTES_MAX);
-    let mut see = |name: &str| {
+    let mut see = |name| {
         if name > after {
             first.see(name);
         }
     };
+
     let stat = if let Some(names) = keeper::children(ctx, path) {
-        names.iter().for_each(|name| see(name));
+        names.iter().for_each(|name| see(*name));
         keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE)?
     } else {
         let (id, node) = ctx.find(path)?;
         ctx.allow(node, perm::READ)?;
-        ctx.tree
-            .children(id)
-            .for_each(|(_, child)| see(child.name()));
+        ctx.tree.visit_children(id, |child| see(child.name()));
         ctx.tree.stat(node)
     };
+
+    let Page { names, has_more } = first.finish();
     let page = GetChildrenPageResponse {
-        children: first.names.iter().map(|name| Text::from(&**name)).collect(),
+        children: names.into_iter().map(Text::from).collect(),
         stat,
-        has_more: first.has_more,
+        has_more,
     };
     put(out, &page);
     Ok(())

@@ -8,6 +8,7 @@
 
 pub mod acl;
 pub mod changes;
+mod children;
 pub mod cursor;
 pub mod digest;
 mod drift;
@@ -25,6 +26,7 @@ pub(crate) mod usage;
 pub mod value;
 pub mod watch;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use acl::{AclList, AclTable};
@@ -46,6 +48,9 @@ use proto::{Stat, StatPersisted};
 use quota::QuotaIndex;
 
 type Set<T> = HashSet<T, RandomState>;
+/// A set that may have millions of nodes. Unlike a hash table it never rehashes under the tree's lock, and its order is
+/// that of the nodes in memory.
+type NodeSet = BTreeSet<NodeId>;
 type Map<K, V> = HashMap<K, V, RandomState>;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -70,7 +75,7 @@ pub struct NewNode<'a> {
 /// The ephemerals of a session.
 #[derive(Default)]
 struct SessionEphemerals {
-    nodes: Set<NodeId>,
+    nodes: NodeSet,
     path_bytes: usize,
 }
 
@@ -82,8 +87,8 @@ pub struct Tree {
     index: PathIndex,
     acls: AclTable,
     ephemerals: Map<SessionId, SessionEphemerals>,
-    containers: Set<NodeId>,
-    ttls: Set<NodeId>,
+    containers: NodeSet,
+    ttls: NodeSet,
     /// The timeouts in milliseconds, as they are stored.
     sessions: Map<SessionId, i32>,
     pub(crate) quotas: QuotaIndex,
@@ -154,8 +159,8 @@ impl Tree {
             index: PathIndex::default(),
             acls: AclTable::default(),
             ephemerals: Map::default(),
-            containers: Set::default(),
-            ttls: Set::default(),
+            containers: NodeSet::new(),
+            ttls: NodeSet::new(),
             sessions: Map::default(),
             quotas: QuotaIndex::default(),
             last: Zxid::ZERO,
@@ -310,13 +315,14 @@ impl Tree {
                 bytes.extend_from_slice(&(name.len() as u32).to_be_bytes());
                 bytes.extend_from_slice(name);
             };
-            let children = self.children(id).map(|(_, node)| node);
+
             if dir.count <= java_order::CHILDREN_MAX {
+                let children = self.children(id).map(|(_, node)| node);
                 java_order::sorted(children.collect())
                     .into_iter()
                     .for_each(put);
             } else {
-                children.for_each(put);
+                self.visit_children(id, put);
             }
             value::Value::new(bytes)
         }))
@@ -455,6 +461,7 @@ impl Tree {
         }
     }
 
+    /// A session's ephemerals, in the order of their places in memory.
     pub fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = NodeId> + '_ {
         let owned = self.ephemerals.get(&session);
         owned.into_iter().flat_map(|owned| &owned.nodes).copied()
@@ -524,14 +531,18 @@ impl Tree {
 
     /// Deletes a node, which must have no children.
     pub fn delete(&mut self, id: NodeId, zxid: Zxid) {
+        self.delete_with_path(id, &self.path_of(id), zxid);
+    }
+
+    /// Like [`Tree::delete`], for a caller that has the node's path.
+    pub(crate) fn delete_with_path(&mut self, id: NodeId, path: &str, zxid: Zxid) {
         assert_ne!(id, NodeId::ROOT, "the root is never deleted");
         assert_eq!(
             self.slab.get(id).child_count(),
             0,
             "children are deleted first"
         );
-        let path = self.path_of(id);
-        let hash = self.index.hash(&path);
+        let hash = self.index.hash(path);
         self.save(id);
         self.mark(self.slab.get(id).parent);
         self.index.remove(hash, id);
@@ -585,7 +596,7 @@ impl Tree {
             Kind::Persistent => {}
         }
         if node.is_stored() {
-            self.changes.remove(path.into_boxed_str());
+            self.changes.remove(path.into());
         }
     }
 

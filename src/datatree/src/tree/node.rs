@@ -300,7 +300,7 @@ impl Node {
         lines.chain(end).fold(0, |sum, byte| sum ^ byte)
     }
 
-    pub(super) fn parent_or_root(&self) -> NodeId {
+    pub(crate) fn parent_or_root(&self) -> NodeId {
         match self.parent {
             NodeId::NONE => NodeId::ROOT,
             parent => parent,

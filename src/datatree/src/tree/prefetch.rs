@@ -7,9 +7,9 @@ use super::index::PathHash;
 use super::{NodeId, Tree};
 
 /// Smaller trees are assumed to be in cache. This many nodes take about 1 MB, the size of a core's private cache.
-const CACHED_NODES: usize = 1 << 12;
+pub(super) const CACHED_NODES: usize = 1 << 12;
 /// Prefetch batch size: no more than fits in the L1 cache.
-const BATCH_SIZE: usize = 64;
+pub(super) const BATCH_SIZE: usize = 64;
 
 impl Tree {
     /// Whether prefetching pays off even for a thread with warm caches.

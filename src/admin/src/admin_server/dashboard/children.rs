@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::time_slice::TimeSlice;
 use context::Context;
-use datatree::tree::first_names::FirstNames;
+use datatree::tree::first_names::{FirstNames, Page};
 use datatree::tree::{Node, NodeId, Tree, path};
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ const LOOKS_MAX: usize = 5;
 
 /// The state of a scan between chunks.
 struct Search {
-    first: FirstNames,
+    first: FirstNames<String>,
     found: i64,
     /// The last name of the previous chunk, and that child's czxid: a recreated child has a different position.
     seen: Option<(String, Zxid)>,
@@ -118,7 +118,7 @@ fn look(
             }
             search.found += 1;
             if name.as_str() > after {
-                search.first.see(name);
+                search.first.see(name.clone());
             }
         }
         if !is_last {
@@ -128,10 +128,8 @@ fn look(
             }
             continue;
         }
-        let FirstNames {
-            names, has_more, ..
-        } = &search.first;
-        let next = names.last().filter(|_| *has_more).cloned();
+        let Page { names, has_more } = search.first.finish();
+        let next = names.last().filter(|_| has_more).cloned();
         let shown = names.iter().filter_map(|name| {
             let tree = context.tree.read();
             let id = child_of(&tree, wanted, name)?;
