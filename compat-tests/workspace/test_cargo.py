@@ -8,11 +8,13 @@ import re
 import pytest
 
 from harness import cases
-from harness.project import ROOT, TARGET
+from harness.project import ROOT, TARGET, TESTS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
 # Cargo locks the target directory, so tests with this marker run one after the other.
 cargo_lock = pytest.mark.xdist_group("cargo")
+# Cargo on a copy of the sources that has the injected bugs.
+WITH_BUGS = TESTS / "with-bugs"
 
 
 @pytest.fixture
@@ -30,8 +32,8 @@ def run(sandbox):
 def cargo_test(run, subtests):
     """Runs a test command of cargo, and reports each test that is not ignored."""
 
-    def cargo_test(command, *arguments, **options):
-        done = run("cargo", command, "--locked", "--no-fail-fast", *arguments, check=False, **options)
+    def cargo_test(command, *arguments, cargo="cargo", **options):
+        done = run(cargo, command, "--locked", "--no-fail-fast", *arguments, check=False, **options)
         cases.report(subtests, (case for case in cases.from_libtest(done.stdout) if case.outcome != "skipped"), done)
         return done.stdout
 
@@ -70,13 +72,25 @@ def test_rustdoc(run):
 def test_models(cargo_test):
     """The promises of src/zab/PROTOCOL.md hold, and every wrong rule is found."""
     cargo_test("test", "--release", "--package=compat-models")
+    cargo_test("test", "--release", "--package=compat-models", "--", "--ignored", cargo=WITH_BUGS)
+
+
+@pytest.mark.quick
+def test_injected_bugs_still_apply(run):
+    run(WITH_BUGS, "--check")
+
+
+@cargo_lock
+def test_interleavings_find_injected_bugs(cargo_test):
+    packages = (f"--package={crate}" for crate in ("connection", "pipeline", "quorum"))
+    cargo_test("test", *packages, "--", "--ignored", "injected_bug_", cargo=WITH_BUGS)
 
 
 @cargo_lock
 def test_simulators(cargo_test, record_property):
     """Thousands of seeds pass."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
-    output = cargo_test("sim-test", "--", "--show-output", "--skip=injected_", priority=10)
+    output = cargo_test("sim-test", "--", "--show-output", priority=10)
     for kind in ("protocol", "server"):
         record_property(f"{kind}_seeds", sum(map(int, re.findall(rf"^(\d+) {kind} seeds$", output, re.M))))
 
@@ -90,7 +104,7 @@ def test_fuzz(run, record_property):
 @cargo_lock
 @pytest.mark.release
 def test_simulators_find_injected_bugs(cargo_test, record_property):
-    output = cargo_test("sim-test", "--", "--show-output", "injected_")
+    output = cargo_test("sim-test", "--", "--show-output", "--ignored", cargo=WITH_BUGS)
     record_property("injected_bugs", len(set(re.findall(r"^(\w+): seed \d+$", output, re.M))))
 
 

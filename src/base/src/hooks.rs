@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use crate::ids::Zxid;
 
-/// Whether this build has the hooks. Guards computations whose only purpose is to feed a hook.
-pub const SIMULATED: bool = cfg!(any(test, feature = "testing"));
-
 /// The simulator's side of the functions in this module.
 pub trait Simulator: Sync {
     fn started(&self, handles: &dyn Any);
     fn applies(&self, after: Zxid, txn: &[u8]);
     fn exits(&self, why: &dyn Display);
     fn scaled(&self, size: usize) -> usize;
+    fn scaled_tree(&self, bytes: usize) -> usize;
     fn shares_process(&self) -> bool;
     fn may_preempt(&self, point: PreemptionPoint);
+    fn feigns_contention(&self) -> bool;
     fn charge(&self, time: Duration);
     fn reached(&self, name: &'static str);
 }
@@ -72,6 +71,12 @@ pub fn scaled(size: usize) -> usize {
     simulator().map_or(size, |simulator| simulator.scaled(size))
 }
 
+/// Like [`scaled`], for the size of a whole tree. A simulated tree has only a few KiB.
+#[inline]
+pub fn scaled_tree(bytes: usize) -> usize {
+    simulator().map_or(bytes, |simulator| simulator.scaled_tree(bytes))
+}
+
 /// Whether other servers run in this process. If so, the server must not change process-wide memory or priorities.
 #[inline]
 pub fn shares_process() -> bool {
@@ -94,12 +99,18 @@ pub fn may_preempt(point: PreemptionPoint) {
     }
 }
 
+/// Whether an attempt to take a lock fails, as if another thread held that lock.
+#[cfg(any(test, feature = "testing"))]
+pub(crate) fn feigns_contention() -> bool {
+    simulator().is_some_and(Simulator::feigns_contention)
+}
+
 /// Charges the calling thread simulated time for work of this estimated duration. Computation takes no simulated time
 /// by itself, so without these calls no time slice would ever end. Locks may be held.
 #[inline]
-pub fn charge(time: Duration) {
+pub fn charge(time: impl FnOnce() -> Duration) {
     if let Some(simulator) = simulator() {
-        simulator.charge(time);
+        simulator.charge(time());
     }
 }
 

@@ -5,7 +5,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::atomics::{AtomicI64, Ordering};
-use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// Parses the 64 bits of an id from hexadecimal, with or without `0x`.
 pub fn parse_hex(text: &str) -> Option<i64> {
@@ -58,12 +57,6 @@ impl Zxid {
     /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
     /// counter overflows, a standalone server continues with the next number instead of starting a new epoch.
     pub fn follows(self, last: Zxid) -> bool {
-        if is_enabled(InjectedBug::PurgedLogSkipped) {
-            return self > last;
-        }
-        if is_enabled(InjectedBug::CounterMayNotWrap) && self.counter() == 0 {
-            return false;
-        }
         last.0.checked_add(1) == Some(self.0)
             || (self.epoch() > last.epoch() && self.counter() == 1)
     }

@@ -9,7 +9,6 @@ pub mod escape;
 pub mod hashing;
 pub mod hooks;
 pub mod ids;
-pub mod injected_bug;
 pub mod java_text;
 pub mod locks;
 pub mod memory;
@@ -24,4 +23,4 @@ pub mod version;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(any(test, feature = "testing"))]
-pub use testing::{child_process, interleave, rng};
+pub use testing::{child_process, injected_bug, interleave, rng};

@@ -272,8 +272,7 @@ impl Checkpointer<'_> {
 
     /// Whether writing a new state later is cheaper than updating this one.
     fn is_state_worth_replacing(&self) -> bool {
-        // Scaled twice, because a simulated tree has only a few KiB.
-        let bytes_min = hooks::scaled(hooks::scaled(SUPERSEDED_BYTES_MIN));
+        let bytes_min = hooks::scaled_tree(SUPERSEDED_BYTES_MIN);
         let tree = self.context.tree.read();
         let is_large = tree.stored_bytes() >= bytes_min as u64;
         let has_mostly_changed = 2 * tree.change_count() > tree.node_count();

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use base::hooks;
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
@@ -315,7 +314,7 @@ impl<'a> Snapshots<'a> {
             let more = writer.fill(&tree, hooks::scaled(PIECE_BYTES), &mut bytes);
             let end = tree.applied_zxid();
             drop(tree);
-            hooks::charge(PIECE_TIME);
+            hooks::charge(|| PIECE_TIME);
             if !more || bytes.len() >= WRITE_BYTES {
                 staged.write(&bytes)?;
                 bytes.clear();
@@ -338,7 +337,7 @@ impl<'a> Snapshots<'a> {
         let log = self.checkpointer.log;
         let outdated = match self.policy.retained_age {
             None => return Ok(()),
-            Some(age) if age.is_zero() || is_enabled(InjectedBug::PurgedTooYoung) => Zxid::MAX,
+            Some(age) if age.is_zero() => Zxid::MAX,
             Some(age) => {
                 let by_time = || log.last_before(WallTime::now() - age);
                 self.ages

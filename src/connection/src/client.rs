@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use base::atomics::{AtomicBool, Ordering};
 use base::ids::{ConnId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
 use datatree::auth::Id;
@@ -352,9 +351,6 @@ impl Client {
         let mut state = self.state.lock();
         let is_finishing = state.lifecycle == Lifecycle::Finishing;
         let patience = match state.output.status() {
-            _ if is_finishing && is_enabled(InjectedBug::ConnectionOutlivesSession) => {
-                return false;
-            }
             SendStatus::Ended => LINGER,
             _ if is_finishing || state.phase == Phase::New => patience,
             _ => return false,
@@ -597,9 +593,7 @@ impl ClientState {
         let is_new = |id: &&Id| !self.ids.contains(id);
         let all = || self.ids.iter().chain(proved.iter().filter(is_new));
         let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
-        if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX
-            && !is_enabled(InjectedBug::ManyIdentities)
-        {
+        if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX {
             return false;
         }
         self.ids = all().cloned().collect();
@@ -734,7 +728,6 @@ impl ClientState {
     fn drop_queue(&mut self) {
         if let Some(session) = &self.session
             && self.queue.has_writes()
-            && !is_enabled(InjectedBug::ForwardedByXid)
         {
             session.mark_orphaned_writes();
         }

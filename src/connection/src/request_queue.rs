@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::hooks;
-use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
 use datatree::ops::{self, Read, Write};
 use proto::ErrorCode;
@@ -134,7 +133,7 @@ impl Waiting {
     #[inline]
     fn read_bytes(&self) -> usize {
         match self {
-            Waiting::Read { bytes, .. } if !is_enabled(InjectedBug::ReadsPileUp) => *bytes,
+            Waiting::Read { bytes, .. } => *bytes,
             Waiting::Sync { body, .. } => body.len(),
             _ => 0,
         }

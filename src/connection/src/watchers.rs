@@ -18,7 +18,6 @@ use base::atomics::{AtomicU64, Ordering};
 use base::hashing::RandomState;
 use base::hooks::{self, PreemptionPoint};
 use base::ids::ConnId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use base::memory::Account;
 use base::threads::IO_THREADS_MAX;
@@ -69,7 +68,7 @@ impl SharedWatchers {
     #[inline]
     pub(crate) fn lock(&self) -> MutexGuard<'_, Watchers> {
         let mut table = self.table.lock();
-        if self.marks() != 0 && !is_enabled(InjectedBug::QueuedWatchesIgnored) {
+        if self.marks() != 0 {
             self.merge(&mut table.watches);
         }
         table
@@ -87,9 +86,6 @@ impl SharedWatchers {
             let queue = mem::take(&mut *self.queues[marks.trailing_zeros() as usize].0.lock());
             watches.merge(&queue);
             marks &= marks - 1;
-        }
-        if is_enabled(InjectedBug::WatchMarksClearedLate) {
-            self.marks.0.store(0, Ordering::Relaxed);
         }
     }
 }
@@ -113,8 +109,7 @@ impl WatchTable for ThreadWatches<'_> {
         }
         let mark = 1 << self.thread;
         let marks = shared.marks();
-        // Simulated clients are too few to collide, so every other connection acts as if it had.
-        let is_contended = marks & mark != 0 || (hooks::SIMULATED && conn.0 % 2 == 1);
+        let is_contended = marks & mark != 0;
         if !is_contended && let Some(mut table) = shared.table.try_lock() {
             // Lets interleaved threads find the table locked.
             hooks::may_preempt(PreemptionPoint::BeforeLock);
@@ -180,7 +175,6 @@ impl Watchers {
 
 #[cfg(test)]
 mod tests {
-    use base::injected_bug;
     use base::interleave::interleave;
 
     use super::*;
@@ -284,12 +278,5 @@ mod tests {
                 ],
             );
         }
-    }
-
-    #[test]
-    #[should_panic = "a watch is lost"]
-    fn clearing_the_marks_late_loses_a_watch() {
-        injected_bug::inject(Some(InjectedBug::WatchMarksClearedLate));
-        watch_that_races_with_a_merge_is_not_lost();
     }
 }

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use base::atomics::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AtomicTime, SessionTime, Sessions};
 use datatree::ops::{self, Write};
 use storage::{Headroom, LogHandle};
@@ -62,9 +61,7 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// Subtracts what is about to be written.
     pub fn take(&self, bytes: usize) {
-        if !is_enabled(InjectedBug::SpaceCheckedRarely) {
-            self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
-        }
+        self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
     }
 
     #[inline]
@@ -121,7 +118,6 @@ impl DiskSpace {
         }
         match op {
             Write::CloseSession => false,
-            Write::CreateSession if is_enabled(InjectedBug::SessionsNeedSpace) => true,
             Write::Delete | Write::TryRemove | Write::RemoveRecursive | Write::CreateSession => {
                 left < 0
             }
@@ -139,9 +135,6 @@ impl DiskSpace {
     }
 
     pub fn is_poll_due(&self, now: SessionTime) -> bool {
-        if is_enabled(InjectedBug::SpaceCheckedRarely) {
-            return false;
-        }
         now >= self.poll_at.load(Ordering::Relaxed)
             || self.left() < self.poll_below.load(Ordering::Relaxed)
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use base::atomics::{AtomicU64, Ordering};
 use base::ids::ServerId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::memory::{self, MemoryBudget};
 use config::{
@@ -116,11 +115,7 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
         extended_types: config.extended_types_enabled,
         enforce_quota: config.reloadable.enforce_quota.into(),
         close_session_lists_paths: config.close_session_txn_enabled,
-        txn_bytes_max: if is_enabled(InjectedBug::TxnTooLong) {
-            usize::MAX
-        } else {
-            config.field_bytes_max()
-        },
+        txn_bytes_max: config.field_bytes_max(),
         reconfig_enabled: config.reconfig_enabled,
         unused_container_age_max: config.container.never_used_max,
         quota_warnings: Default::default(),

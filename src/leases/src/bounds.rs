@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime, millis};
 
 /// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
@@ -15,12 +14,7 @@ const LEASE_MIN: Duration = Duration::from_secs(1);
 /// difference leaves time for the response to arrive.
 #[inline]
 pub fn lease(timeout: Duration) -> Duration {
-    let parts = if is_enabled(InjectedBug::LeaseDoubled) {
-        2
-    } else {
-        4
-    };
-    millis(timeout.millis_i64() / parts).max(LEASE_MIN)
+    millis(timeout.millis_i64() / 4).max(LEASE_MIN)
 }
 
 /// The shortest timeout whose lease has no gaps, at a member whose contact is this old when it is renewed.

@@ -12,7 +12,6 @@
 
 use std::collections::VecDeque;
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime};
 use proto::additions::lease::Lease;
 
@@ -53,11 +52,7 @@ impl Leases {
         if self.leads() {
             self.update_leaders_contact(ctx);
         }
-        let contact = if is_enabled(InjectedBug::LeaseBeforeQuorumKnows) {
-            SessionTime::MAX
-        } else {
-            self.contact
-        };
+        let contact = self.contact;
         for (link, learner) in &mut self.learners {
             if learner.greeting.is_leased() && is_due(&learner.grant, contact) {
                 let lease = Lease {
@@ -107,9 +102,6 @@ impl Leases {
         self.is_mixed = lease.is_mixed;
         if let Some(sent_at) = responses.cover(lease.responses) {
             self.contact = self.contact.max(sent_at);
-            if is_enabled(InjectedBug::LeaseCountsFromItsArrival) {
-                self.contact = now;
-            }
         }
     }
 }

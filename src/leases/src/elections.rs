@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::ids::{LinkId, ServerId, SessionId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
 use proto::additions::lease::{IdRange, SessionUpdate, Silence};
@@ -73,11 +72,7 @@ impl Leases {
         self.learners.clear();
         self.relayed = Vec::new();
         // An observer's report must not reach the next leader without its touches, which may be lost with this role.
-        if !is_enabled(InjectedBug::ReportsOutliveRole)
-            && !is_enabled(InjectedBug::ReportsOutliveReadOnlyMode)
-        {
-            self.reports.clear();
-        }
+        self.reports.clear();
     }
 
     pub(crate) fn joined(&mut self, link: LinkId, greeting: Greeting, ctx: &mut Context<'_>) {
@@ -114,13 +109,8 @@ impl Leases {
             return merge_silences(silences, ids, Ord::max, ctx);
         }
         from.insert(server);
-        if !ctx.voters.is_quorum(&|id| from.contains(&id))
-            && !is_enabled(InjectedBug::NewLeaderTrustsItsOwnTimes)
-        {
+        if !ctx.voters.is_quorum(&|id| from.contains(&id)) {
             return merge_silences(silences, ids, Ord::max, ctx);
-        }
-        if is_enabled(InjectedBug::OutageCountsAsSilence) {
-            *outage = Duration::ZERO;
         }
         let now = ctx.now;
         let credit = |own: SessionTime, other| (own.max(other) + *outage).min(now).max(own);
@@ -183,8 +173,7 @@ impl Leases {
     /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
     fn silences(&self, ctx: &Context<'_>) -> Vec<Silence> {
         // A Java member repeats no touches, so any client may have been heard there until now.
-        let misses_touches = self.is_mixed && !is_enabled(InjectedBug::TimeoutsContinueBesideJava);
-        if misses_touches || self.knowledge != Knowledge::Complete {
+        if self.is_mixed || self.knowledge != Knowledge::Complete {
             return Vec::new();
         }
         ctx.sessions

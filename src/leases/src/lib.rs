@@ -35,7 +35,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::ids::{LinkId, ServerId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::SessionTime;
 use bounds::LastReport;
 pub use bounds::{latest_expiry, lease, timeout_min};
@@ -240,7 +239,7 @@ impl Leases {
     /// mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
         // A member keeps its lease until a quorum knows that the ensemble is mixed: until then followers elect early.
-        let is_known = self.contact > self.mixed_at || is_enabled(InjectedBug::LeaseWaivedEarly);
+        let is_known = self.contact > self.mixed_at;
         let is_waived = self.is_mixed && is_known;
         (self.is_leased && !is_waived).then_some(self.contact)
     }
@@ -259,8 +258,7 @@ impl Leases {
             Role::Leading { since } => since,
             Role::Looking | Role::Learning { .. } => return None,
         };
-        let is_informed = self.knowledge == Knowledge::Complete
-            && !is_enabled(InjectedBug::ElectionRestartsTimeouts);
+        let is_informed = self.knowledge == Knowledge::Complete;
         let heard_at = if is_informed {
             session.heard_at
         } else {
@@ -271,11 +269,11 @@ impl Leases {
             return None;
         }
         // Any member may have a lease from an earlier leader.
-        let earlier = (!is_enabled(InjectedBug::EarlierLeasesIgnored)).then_some(LastReport {
+        let earlier = LastReport {
             complete_until: SessionTime::MIN,
             arrived_at: since,
-        });
-        let reports = self.reports.values().copied().chain(earlier);
+        };
+        let reports = self.reports.values().copied().chain([earlier]);
         Some(bounds::expiry(heard_at, session.timeout, reports))
     }
 

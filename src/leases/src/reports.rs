@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use base::ids::LinkId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
 use proto::additions::lease::{ReportAge, SessionUpdate};
@@ -91,9 +90,7 @@ impl Leases {
             // A follower's table has the timeout of the newest connection. But an observer that comes from another
             // follower may have a session that is not applied here.
             let at = ctx.now - age;
-            let is_queued = !self.leads()
-                && (ctx.sessions.queue(touch.session_id, at)
-                    || is_enabled(InjectedBug::UnappliedSessionNotRelayed));
+            let is_queued = !self.leads() && ctx.sessions.queue(touch.session_id, at);
             if !is_queued {
                 self.relayed.push((touch, age));
             }
@@ -105,16 +102,10 @@ impl Leases {
             return;
         };
         let is_leased = learner.greeting.is_leased();
-        let mut asked_at = learner.grant.responded(is_waiting, is_leased, now);
+        let asked_at = learner.grant.responded(is_waiting, is_leased, now);
         let Some(lessee) = learner.greeting.lessee else {
             return;
         };
-        if is_enabled(InjectedBug::MissingReportsIgnored) {
-            return;
-        }
-        if is_enabled(InjectedBug::ReportCompleteUpToItsArrival) {
-            asked_at = now;
-        }
         let own = ReportAge {
             lessee,
             asked_ms: 0,
@@ -157,7 +148,7 @@ impl Leases {
             };
             // Zero for a time that another thread has stored during this step.
             let age = ctx.now - session.touched_at;
-            let is_new = age < AGE_MIN || is_enabled(InjectedBug::LateTouchCountsAsNew);
+            let is_new = age < AGE_MIN;
             (touch, if is_new { Duration::ZERO } else { age })
         }));
         touches
@@ -168,14 +159,8 @@ impl Leases {
 /// connected sessions whose timeout the leader may not know.
 pub(crate) fn repeat_touches(since: SessionTime, ctx: &mut Context<'_>) {
     for session in ctx.sessions.all() {
-        let may_be_lost = if is_enabled(InjectedBug::ReportsOutliveReadOnlyMode) {
-            session.touched_at >= SessionTime::ZERO
-        } else {
-            session.touched_at >= since && !is_enabled(InjectedBug::LostTouchesNotRepeated)
-        };
-        if is_enabled(InjectedBug::RejoinTouchesSessions) {
-            ctx.sessions.queue(session.id, ctx.now);
-        } else if may_be_lost || (session.is_renegotiated && session.is_connected) {
+        let may_be_lost = session.touched_at >= since;
+        if may_be_lost || (session.is_renegotiated && session.is_connected) {
             ctx.sessions.queue(session.id, session.touched_at);
         }
     }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::hashing::RandomState;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use hashbrown::HashMap;
 use tokio::sync::Notify;
@@ -57,9 +56,6 @@ impl ConnectionSlots {
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
-            if is_enabled(InjectedBug::IdleConnectionsKeepSlots) {
-                return None;
-            }
             let number = taken.next_to_evict()?;
             let entry = taken.by_number.remove(&number)?;
             entry.evicted.notify_one();

@@ -170,11 +170,6 @@ pub trait Replica: Send + Sync {
 
     /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
     fn complete_sync(&self);
-
-    // Testing.
-
-    /// Has the queued transactions written. Only an injected bug calls this.
-    fn schedule_flush(&self, wake: Wake);
 }
 
 /// The proposals that this member's disk has yet to write.
@@ -280,10 +275,6 @@ impl Replica for Stages {
 
     fn log_job(&self, job: LogJob) {
         self.sync.log_job(job);
-    }
-
-    fn schedule_flush(&self, wake: Wake) {
-        self.sync.schedule_flush(wake);
     }
 
     fn truncate_after(&self, zxid: Zxid) {

@@ -146,7 +146,7 @@ impl SessionTracker<'_> {
         while let Some(session) = context.sessions.next_expired(now) {
             self.check_session(session, role_before, now);
 
-            hooks::charge(CHECK_TIME);
+            hooks::charge(|| CHECK_TIME);
             if slice.is_over() {
                 return hooks::reached("expiry slice");
             }

@@ -5,8 +5,8 @@
 //! replayed: see `cargo sim --help`.
 //!
 //! Both simulators also wipe members that are known to have had data, damage files, swap in foreign data, and recover
-//! after a lost quorum. A repair that no injected fault explains fails the seed. `base::injected_bug` reintroduces past
-//! bugs one at a time, and a test shows that some seed detects each. For a race between two exact points, a test
+//! after a lost quorum. A repair that no injected fault explains fails the seed. The directory `bugs` has the wrong
+//! code of past bugs, and a test shows that some seed detects each. For a race between two exact points, a test
 //! interleaves only those threads (`base::interleave`).
 //!
 //! The protocol simulator also restores members from copies of their disks (`restores`).

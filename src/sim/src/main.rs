@@ -6,6 +6,7 @@
 //!     --servers 3                 the number of voters, overriding the seed
 //!     --operator                  with reconfigurations in some seeds
 //!     --bug AckBeforeDurable      with an injected bug; `--bug all` says which seed finds each of them
+//!                                 (as `compat-tests/with-bugs sim`, which adds the wrong code)
 //!
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
 //!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
@@ -38,7 +39,7 @@ struct Args {
     /// Reconfigures the ensemble in some seeds.
     #[arg(long)]
     operator: bool,
-    /// Injects a bug into the servers.
+    /// Injects a bug into the servers. Needs `compat-tests/with-bugs` in place of `cargo`.
     #[arg(long)]
     bug: Option<String>,
     /// Whole servers, with the code that ships.

@@ -1,5 +1,6 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
-//! The command is `cargo sim-test`. The tests whose names begin with `injected_` are in the release tier.
+//! The command is `cargo sim-test`. The tests that inject a bug are ignored there, because they need the wrong code:
+//! `compat-tests/with-bugs sim-test -- --ignored`.
 //! The qualification of a release counts the seeds and bugs that these tests print.
 //!
 //! No test pins the seed that once found a bug, because a seed takes another course after any change of the server.
@@ -106,6 +107,7 @@ fn no_client_notices_a_short_pause_of_the_leader() {
 }
 
 #[test]
+#[ignore = "injects bugs"]
 fn injected_server_bugs_are_detected() {
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,
@@ -164,6 +166,7 @@ fn protocol_passes_with_reconfigs_under_faults() {
 
 /// Without timelines, a member that has missed a restore deposes the leader, wins after a restart, or serves another tree.
 #[test]
+#[ignore = "injects a bug"]
 fn restores_go_wrong_in_three_ways_without_timelines() {
     let options = Options {
         bug: Some(InjectedBug::TimelinesIgnored),
@@ -190,6 +193,7 @@ fn restores_go_wrong_in_three_ways_without_timelines() {
 const SEEDS_MAX: u64 = 6000;
 
 #[test]
+#[ignore = "injects bugs"]
 fn injected_protocol_bugs_are_detected() {
     for bug in InjectedBug::OF_PROTOCOL {
         let options = Options {

@@ -308,11 +308,6 @@ impl Disk {
         self.write(Write::Snapshot { link, zxid }, out);
     }
 
-    /// Stops waiting for a write that an injected bug has dropped.
-    pub(super) fn forget_write(&mut self, mark: Mark) {
-        self.pending.retain(|pending| *pending != mark);
-    }
-
     /// Records a completed write.
     pub(super) fn persisted(&mut self, mark: Mark) {
         let Mark::Log(zxid) = mark else {

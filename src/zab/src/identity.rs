@@ -23,7 +23,6 @@
 //! This module has the rules. `peer::foreign` applies them at the election port, and the roles at the quorum port.
 
 use base::ids::{LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
 use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
@@ -81,9 +80,7 @@ fn foreign_identity(own: &MemberRecord, other: &Trailer) -> Option<Identity> {
 
 /// Whether `other` is confirmed, and is not the identity in the record.
 fn contradicts(own: &MemberRecord, other: Identity) -> bool {
-    other.is_confirmed
-        && own.identity.is_some_and(|own| own.id != other.id)
-        && !is_enabled(InjectedBug::IdentityIgnored)
+    other.is_confirmed && own.identity.is_some_and(|own| own.id != other.id)
 }
 
 /// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always

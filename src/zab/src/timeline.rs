@@ -17,7 +17,6 @@
 //! This module has the rules. [`crate::identity`] treats a member on another branch as foreign.
 
 use base::ids::{Epoch, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::additions::identity::Trailer;
 use proto::additions::timeline::{TaggedEpoch, Timeline};
 
@@ -76,7 +75,7 @@ impl<'a> Lineage<'a> {
     /// Where the two histories part, if they provably do.
     pub fn fork(self, other: Lineage<'_>) -> Option<Fork> {
         let has_forked = self.lacks_end_of(other) || other.lacks_end_of(self);
-        if !has_forked || is_enabled(InjectedBug::TimelinesIgnored) {
+        if !has_forked {
             return None;
         }
 

@@ -339,6 +339,7 @@ fn promises_hold() {
 }
 
 #[test]
+#[ignore = "injects bugs: compat-tests/with-bugs test --release -p compat-models -- --ignored"]
 fn each_injected_bug_breaks_a_promise() {
     let mut left = InjectedBug::OF_MODEL.to_vec();
     for scenario in SCENARIOS {

@@ -8,7 +8,7 @@ use parking_lot::WaitTimeoutResult;
 
 use super::interleave::{lock_interleaved, may_preempt};
 use super::lock_order::{Access, Held};
-use crate::hooks::PreemptionPoint;
+use crate::hooks::{self, PreemptionPoint};
 use crate::locks::Rank;
 
 impl Rank {
@@ -44,6 +44,11 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         may_preempt(PreemptionPoint::BeforeLock);
+        // Simulated clients are too few to collide at the watch table, and would never queue a watch.
+        if self.rank == Rank::Watchers && hooks::feigns_contention() {
+            return None;
+        }
+
         let inner = self.inner.try_lock()?;
         let held = Held::new::<T>(self.rank, Access::Exclusive);
         Some(Guard { inner, held })

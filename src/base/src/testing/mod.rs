@@ -1,8 +1,8 @@
 //! Helpers for tests and the simulators. Never part of a deployed server.
 
 pub(crate) mod atomics;
-pub(crate) mod bug_switch;
 pub mod child_process;
+pub mod injected_bug;
 pub mod interleave;
 mod lock_order;
 pub(crate) mod locks;

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::{ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::AsMillis;
 use proto::membership::MembershipError;
 pub(crate) use sasl::super_password;
@@ -268,9 +267,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     membership.version = files.version;
     let listed = server_id.and_then(|id| membership.servers.get(&id));
     let unlisted = files.own.filter(|_| listed.is_none());
-    let own = listed.or(unlisted
-        .as_ref()
-        .filter(|_| !is_enabled(InjectedBug::RemovedMemberRefused)));
+    let own = listed.or(unlisted.as_ref());
     // A server that is missing from the membership must not run standalone, even if only one member is listed.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {

@@ -10,7 +10,6 @@ use std::task::{Poll, Waker};
 
 use base::atomics::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use base::hooks;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::memory::Account;
 
@@ -155,12 +154,10 @@ impl Drop for Permit {
             .requests
             .fetch_sub(self.requests, Ordering::Relaxed);
         assert!(requests >= self.requests, "a permit was released twice");
-        let misses_waiters = is_enabled(InjectedBug::WaitersCheckedEarly)
-            && !admission.has_waiters.load(Ordering::SeqCst);
         admission
             .released_bytes
             .fetch_add(self.bytes as u64, Ordering::SeqCst);
-        if admission.has_waiters.load(Ordering::SeqCst) && !misses_waiters {
+        if admission.has_waiters.load(Ordering::SeqCst) {
             let head = admission.queue.lock().take_head_waker();
             wake(head);
         }

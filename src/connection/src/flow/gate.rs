@@ -22,7 +22,6 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use base::ids::{AtomicZxid, ConnId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::time::{AtomicDuration, AtomicTime, Clock, SessionTime, Sessions};
 use leases::lease;
@@ -72,17 +71,15 @@ impl Gate {
     /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
     /// `None` if no lease applies, as beside Java members.
     pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
-        if !is_enabled(InjectedBug::LeaseIgnored) {
-            let contact = contact.unwrap_or(NEVER);
-            if !self.is_leased() {
-                self.leased_at.store(self.clock.now(), Ordering::Release);
-            }
-            self.contact.store(contact, Ordering::Release);
-            let age_max = self.contact_age.load(Ordering::Relaxed) + AGE_STEP;
-            let age = (self.clock.now() - contact).min(age_max);
-            self.contact_age.store(age, Ordering::Relaxed);
-            self.wake_all();
+        let contact = contact.unwrap_or(NEVER);
+        if !self.is_leased() {
+            self.leased_at.store(self.clock.now(), Ordering::Release);
         }
+        self.contact.store(contact, Ordering::Release);
+        let age_max = self.contact_age.load(Ordering::Relaxed) + AGE_STEP;
+        let age = (self.clock.now() - contact).min(age_max);
+        self.contact_age.store(age, Ordering::Relaxed);
+        self.wake_all();
     }
 
     /// The last contact with the quorum, or [`SessionTime::MAX`] in a role without leases.

@@ -5,7 +5,6 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use base::atomics::{AtomicBool, Ordering};
 use base::ids::{ConnId, Zxid};
-use base::injected_bug::{InjectedBug, inject};
 use base::interleave::interleave;
 use base::memory::Account;
 use base::time::{Clock, SessionTime, millis};
@@ -60,13 +59,6 @@ fn a_write_is_admitted_once_the_writes_ahead_are_gone() {
         assert_becomes_ready(seed, poll, || drop((cancelled, permit)));
         assert!(!admission.is_contended(), "seed {seed}");
     }
-}
-
-#[test]
-#[should_panic = "a wake-up is lost"]
-fn looking_for_waiters_too_early_strands_a_write() {
-    inject(Some(InjectedBug::WaitersCheckedEarly));
-    a_write_is_admitted_once_the_writes_ahead_are_gone();
 }
 
 #[test]

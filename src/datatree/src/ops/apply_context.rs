@@ -1,7 +1,6 @@
 //! The context for applying a transaction, and the change events reported to watchers.
 
 use base::ids::{SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use jute::{Buffer, Text};
 use proto::{ErrorCode, OpCode, Stat};
@@ -116,9 +115,7 @@ impl<O: ChangeListener> Apply<'_, O> {
     /// Replaying those transactions recreates the children.
     pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
         let Some(id) = self.tree.find(path) else {
-            if !is_enabled(InjectedBug::ParentMissesDelete) {
-                self.tree.delete_missing_child(path, self.zxid);
-            }
+            self.tree.delete_missing_child(path, self.zxid);
             return Err(ErrorCode::NO_NODE);
         };
         self.delete_node(id, path)

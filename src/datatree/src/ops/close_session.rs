@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use jute::Text;
 use proto::txn::{CloseSessionTxn, TxnHeader};
 use proto::{ErrorCode, OpCode};
@@ -26,11 +25,7 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
     }
 
     if ctx.rules.close_session_lists_paths {
-        let bytes_max = if is_enabled(InjectedBug::SessionEndsTooLong) {
-            usize::MAX
-        } else {
-            ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES)
-        };
+        let bytes_max = ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES);
         let paths2_delete = listed_paths(&ephemerals, bytes_max);
         put(out, &CloseSessionTxn { paths2_delete });
     }

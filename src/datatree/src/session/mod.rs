@@ -17,7 +17,6 @@ use std::time::Duration;
 use base::atomics::{AtomicBool, AtomicI32, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use base::hashing::RandomState;
 use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
@@ -281,12 +280,8 @@ impl Session {
     /// that either this call returns true, or the thread that clears the mark then reads `at`. A stale time could
     /// expire a live session.
     pub fn mark_touched(&self, at: SessionTime) -> bool {
-        let seems_queued =
-            is_enabled(InjectedBug::TouchMarkCheckedEarly) && self.touched.load(Ordering::SeqCst);
         self.touched_at.fetch_max(at, Ordering::SeqCst);
-        !seems_queued
-            && !self.touched.load(Ordering::SeqCst)
-            && !self.touched.swap(true, Ordering::SeqCst)
+        !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
     }
 
     pub fn touched_at(&self) -> SessionTime {

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use apply_queue::ApplyQueue;
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, WallTime};
 use context::{Context, Role};
 use storage::{LogHandle, StorageError};
@@ -211,15 +210,6 @@ impl CommitProcessor {
             }
             Role::Learner => group.record_ages(WallTime::now(), &[arrived]),
             Role::Standalone | Role::Looking | Role::ReadOnly => {}
-        }
-    }
-
-    /// Does nothing outside the simulator. Called just before `group` is written.
-    pub(crate) fn acknowledge_by_injected_bug(&self, group: &Group) {
-        if is_enabled(InjectedBug::DurableTooSoon)
-            && let Some(quorum) = self.quorum()
-        {
-            quorum.durable(group.last);
         }
     }
 

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use audit::PendingAudits;
 pub(crate) use audit::WriteId;
 use base::ids::{SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::Connections;
 use connection::client::{Client, ClientState};
 use connection::outbox::flush_clients;
@@ -202,10 +201,7 @@ impl FinalProcessor {
         if header.op == OpCode::CREATE_SESSION {
             // The client may be gone already, in which case the session expires normally.
             let timeout = chunk.tree.session_timeout(session).unwrap_or_default();
-            if !is_enabled(InjectedBug::UnappliedSessionNotRelayed) || self.context.owns_sessions()
-            {
-                sessions.track_created(session, timeout, chunk.metrics.session_time);
-            }
+            sessions.track_created(session, timeout, chunk.metrics.session_time);
         }
         // Release before responding, so that the client's next request finds the freed capacity.
         completion.release_permits();
@@ -285,16 +281,13 @@ impl FinalProcessor {
         let Some(session) = self.context.sessions.get(id) else {
             return;
         };
-        if !is_enabled(InjectedBug::FenceIsNoTouch) {
-            self.context
-                .sessions
-                .touch_late(&session, self.context.now());
-        }
+        self.context
+            .sessions
+            .touch_late(&session, self.context.now());
         // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
         // close the connection.
         let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
         if applies
-            && !is_enabled(InjectedBug::MovedSessionResends)
             && let Some(conn) = session.conn()
             && let Some(client) = dispatcher.watchers.clients.get(&conn)
         {

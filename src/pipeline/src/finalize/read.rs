@@ -2,7 +2,6 @@
 //! reads in Java's `FinalRequestProcessor`. Intake calls this directly, unless the read must wait for an earlier write.
 
 use base::ids::{SessionId, Xid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::client::{Client, ClientState};
 use connection::reply::{HEAD_BYTES, error_of, put_reply};
 use context::Context;
@@ -45,12 +44,8 @@ pub(crate) fn execute(
     let out = state.out();
     let start = out.len();
     let mut events = Vec::new();
-    let forgets = is_enabled(InjectedBug::WatchesLeftBehind) && op == Read::SetWatches;
     let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
     let copied_bytes = put_reply(out, xid, zxid, |out| {
-        if forgets {
-            return Ok(());
-        }
         ops::read(&mut ctx, op, body, out, &mut events)
     });
     if sets_watches && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED) {

@@ -17,7 +17,6 @@ use std::time::Duration;
 use base::atomics::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use base::hashing::RandomState;
 use base::ids::{AtomicZxid, LinkId, SessionId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
 use base::time::{AsMillis, SessionTime, WallTime};
 use connection::Watchers;
@@ -204,19 +203,8 @@ impl Forwarder {
     }
 
     /// Forwards a write. Returns the number that its transaction will carry.
-    pub(crate) fn write(
-        &self,
-        session: SessionId,
-        xid: i32,
-        op: OpCode,
-        body: &[u8],
-        ids: &[Id],
-    ) -> i32 {
-        let number = if is_enabled(InjectedBug::ForwardedByXid) {
-            xid
-        } else {
-            self.numbers.next()
-        };
+    pub(crate) fn write(&self, session: SessionId, op: OpCode, body: &[u8], ids: &[Id]) -> i32 {
+        let number = self.numbers.next();
         self.request(session, number, op, body, ids);
         number
     }
@@ -232,10 +220,8 @@ impl Forwarder {
     /// Returns the local connection whose forwarded request has become this transaction, if any. Finalize asks about each
     /// transaction whose completion names no client.
     pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
-        match self.context.role() {
-            Role::Learner => {}
-            Role::Looking if !is_enabled(InjectedBug::DeliveredWriteResent) => {}
-            _ => return None,
+        if !matches!(self.context.role(), Role::Learner | Role::Looking) {
+            return None;
         }
         self.release(header.cxid);
         let id = header.client_id;
@@ -253,7 +239,7 @@ impl Forwarder {
         header: &TxnHeader,
         watchers: &'w Watchers,
     ) -> Option<&'w Arc<Client>> {
-        if !self.numbers.is_ours(header.cxid) && !is_enabled(InjectedBug::ForwardedByXid) {
+        if !self.numbers.is_ours(header.cxid) {
             return None;
         }
         let session = self.context.sessions.get(header.client_id)?;
@@ -434,8 +420,7 @@ impl Forwarder {
 
     /// Takes the queued sessions.
     pub(crate) fn take_touched(&self) -> Vec<Arc<Session>> {
-        let mut touched = std::mem::take(&mut *self.touched.lock());
-        touched.retain(|_| !is_enabled(InjectedBug::TouchesLost));
+        let touched = std::mem::take(&mut *self.touched.lock());
         touched.iter().for_each(|session| session.clear_touched());
         touched
     }

@@ -81,13 +81,12 @@ impl<'a> Batch<'a> {
     pub(crate) fn forward(
         &mut self,
         session: SessionId,
-        xid: i32,
         op: Write,
         body: &[u8],
         ids: &[Id],
     ) -> (i32, bool) {
         let forwarder = &self.stages.forwarder;
-        let number = forwarder.write(session, xid, op.code(), body, ids);
+        let number = forwarder.write(session, op.code(), body, ids);
         self.forwarded = true;
         let forwarding = Forwarding::of(op, body, ids);
         let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);

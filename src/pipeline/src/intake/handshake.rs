@@ -454,7 +454,7 @@ fn submit_fence(
     let body = fence::body();
     if batch.stages.context.role() == Role::Learner {
         batch.forwarded = true;
-        return Some(forwarder.write(session.id, 0, OpCode::MULTI, &body, &[]));
+        return Some(forwarder.write(session.id, OpCode::MULTI, &body, &[]));
     }
     let prep = batch.prep()?;
     if prep.last() <= applied && !may_have_moved {

@@ -5,14 +5,12 @@
 //! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is accepted. So requests
 //! that follow the upgrading request always see a global session.
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{AsMillis, WallTime};
 use connection::client::{Client, ClientState};
 use connection::request_queue::Waiting;
-use context::{Context, Role};
+use context::Role;
 use datatree::ops::{self, Write};
 use datatree::session::Session;
-use datatree::tree::Tree;
 use proto::{ErrorCode, OpCode};
 use telemetry::client_log::SessionState;
 
@@ -63,13 +61,6 @@ pub(crate) fn upgrade_for(
         ));
     }
     Ok(())
-}
-
-/// An injected bug: see [`InjectedBug`].
-pub(crate) fn forgets_upgrade(context: &Context, session: &Session, tree: &Tree) -> bool {
-    is_enabled(InjectedBug::StaleUpgrade)
-        && context.settings.local_sessions
-        && tree.session_timeout(session.id).is_none()
 }
 
 /// Closes a local session, after the client's earlier requests.

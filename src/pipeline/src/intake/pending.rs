@@ -8,7 +8,6 @@
 //! Each renewal of the lease checks again.
 
 use base::ids::SessionId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::handshake::PendingHandshake;
 use context::Role;
 
@@ -38,5 +37,5 @@ pub(super) fn must_wait(pending: &PendingHandshake, batch: &Batch<'_>) -> bool {
 
 /// Whether the client has seen a zxid that this server has not applied.
 pub(super) fn is_ahead(pending: &PendingHandshake, batch: &Batch<'_>) -> bool {
-    pending.zxid_seen > batch.tree.last_zxid() && !is_enabled(InjectedBug::ClientAheadAccepted)
+    pending.zxid_seen > batch.tree.last_zxid()
 }

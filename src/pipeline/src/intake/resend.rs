@@ -9,7 +9,6 @@ use std::iter;
 use std::sync::Arc;
 
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::client::{Client, ClientState};
 use connection::request_queue::{ForwardedWrite, Submission, Waiting};
 use context::Role;
@@ -104,10 +103,7 @@ fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut ClientState) 
     let Some(session) = &state.session().cloned() else {
         return;
     };
-    let mut requests = state.queue.resume();
-    if is_enabled(InjectedBug::ResentOutOfOrder) {
-        requests.reverse();
-    }
+    let requests = state.queue.resume();
     let mut resender = Resender {
         batch,
         client,
@@ -159,7 +155,7 @@ impl Resender<'_, '_> {
                 };
                 let ephemeral_error = self.update_session(*op, body)?;
                 let id = if context.role() == Role::Learner {
-                    (*number, _) = self.batch.forward(self.session.id, *xid, *op, body, ids);
+                    (*number, _) = self.batch.forward(self.session.id, *op, body, ids);
                     WriteId::Forwarded(*number)
                 } else {
                     WriteId::Prepared(self.prepare(*xid, *op, body, ids, ephemeral_error)?)

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use base::hooks;
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use connection::client::{Client, ClientState};
 use connection::flow::Blocked;
 use connection::flow::cost::Cost;
@@ -126,9 +125,7 @@ impl<'a, 'b> Router<'a, 'b> {
         if xid >= 0 {
             self.client.stats.last_xid.store(xid, Ordering::Relaxed);
         }
-        if hooks::SIMULATED {
-            hooks::charge(Cost::of(&self.batch.tree, route, body, self.state.ids()).time);
-        }
+        hooks::charge(|| Cost::of(&self.batch.tree, route, body, self.state.ids()).time);
         route
     }
 
@@ -143,16 +140,9 @@ impl<'a, 'b> Router<'a, 'b> {
             _ if role == Role::ReadOnly && needs_leader(op) => {
                 self.refuse(request.xid, ErrorCode::NOT_READ_ONLY);
             }
-            Route::Read(Read::Sync) if is_enabled(InjectedBug::SyncIsARead) => {
-                self.read_now(Read::Sync, &request);
-            }
             // A member without a leader must not serve a sync as a plain read either.
             Route::Read(Read::Sync) if role != Role::Standalone => self.sync(request),
-            Route::Read(op)
-                if self.state.queue.is_empty() || is_enabled(InjectedBug::ReadOvertakesWrite) =>
-            {
-                self.read_now(op, &request);
-            }
+            Route::Read(op) if self.state.queue.is_empty() => self.read_now(op, &request),
             Route::Read(op) => self.queue_read(op, request)?,
             // A Java leader would never respond. An older release responds with the same error.
             Route::Write(Write::Raise)
@@ -271,9 +261,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let Some(session) = self.state.session() else {
             return;
         };
-        if op == Write::CloseSession
-            && (session.end_local() || local::forgets_upgrade(context, session, &self.batch.tree))
-        {
+        if op == Write::CloseSession && session.end_local() {
             return local::close(self.batch, self.client, self.state, *xid);
         }
         let prep = &self.batch.stages.prep;
@@ -323,7 +311,7 @@ impl<'a, 'b> Router<'a, 'b> {
             return;
         };
         let ids = self.state.ids();
-        let (number, is_extended) = self.batch.forward(session.id, xid, op, body, ids);
+        let (number, is_extended) = self.batch.forward(session.id, op, body, ids);
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
             audits.add(
@@ -363,12 +351,11 @@ impl<'a, 'b> Router<'a, 'b> {
             return;
         };
         let ids = self.state.ids();
-        let seemed_open = is_enabled(InjectedBug::ClosingCheckedEarly) && !session.is_closing();
         let Some(prep) = self.batch.prep() else {
             // The role has ended, and the connection is about to be closed.
             return self.state.kill();
         };
-        let is_checked = op != Write::CloseSession && !seemed_open;
+        let is_checked = op != Write::CloseSession;
         let session_error = is_checked.then(|| prep.refusal(session)).flatten();
         let request = WriteRequest {
             session_error,

@@ -19,10 +19,9 @@ use std::sync::Arc;
 
 use base::atomics::{AtomicBool, AtomicUsize, Ordering};
 use base::ids::{Epoch, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard, Rank};
 use connection::flow::admission::Admission;
-use context::{Context, Role};
+use context::Context;
 use datatree::ops::Write;
 use datatree::ops::members::Members;
 pub use queue::LogJob;
@@ -84,13 +83,11 @@ impl PrepProcessor {
         queue.prep = Some(Prep::of_epoch(epoch, counter_end, members));
     }
 
-    /// Drops the transactions that were prepared in the role that has `ended` and are not proposed yet. Transactions
+    /// Drops the transactions that were prepared in the role that has ended and are not proposed yet. Transactions
     /// from a leader are still written.
-    pub(crate) fn stop(&self, ended: Role) {
+    pub(crate) fn stop(&self) {
         let mut queue = self.queue.lock();
-        if !survives_by_injected_bug(ended) {
-            queue.prep = None;
-        }
+        queue.prep = None;
         self.waiting_bytes.store(0, Ordering::Relaxed);
         self.set_paused(false);
     }
@@ -170,11 +167,6 @@ impl PrepProcessor {
             change(members);
         }
     }
-}
-
-fn survives_by_injected_bug(ended: Role) -> bool {
-    is_enabled(InjectedBug::WritesDuringRestore)
-        || (is_enabled(InjectedBug::ExLeaderWrites) && ended != Role::Standalone)
 }
 
 /// The prep lock, held while a batch of requests is submitted.

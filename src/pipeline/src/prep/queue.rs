@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
 use storage::{Log, StorageError};
 
@@ -103,16 +102,7 @@ impl Queue {
         if self.proposed.bytes.len() >= GROUP_BYTES_MAX.min(bytes_max) {
             self.seal();
         }
-        match &mut self.prep {
-            Some(prep)
-                if is_enabled(InjectedBug::ExLeaderWrites)
-                    && !group.is_prepared
-                    && !prep.group.is_empty() =>
-            {
-                prep.group.extend_from(group);
-            }
-            _ => self.proposed.extend_from(group),
-        }
+        self.proposed.extend_from(group);
     }
 
     pub(crate) fn take_proposed(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {

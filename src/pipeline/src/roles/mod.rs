@@ -4,7 +4,6 @@
 mod hold;
 
 use base::ids::{Epoch, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use context::Role;
 use datatree::ops::keeper::Reach;
 use datatree::tree::Tree;
@@ -74,7 +73,7 @@ impl Stages {
                 // First, because some readers of the role do not hold the tree's lock.
                 self.context.set_role(Role::Looking, &mut tree);
                 self.begin_hold(ended, clients);
-                self.prep.stop(ended);
+                self.prep.stop();
                 self.forwarder.forget();
                 self.finalize.audits.suspend();
                 return;
@@ -92,12 +91,6 @@ impl Stages {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
         let now = self.context.now();
-        if is_enabled(InjectedBug::SessionsForgotten) {
-            self.context
-                .sessions
-                .restart(now, |session| session.conn().is_some());
-            return;
-        }
         for (id, timeout) in tree.sessions() {
             self.context.sessions.track_created(id, timeout, now);
         }

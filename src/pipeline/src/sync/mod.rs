@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::atomics::{AtomicUsize, Ordering};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Condvar, Mutex, MutexGuard, Rank};
 use connection::Connections;
 use context::Context;
@@ -116,7 +115,7 @@ impl SyncProcessor {
             Wake::WriteHere => self.may_write_inline(),
             Wake::Disk => false,
         };
-        if is_inline && self.may_block_caller() && self.write_inline() && !self.is_member() {
+        if is_inline && !self.is_member() && self.write_inline() {
             return;
         }
         if let Some(quorum) = self.commit.quorum() {
@@ -236,12 +235,6 @@ impl SyncProcessor {
         self.context.settings.group_commit.flush_delay.is_none() && self.disk.is_fast()
     }
 
-    fn may_block_caller(&self) -> bool {
-        !self.is_member()
-            || is_enabled(InjectedBug::LeaderWritesInline)
-            || is_enabled(InjectedBug::LinkWaitsForDisk)
-    }
-
     /// Writes on this thread, unless another thread is writing. Returns whether that succeeded.
     fn write_inline(&self) -> bool {
         let Some(mut log) = self.log.try_lock().filter(|log| log.is_some()) else {
@@ -299,7 +292,6 @@ impl SyncProcessor {
 
     fn write(&self, log: &mut Log, group: Group) -> Result<(), StorageError> {
         let after = log.last_zxid();
-        self.commit.acknowledge_by_injected_bug(&group);
         self.append_group(log, &group)?;
         if self.is_member() {
             self.prep.queue().is_writer_busy = false;

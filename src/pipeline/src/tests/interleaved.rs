@@ -1,6 +1,5 @@
 //! Races that a single thread cannot show: requests that overtake each other between two locks or atomics.
 
-use base::injected_bug::{self, InjectedBug};
 use base::interleave::interleave;
 use base::time::{AsMillis, millis};
 use leases::SessionTable;
@@ -17,13 +16,6 @@ fn without_owner(pipeline: &Pipeline) -> usize {
     owners
         .filter(|(owner, _)| tree.session_timeout(*owner).is_none())
         .count()
-}
-
-#[test]
-#[should_panic = "an ephemeral node has no owner"]
-fn checking_session_too_early_orphans_an_ephemeral() {
-    injected_bug::inject(Some(InjectedBug::ClosingCheckedEarly));
-    no_ephemeral_outlives_its_session();
 }
 
 #[test]
@@ -221,13 +213,6 @@ fn a_touch_during_a_report_is_in_that_report_or_the_next() {
 }
 
 #[test]
-#[should_panic = "a touch is lost"]
-fn checking_the_mark_too_early_loses_a_touch() {
-    injected_bug::inject(Some(InjectedBug::TouchMarkCheckedEarly));
-    a_touch_during_a_report_is_in_that_report_or_the_next();
-}
-
-#[test]
 fn writes_that_are_forwarded_out_of_order_get_their_responses_and_release_their_permits() {
     let mut leader = Server::leader();
     let mut learner = Server::learner();
@@ -293,11 +278,4 @@ fn event_follows_each_read_that_set_a_watch() {
         assert_eq!(rig.pipeline.connections().watch_count(), 0, "seed {seed}");
     }
     assert!(notified > 0 && late > 0, "{notified} notified, {late} late");
-}
-
-#[test]
-#[should_panic = "an event is lost"]
-fn ignoring_queued_watches_loses_an_event() {
-    injected_bug::inject(Some(InjectedBug::QueuedWatchesIgnored));
-    event_follows_each_read_that_set_a_watch();
 }

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, Rank};
 use base::time_slice::TimeSlice;
 
@@ -54,7 +53,7 @@ impl<T> CombiningLock<T> {
                 }
             }
             drop(doing);
-            if !is_more_left() || is_enabled(InjectedBug::CombinerLeavesEarly) {
+            if !is_more_left() {
                 return false;
             }
         }
@@ -65,7 +64,6 @@ impl<T> CombiningLock<T> {
 mod tests {
     use std::cell::{Cell, RefCell};
 
-    use base::injected_bug::inject;
     use base::interleave::interleave;
 
     use super::*;
@@ -109,12 +107,5 @@ mod tests {
             assert!(queue.lock().is_empty(), "seed {seed}: work is stranded");
             assert_eq!(*done.lock(), [1, 2, 3], "seed {seed}");
         }
-    }
-
-    #[test]
-    #[should_panic = "work is stranded"]
-    fn leaving_without_another_look_strands_work() {
-        inject(Some(InjectedBug::CombinerLeavesEarly));
-        work_of_concurrent_threads_runs_once_and_in_order();
     }
 }

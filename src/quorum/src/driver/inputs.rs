@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::{ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::time::{AsMillis, WallTime};
 use bytes::BytesMut;
 use datatree::ops;
 use net::election::ElectionInbox;
 use net::quorum::{Events, Link};
-use pipeline::Wake;
 use pipeline::ensemble::Quorum;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::Purge;
@@ -61,7 +59,7 @@ impl QuorumPeer {
     pub fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.core.lock();
         let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
-        let may = purge.is_pressing || !is_needed || is_enabled(InjectedBug::PurgedLogSkipped);
+        let may = purge.is_pressing || !is_needed;
         if may {
             self.step(&mut core, Input::Purged(purge.up_to));
         }
@@ -119,15 +117,6 @@ impl Quorum for QuorumPeer {
     }
 
     fn durable(&self, zxid: Zxid) {
-        if is_enabled(InjectedBug::UnappliedSessionNotRelayed)
-            && self.context.role() == context::Role::Learner
-        {
-            for (id, timeout) in self.context.tree.read().sessions() {
-                self.context
-                    .sessions
-                    .track_created(id, timeout, self.context.now());
-            }
-        }
         self.input(Input::Persisted(Mark::Log(zxid)));
     }
 
@@ -151,10 +140,6 @@ impl Events for FromLearner {
     }
 
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
-        let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
-        if is_enabled(InjectedBug::ManyIdentities) && packets.iter().any(has_many) {
-            return Err(io::Error::other("too many identities"));
-        }
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
             && last.kind == PacketKind::ACKEPOCH
@@ -237,9 +222,6 @@ impl Events for FromLeader {
         }
         self.member.sync.read_announcement(packets);
         self.member.packets(link, packets);
-        if is_enabled(InjectedBug::LinkWaitsForDisk) {
-            self.member.replica.schedule_flush(Wake::WriteHere);
-        }
         Ok(())
     }
 

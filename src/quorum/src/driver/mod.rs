@@ -23,7 +23,6 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use base::ids::{LinkId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::MutexGuard;
 use base::memory::Reservation;
 use base::time::{self, AsMillis, Clock, PeerTime, WallTime};
@@ -237,7 +236,6 @@ impl QuorumPeer {
             Output::MeasureTree(zxid) => outbox.defer(Deferred::MeasureTree(zxid)),
             Output::ProposeEmpty => outbox.defer(Deferred::ProposeEmpty),
             Output::Leases(input) => drop(core.step_leases(input)),
-            Output::AnswerPing(_, Zxid::NONE) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
             Output::AnswerPing(link, zxid) => {
                 core.sessions.pinged_at = Some(Instant::now());
                 core.answer_ping(link, zxid);

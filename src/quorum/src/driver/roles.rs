@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{Epoch, LinkId, ServerId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
 use net::election::ElectionInbox;
 use pipeline::{Clients, NewRole, ServingPeriod};
@@ -97,7 +96,7 @@ impl QuorumPeer {
             && peer.exclusion().is_none()
             && !peer.withholds_tree()
             && !peer.is_disk_stalled();
-        if peer.role_timed_out() && !is_enabled(InjectedBug::ShortHoldInSilence) {
+        if peer.role_timed_out() {
             self.replica.extend_hold(self.settings.sync_limit);
         }
         drop(core);
@@ -292,9 +291,7 @@ impl QuorumPeer {
         self.election.net.reconfigure(new, seen);
         core.monitor.recorder.configured(new);
         self.replica.change_members(&|members| members.commit(new));
-        if !is_enabled(InjectedBug::LeaderKeepsOldPort) {
-            self.listen(core);
-        }
+        self.listen(core);
         core.extensions.update(&core.peer, &mut core.outbox);
         core.outbox.defer(Deferred::MoveClientPorts);
     }

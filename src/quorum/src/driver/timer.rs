@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use storage::Epochs;
 use telemetry::alarms::AlarmKind;
 use zab::{DataDirHealth, Input};
@@ -97,9 +96,7 @@ impl QuorumPeer {
         core.step_leases(leases::Input::Sweep);
         let pinged_at = core.sessions.pinged_at;
         let is_due = pinged_at.is_none_or(|at| at.elapsed() >= tick);
-        if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some())
-            && !is_enabled(InjectedBug::LinkWaitsForDisk)
-        {
+        if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some()) {
             core.answer_ping(link, Zxid::NONE);
         }
         self.finish_with(guard, QuorumPeer::run_deferred_later);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use base::atomic_file;
 use base::ids::{Epoch, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use config::Config;
 use pipeline::Pipeline;
@@ -130,9 +129,6 @@ fn may_have_lost_data(
 /// Removes the marker, which is valid for one start only. Otherwise the server would still vote after a later data
 /// loss.
 pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
-    if is_enabled(InjectedBug::InitializeStays) {
-        return Ok(());
-    }
     let marker = data_log_dir.join(INITIALIZE);
     atomic_file::remove(&marker)
         .map_err(|e| JoinError::Ensemble(format!("removing {}: {e}", marker.display())))

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::ids::{LinkId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use base::time::{PeerTime, SessionTime};
 use context::Context;
@@ -124,9 +123,8 @@ impl Sessions {
     /// Queues a packet on a link. Heartbeats for a learner that takes leases overtake the proposals on the link.
     pub(crate) fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
         let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
-        let is_urgent = heartbeats.contains(&packet.kind)
-            && self.context.leases.lock().grants(link)
-            && !is_enabled(InjectedBug::PingsBehindProposals);
+        let is_urgent =
+            heartbeats.contains(&packet.kind) && self.context.leases.lock().grants(link);
         match outbox.link(link) {
             Some(link) if is_urgent => link.send_urgent(packet),
             Some(link) => link.send(packet),

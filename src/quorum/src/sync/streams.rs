@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use base::hooks;
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use bytes::BytesMut;
 use context::Context;
 use net::quorum::{Chunks, is_stub};
@@ -46,9 +45,6 @@ impl History {
 impl Chunks for History {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let Some(mut reader) = self.log.read_after(self.after) else {
-            if is_enabled(InjectedBug::PurgedLogSkipped) {
-                return Ok(false);
-            }
             return Err(io::Error::other(format!(
                 "the transactions after {} were purged from the log; the learner must reconnect",
                 self.after

@@ -113,12 +113,22 @@ impl base::hooks::Simulator for Hooks {
         size.div_ceil(DIVISOR.load(Ordering::Relaxed))
     }
 
+    fn scaled_tree(&self, bytes: usize) -> usize {
+        self.scaled(self.scaled(bytes))
+    }
+
     fn shares_process(&self) -> bool {
         threads::owner().is_some()
     }
 
     fn may_preempt(&self, point: PreemptionPoint) {
         threads::may_preempt(point);
+    }
+
+    /// Every other attempt fails.
+    fn feigns_contention(&self) -> bool {
+        static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+        ATTEMPTS.fetch_add(1, Ordering::Relaxed) % 2 == 1
     }
 
     /// The thread sleeps, as if computing on a separate core while the other threads run.

@@ -11,7 +11,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
@@ -156,11 +155,7 @@ impl DiskBudget {
     pub(crate) fn ensure_ballast(&self, snapshot_bytes: u64) {
         let len = self.ballast_bytes();
         let is_there = fs::metadata(self.ballast()).is_ok_and(|file| file.len() >= len);
-        if is_there
-            || !self.covers_own()
-            || is_enabled(InjectedBug::NoBallast)
-            || self.left(snapshot_bytes).spare_bytes() < 2 * len
-        {
+        if is_there || !self.covers_own() || self.left(snapshot_bytes).spare_bytes() < 2 * len {
             return;
         }
         self.create_ballast();

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::{Epoch, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use base::{atomic_file, hooks};
 
@@ -76,7 +75,7 @@ impl LogAppender {
             match &mut self.active {
                 Some(active) if active.epoch == first.epoch() && active.end < self.file_bytes => {
                     let last = active.write(&mut txns, &mut self.buffer)?;
-                    if syncs && !is_enabled(InjectedBug::LogNotSynced) {
+                    if syncs {
                         active.sync()?;
                     }
                     let mut table = table.lock();
@@ -130,9 +129,6 @@ impl LogAppender {
 
     fn publish(staged: &Path, path: &Path) -> io::Result<()> {
         fs::rename(staged, path)?;
-        if is_enabled(InjectedBug::DirectoryNotSynced) {
-            return Ok(());
-        }
         atomic_file::sync_parent(path)
     }
 

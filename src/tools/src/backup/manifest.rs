@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use sha2::{Digest, Sha256};
 
@@ -83,9 +82,6 @@ impl Manifest {
         let mut content = Vec::new();
         let read = file.take(BYTES_MAX).read_to_end(&mut content);
         read.map_err(failed)?;
-        if is_enabled(InjectedBug::ManifestReadInPart) {
-            content.truncate(4096);
-        }
         let text = String::from_utf8_lossy(&content);
         let parsed = parse(&text).map_err(|why| format!("{} is damaged: {why}", path.display()))?;
         Ok(Some(parsed))

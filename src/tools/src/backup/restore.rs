@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::WallTime;
 use clap::Args;
 use config::Config;
@@ -97,7 +96,6 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let up_to = match target {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
-        Target::Time(_) if is_enabled(InjectedBug::RestoreBeyondBackup) => last,
         Target::Time(time) if !spans(manifest).iter().any(|span| span.contains(&time)) => {
             return Err(outside(manifest, target));
         }

@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use base::ids::ServerId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::PeerTime;
 use proto::additions::identity::Trailer;
 use proto::election::{Notification, PeerState};
@@ -161,8 +160,7 @@ impl Election {
     fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
-        let had_data = own.is_some_and(|own| own.record.had_data.contains(&from))
-            && !is_enabled(InjectedBug::LostDataForgotten);
+        let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
         said.state == PeerState::Looking && (said.zxid == Vote::LOST_DATA || (is_empty && had_data))
     }
 

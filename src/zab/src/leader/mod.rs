@@ -16,7 +16,6 @@
 
 mod broadcast;
 mod hand_over;
-mod injected_bugs;
 mod joining;
 mod liveness;
 mod reconfig;

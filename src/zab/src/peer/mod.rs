@@ -6,7 +6,6 @@
 mod backlog;
 mod foreign;
 mod hand_over;
-mod injected_bugs;
 mod tree_check;
 mod voters;
 
@@ -15,7 +14,6 @@ use std::time::Duration;
 
 use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, injected, is_enabled};
 use base::time::PeerTime;
 use proto::additions::identity::{MemberRecord, Trailer};
 use proto::election::{Notification, PeerState};
@@ -202,13 +200,6 @@ impl Peer {
 
     /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes backwards.
     pub fn step(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
-        match injected() {
-            None => self.step_correctly(now, input, out),
-            Some(bug) => self.step_with_bug(bug, now, input, out),
-        }
-    }
-
-    fn step_correctly(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
@@ -824,10 +815,10 @@ impl Peer {
 
 fn candidacy(disk: &Disk) -> Candidacy {
     Candidacy {
-        zxid: match disk.may_have_lost_data() {
-            true => Vote::LOST_DATA,
-            false if is_enabled(InjectedBug::VoteByAppliedZxid) => disk.committed(),
-            false => disk.log().last(),
+        zxid: if disk.may_have_lost_data() {
+            Vote::LOST_DATA
+        } else {
+            disk.log().last()
         },
         current_epoch: disk.current_epoch(),
     }

@@ -18,7 +18,6 @@
 //! files count as a copy.
 
 use base::ids::{Epoch, ServerId};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::additions::identity::Trailer;
 use proto::election::Notification;
 
@@ -42,9 +41,7 @@ impl Peer {
         // A current epoch that is being written follows a leader's complete history.
         let is_empty = self.disk.is_empty()
             && (self.disk.current_epoch() == Epoch(0) || self.disk.record().is_imported);
-        let has_lost_data = is_empty
-            && known.contains(&self.config.id)
-            && !is_enabled(InjectedBug::LostDataForgotten);
+        let has_lost_data = is_empty && known.contains(&self.config.id);
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
         let is_recovered = self.has_history_reached_quorum(from, trailer);
@@ -95,7 +92,6 @@ impl Peer {
         ) && quorum.is_voter(witness)
             && quorum.has_weight(witness)
             && self.serving().is_none()
-            && !is_enabled(InjectedBug::OldCopyVotes)
     }
 
     /// Spreads what a completed write has changed. Members that have a leader send no notifications otherwise.

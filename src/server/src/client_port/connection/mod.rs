@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::Reservation;
 use connection::client::{Client, Next, Phase};
 use connection::flow::Blocked;
@@ -355,9 +354,7 @@ impl Connection {
         let before = self.receive_buffer.len();
         let bytes_max = self.pipeline.connections().limits.input.read_ahead_bytes();
         with_scratch(|scratch| {
-            while self.receive_buffer.len() < bytes_max
-                && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
-            {
+            while self.receive_buffer.len() < bytes_max {
                 let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;

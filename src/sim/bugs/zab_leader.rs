@@ -1,4 +1,4 @@
-//! The leader's part of `peer::injected_bugs`: wrong commit rules, and other bugs that need the leader's state.
+//! The leader's part of `zab_peer.rs`: wrong commit rules, and other bugs that need the leader's state.
 
 use base::ids::Zxid;
 use base::injected_bug::InjectedBug;

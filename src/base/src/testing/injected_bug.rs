@@ -1,5 +1,10 @@
-//! Bugs that can be injected into a server, one at a time, to check that the simulators detect them. In all other
-//! builds [`is_enabled`] is constant false and the bugs are compiled out. Numbers refer to ZOOKEEPER tickets.
+//! The bugs that can be injected into a server, one at a time, to check that the tests detect them. Numbers refer to
+//! ZOOKEEPER tickets.
+//!
+//! This module has only their names and the switch. The wrong code is in `src/sim/bugs`, and `compat-tests/with-bugs`
+//! puts it into a copy of the sources.
+
+use std::cell::Cell;
 
 macro_rules! injected_bugs {
     ($($list:ident { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
@@ -216,17 +221,48 @@ injected_bugs! {
     }
 }
 
-#[cfg(any(test, feature = "testing"))]
-pub use crate::testing::bug_switch::{inject, injected, is_enabled};
+/// Whether this build has the wrong code.
+const HAS_BUGS: bool = false;
 
-#[cfg(not(any(test, feature = "testing")))]
-#[inline]
-pub const fn injected() -> Option<InjectedBug> {
-    None
+thread_local! {
+    static ENABLED: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
 
-#[cfg(not(any(test, feature = "testing")))]
-#[inline]
-pub const fn is_enabled(_: InjectedBug) -> bool {
-    false
+/// Injects this bug, or none, into the servers on this thread.
+pub fn inject(bug: Option<InjectedBug>) {
+    assert!(
+        HAS_BUGS || bug.is_none(),
+        "this build has no bugs to inject: run the command with `compat-tests/with-bugs` in place of `cargo`"
+    );
+    ENABLED.set(bug);
+}
+
+/// The bug that is injected on this thread.
+pub fn injected() -> Option<InjectedBug> {
+    ENABLED.get()
+}
+
+pub fn is_enabled(bug: InjectedBug) -> bool {
+    ENABLED.get() == Some(bug)
+}
+
+impl InjectedBug {
+    /// Whether only tests with reconfigurations detect this bug.
+    pub fn needs_reconfig(self) -> bool {
+        use InjectedBug::{
+            MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
+        };
+        matches!(
+            self,
+            MembersByOldQuorum | MembersByNewQuorum | MembersForgotten | OverlapByNewQuorum
+        )
+    }
+
+    /// Looks up a bug by name, among those that the simulators detect.
+    pub fn named(name: &str) -> Option<InjectedBug> {
+        let mut all = InjectedBug::OF_PROTOCOL
+            .iter()
+            .chain(InjectedBug::OF_SERVERS);
+        all.find(|bug| format!("{bug:?}") == name).copied()
+    }
 }
