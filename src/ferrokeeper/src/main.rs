@@ -146,7 +146,7 @@ fn run_shell(arguments: shell::arguments::Arguments, as_java: bool) -> ExitCode 
     let server = &SystemProperties::new(variable, arguments.definitions.iter().map(String::as_str));
     let done = client_properties(&arguments.definitions, file).and_then(|ref client| {
         let environment = tools::Environment { server, client };
-        tools::shell::run(arguments, &environment, as_java).map_err(|e| e.to_string())
+        tools::online::cli::run(arguments, &environment, as_java).map_err(|e| e.to_string())
     });
     done.unwrap_or_else(|why| print_stop(Stop::invalid(why)))
 }

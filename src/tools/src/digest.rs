@@ -9,8 +9,8 @@ use datatree::auth::digest::{self, Algorithm};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use serde_json::json;
 
-use crate::error::{Error, Result, bail};
-use crate::output::Output;
+use crate::common::error::{Error, Result, bail};
+use crate::common::output::Output;
 
 #[derive(Debug, PartialEq, Args)]
 #[command(after_help = "Example:\n  \

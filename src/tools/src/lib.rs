@@ -2,70 +2,41 @@
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 //!
-//! This file only dispatches. All commands share one error type with its exit codes (`error`), and one `--output`
-//! (`output`). `restore` and `recover` install a tree by the same steps (`install`). At Ctrl-C, `client::interrupt` closes
-//! the sessions of any command.
+//! This file only dispatches. The commands are grouped by what they work on, and a command's module has the command's name.
+//! Each module may use only those above it:
 //!
-//! Remote tools, the shell and the load generator share their connection options (`remote`). They use the client port in
-//! three ways:
+//! | Module | Has |
+//! |---|---|
+//! | `common` | what all commands share: arguments, the connection to servers, output and errors |
+//! | `digest` | the one command that needs neither a server nor its files |
+//! | `files` | the commands that work on the files of a server or of a backup |
+//! | `online` | the commands that talk to running servers |
+//! | `development` | the commands for development |
 //!
-//! - **Without a session**, so that a member without a quorum responds too: `rprt` gives one member's report, and `mbrs`
-//!   those of the others. `admin::ensemble` surveys all members, and judges by `zab`'s quorum rule.
-//! - **Ordinary requests**, so that ACLs hold and Java works: `get`, `tree`, and the steps of `ensemble add` and `remove`.
-//!   Trailing bytes of a getACL, which Java ignores, ask whether the znode is a container or has a TTL.
-//! - **Administrative requests** (`admin::requests`): the queries of `diagnose` and `top`, which the dashboard sends too,
-//!   `session kill`, `drain`, `rebalance`, the log level, and backups in chunks.
-//!
-//! `storage::view` opens the stores of another process, read-only and without a lock, so a local `backup` and `tree` need no
-//! cooperation from the server. Under root, the tools use those files as their owner (`owner`).
-//!
-//! `dev` runs members as child processes, behind a proxy for their client ports. Every fault is a signal, an act of that
-//! proxy or a `session kill`, so the server has no code for faults.
+//! At Ctrl-C, `client::interrupt` closes the sessions of any command.
 
-mod arguments;
-pub mod backup;
-mod bench;
-mod data;
-mod dev;
-mod diagnose;
+pub mod common;
+mod development;
 mod digest;
-pub mod ensemble;
-mod error;
-mod history;
-mod install;
-pub mod java_command_line;
-mod kill;
-mod leader;
-mod locate;
-mod log_level;
-mod moment;
-pub mod output;
-pub mod owner;
-pub mod progress;
-pub mod recover;
-mod remote;
-pub mod shell;
-mod staging;
-mod status;
+pub mod files;
+pub mod online;
 #[cfg(test)]
 mod testing;
-pub mod text;
-pub mod time;
-mod top;
-mod tree;
-mod znodes;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-pub use arguments::Environment;
-use backup::restore;
 use clap::Subcommand;
 use client::tls::Properties;
+pub use common::arguments::Environment;
+pub use common::error::Error;
+use common::error::Result;
+use common::progress;
 use config::SystemProperties;
-pub use error::Error;
-use error::Result;
+use development::{bench, dev};
+use files::{backup, history, recover, restore};
 use net::descriptors;
+use online::{diagnose, ensemble, log_level, status, top, tree, znodes};
 
 #[derive(Debug, PartialEq, Subcommand)]
 pub enum Tool {
@@ -82,7 +53,7 @@ pub enum Tool {
     /// Create the data of a new server from a backup
     Restore(restore::RestoreArgs),
     /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old files
-    Recover(recover::files::FilesArgs),
+    Recover(recover::FilesArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     History(history::HistoryArgs),
     /// Make the digest of a password, for superDigest or an ACL
@@ -147,7 +118,7 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Bench(arguments) => bench::run(arguments, environment),
         Tool::Backup(arguments) => backup::command::run(arguments, environment),
         Tool::Restore(arguments) => restore::run(arguments, environment),
-        Tool::Recover(arguments) => recover::files::run(arguments, environment),
+        Tool::Recover(arguments) => recover::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::History(arguments) => history::run(arguments, environment),
         Tool::Session(arguments) => diagnose::session(arguments, environment),

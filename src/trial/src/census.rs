@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use base::ids::ConnId;
 use capture::{Content, Message};
 use proto::OpCode;
-use tools::text::count;
+use tools::common::text::count;
 
 use crate::findings::{Findings, Subject, UNCHECKED_PART, Unchecked};
 use crate::installation::Member;

@@ -1,7 +1,7 @@
 //! Estimates the resources that Ferrokeeper needs here, by the rules of the handbook's page on sizing.
 
 use serde::Serialize;
-use tools::text::bytes;
+use tools::common::text::bytes;
 
 use crate::findings::Findings;
 use crate::history::History;

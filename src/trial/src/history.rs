@@ -18,7 +18,7 @@ use storage::StorageConfig;
 use storage::java::{self, JavaError, LogFiles};
 use storage::view::View;
 use tools::Error;
-use tools::progress::Progress;
+use tools::common::progress::Progress;
 
 use crate::ended_sessions::EndedSessions;
 use crate::findings::{Findings, JavaFault, Location, Outcome, Subject, Unchecked};

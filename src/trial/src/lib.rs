@@ -35,7 +35,7 @@ use std::time::Duration;
 use clap::Args;
 use config::SystemProperties;
 use tools::Error;
-use tools::output::Output;
+use tools::common::output::Output;
 
 use crate::findings::Findings;
 use crate::fit::Fit;
@@ -54,7 +54,7 @@ pub struct TrialArgs {
     #[arg(long, value_name = "FILE", num_args = 1..)]
     capture: Vec<PathBuf>,
     /// Keep following the server's log for this long, as 24h, or until Ctrl-C
-    #[arg(long = "for", value_name = "DURATION", value_parser = tools::time::duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = tools::common::time::duration)]
     follow: Option<Duration>,
     /// Give up beyond this much memory. The default is a quarter of the machine's or container's, and at most half of what is free
     #[arg(long, value_name = "MIB")]
@@ -66,7 +66,7 @@ pub struct TrialArgs {
 pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), Error> {
     restraint::lower_priority();
     restraint::limit_memory(arguments.memory)?;
-    tools::progress::enable();
+    tools::common::progress::enable();
 
     let mut findings = Findings::default();
     let installation = Installation::check(&arguments.config, properties, &mut findings)?;

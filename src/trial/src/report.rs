@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fmt::{self, Display, Formatter};
 
 use serde::Serialize;
-use tools::text::{bytes, count};
+use tools::common::text::{bytes, count};
 
 use crate::findings::{Findings, Subject, Tally, Verdict};
 use crate::fit::Fit;

@@ -15,7 +15,7 @@ use std::{env, fs};
 use client::shell::arguments::Arguments;
 use client::tls::ClientTls;
 use config::{Config, ConfigError, SystemProperties};
-use tools::java_command_line::CommandLine;
+use tools::common::java_command_line::CommandLine;
 
 use crate::cli::{self, Start};
 use crate::{UNEXPECTED, VERSION};
@@ -116,7 +116,7 @@ pub(crate) fn warn_of_differences(config: &Config) {
         let config = config.clone();
         // A member that does not respond must not delay the start.
         let _ = base::threads::spawn_named("java-members", move || {
-            for warning in tools::ensemble::java_members::check(&config) {
+            for warning in tools::online::ensemble::java_members::check(&config) {
                 tracing::warn!("{warning}: see `ferrokeeper help migration`");
             }
         });

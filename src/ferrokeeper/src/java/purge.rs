@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use storage::java;
-use tools::owner::Owner;
+use tools::files::common::owner::Owner;
 
 const USAGE: &str = "Usage: PurgeTxnLog dataLogDir [snapDir] -n count";
 

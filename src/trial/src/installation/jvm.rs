@@ -6,8 +6,8 @@ use std::{env, fs, io};
 
 use base::proc_file;
 use nix::unistd::Uid;
-use tools::java_command_line::CommandLine;
-use tools::owner::User;
+use tools::common::java_command_line::CommandLine;
+use tools::files::common::owner::User;
 
 pub(super) struct Jvm {
     pub main_class: String,

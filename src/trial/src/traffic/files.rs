@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use capture::{Packets, Segment};
 use tools::Error;
-use tools::progress::Progress;
+use tools::common::progress::Progress;
 
 pub(super) struct CaptureFiles<'a> {
     /// The files that are not open yet, in the order of their first segments.

@@ -1,6 +1,6 @@
 //! The ways in which the members' releases of ZooKeeper respond differently from the newest release.
 
-use tools::ensemble::java_members;
+use tools::online::ensemble::java_members;
 
 /// Each field is set if it holds for any member. An unknown release excuses nothing.
 #[derive(Default)]

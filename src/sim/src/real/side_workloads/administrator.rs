@@ -5,8 +5,8 @@ use std::net::TcpStream;
 
 use base::time::{WallTime, millis};
 use proto::{ErrorCode, OpCode};
-use tools::backup::restore::{Target, restore};
-use tools::{backup, recover};
+use tools::files::restore::{Target, restore};
+use tools::files::{backup, ensemble_recover};
 
 use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
 use crate::real::system::disks;
@@ -68,17 +68,17 @@ pub(crate) fn restores(mut context: ScriptContext) -> Outcome {
 /// Runs `ferrokeeper ensemble recover` on a stopped server.
 pub(crate) fn recovers(context: ScriptContext) -> Outcome {
     let config = servers::load(&context.dir)?;
-    recover::plan(&config, &recover::Options::default())?.execute()?;
+    ensemble_recover::plan(&config, &ensemble_recover::Options::default())?.execute()?;
     Ok(())
 }
 
 /// The same while the ensemble is intact.
 pub(crate) fn recovers_a_clone(context: ScriptContext) -> Outcome {
-    let options = recover::Options {
+    let options = ensemble_recover::Options {
         force: true,
-        ..recover::Options::default()
+        ..ensemble_recover::Options::default()
     };
-    recover::plan(&servers::load(&context.dir)?, &options)?.execute()?;
+    ensemble_recover::plan(&servers::load(&context.dir)?, &options)?.execute()?;
     base::hooks::reached("accident: recovered clone");
     Ok(())
 }

@@ -1,0 +1,147 @@
+//! The command line of `ferrokeeper backup`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::time::WallTime;
+use clap::Args;
+use client::tls::ClientTls;
+use config::Config;
+use serde_json::{Value, json};
+
+use super::local::LocalServer;
+use super::manifest::Manifest;
+use super::remote::RemoteServer;
+use super::retention::{Deleted, Retention};
+use super::{BackupSummary, OnGap, RunOptions};
+use crate::common::arguments::Environment;
+use crate::common::error::{Error, Result};
+use crate::common::progress::note;
+use crate::common::remote::RemoteArgs;
+use crate::common::{text, time};
+use crate::files::common::data::QuarantineArgs;
+use crate::files::common::owner::Owner;
+
+const EXAMPLES: &str = "\
+Examples:
+  ferrokeeper backup --server zk1:2181 /backups/zk --keep 7d   from any machine, as the super user
+  ferrokeeper backup zoo.cfg /backups/zk                       on the server's machine, whether the server runs or not
+
+Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
+
+#[derive(Debug, PartialEq, Args)]
+#[command(
+    override_usage = "ferrokeeper backup [OPTIONS] --server <HOST:PORT> <DIR>\n       \
+                      ferrokeeper backup [OPTIONS] <FILE> <DIR>",
+    after_help = EXAMPLES
+)]
+pub struct BackupArgs {
+    /// The backup's directory. To read the files of a server on this machine, put its configuration file first
+    #[arg(value_name = "DIR", required = true, num_args = 1..=2)]
+    paths: Vec<PathBuf>,
+    /// Keep every time of this period restorable, and delete older files: 7d, 12h. By default nothing is deleted
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    keep: Option<Duration>,
+    /// Save the whole tree again, so that a restore has less of the log to replay
+    #[arg(long)]
+    full: bool,
+    /// If the server has another history, as after a recovery that lost writes, rename the backup to DIR.1 (or .2, ...) and start a new one
+    #[arg(long)]
+    rotate: bool,
+    #[command(flatten)]
+    quarantine: QuarantineArgs,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<()> {
+    let (file, dir) = match &arguments.paths[..] {
+        [dir] => (None, dir),
+        [file, dir] => (Some(file), dir),
+        _ => return Err(Error::wrong("name one directory for the backup")),
+    };
+    if dir.is_file() {
+        let dir = dir.display();
+        return Err(Error::wrong(format!(
+            "{dir} is a file: name the backup's directory last"
+        )));
+    }
+    if file.is_some() && arguments.remote.has_server_option() {
+        return Err(Error::wrong(
+            "name either a configuration file or --server, not both",
+        ));
+    }
+    let (backup_owner, [dir]) = &Owner::of([dir.clone()])?;
+    let retention = || {
+        arguments.keep.map(|period| Retention {
+            period,
+            now: WallTime::now(),
+        })
+    };
+    let manifest = backup_owner
+        .run(|| Manifest::read(dir))?
+        .unwrap_or_default();
+    let whole = arguments.full || retention().is_some_and(|keep| keep.is_snapshot_due(&manifest));
+    let options = RunOptions {
+        whole,
+        may_rotate: arguments.rotate,
+        on_gap: OnGap::Snapshot,
+    };
+    let summary = match file {
+        Some(file) => {
+            let (data_owner, config) = Owner::of_server(environment.load(file)?)?;
+            let config = arguments.quarantine.redirect(&config);
+            let tls = client_tls(&config, &arguments.remote, environment);
+            let server = LocalServer::open(&config, tls.as_deref(), data_owner)?;
+            backup_owner.assume()?;
+            super::take_local(&server, dir, options)?
+        }
+        None if arguments.quarantine.name.is_some() => {
+            return Err(Error::wrong("--quarantine needs a configuration file"));
+        }
+        None => {
+            let remote = arguments.remote.open(environment)?;
+            let (first, others) = RemoteServer::connect(&remote)?;
+            backup_owner.assume()?;
+            super::members::take_from_any(first, others, dir, options)?
+        }
+    };
+    let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;
+    let deleted = deleted.unwrap_or_default();
+    let mut text = format!("backed up: {summary}");
+    if deleted.files > 0 {
+        let files = deleted.files;
+        let size = text::bytes(deleted.bytes);
+        text += &format!("\ndeleted: {files} files ({size}) that --keep no longer needs");
+    }
+    arguments.remote.output.print(text, json(&summary, deleted))
+}
+
+/// The TLS options, if the server has no plaintext port. Unusable options do not prevent a backup from files.
+fn client_tls(
+    config: &Config,
+    options: &RemoteArgs,
+    environment: &Environment,
+) -> Option<Arc<ClientTls>> {
+    if !config.has_only_tls_port() {
+        return None;
+    }
+    let tls = options.tls(environment);
+    tls.inspect_err(|e| note(format!("warning: {e}"))).ok()?
+}
+
+fn json(summary: &BackupSummary, deleted: Deleted) -> Value {
+    let snapshot = summary
+        .base
+        .map(|(zxid, nodes)| json!({ "zxid": zxid.to_string(), "znodes": nodes }));
+    json!({
+        "snapshot": snapshot,
+        "transactions": summary.txns,
+        "last_zxid": summary.last.to_string(),
+        "gap": summary.gap,
+        "left_out": summary.left_out,
+        "deleted_files": deleted.files,
+        "deleted_bytes": deleted.bytes,
+    })
+}

@@ -1,0 +1,121 @@
+//! Opens and reads a server's files, which may be in use, damaged or quarantined.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use base::ids::Zxid;
+use clap::Args;
+use config::Config;
+use datatree::tree::Tree;
+use server::storage_config;
+use storage::snapshot::Limits;
+use storage::view::View;
+use storage::{Locks, java, quarantine};
+
+use crate::common::error::{Error, Result, bail};
+use crate::common::progress::Progress;
+use crate::files::common::owner::as_root;
+
+/// For another server's files, whose own limit is unknown.
+pub(crate) const FOREIGN_LIMITS: Limits = Limits {
+    field_bytes_max: 1 << 30,
+};
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct QuarantineArgs {
+    /// Read this quarantined copy instead of the server's data, for example damaged or replaced-1
+    #[arg(id = "quarantine", long = "quarantine", value_name = "NAME")]
+    pub(crate) name: Option<String>,
+}
+
+impl QuarantineArgs {
+    /// `config`, with the directories that are to be read.
+    pub fn redirect(&self, config: &Config) -> Config {
+        let mut config = config.clone();
+        if let Some(name) = &self.name {
+            [config.data_dir, config.data_log_dir] =
+                quarantine::find(&config.data_dir, &config.data_log_dir, name);
+        }
+        config
+    }
+}
+
+/// Reads the files of a server that may be running.
+pub(crate) fn open(config: &Config) -> Result<View> {
+    let view = View::open_or_salvage(&storage_config(config))?;
+    check_and_warn(config, &view)?;
+    Ok(view)
+}
+
+/// Reads the files of a stopped server, which cannot start until the locks are dropped.
+pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
+    let _progress = Progress::new("checking the files", 0);
+    let storage = storage_config(config);
+    if !storage::is_any_there(&storage) {
+        return Err(no_data(&config.data_dir));
+    }
+    let locks = lock(config)?;
+    Ok((View::salvage(&storage)?, locks))
+}
+
+/// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open log.
+pub(crate) fn lock(config: &Config) -> Result<Locks> {
+    let locks = Locks::take(&storage_config(config))?;
+    if base::hooks::shares_process() {
+        return Ok(locks);
+    }
+    for dir in [&config.data_log_dir, &config.data_dir] {
+        // Only root sees the descriptors of a process with another user or group.
+        if let Some(pid) = as_root(|| Ok(java::writer(dir)))? {
+            let dir = dir.display();
+            bail!("process {pid} is writing to {dir}. Stop the Java server, and try again");
+        }
+    }
+    Ok(locks)
+}
+
+/// Warns what the data may lack. Fails if the stores are empty because the data was lost.
+pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
+    if let Some(salvaged) = &view.salvaged {
+        let _ = writeln!(io::stderr(), "warning: {salvaged}");
+    }
+    if let Some(reached) = view.rolled_back_from {
+        let last = view.log.last_zxid();
+        let _ = writeln!(
+            io::stderr(),
+            "warning: version-2 ends at zxid {last}, but this server had reached zxid {reached}"
+        );
+    }
+    if view.log.last_zxid() == Zxid::ZERO && view.epochs.record().has_lost_data {
+        return Err(no_data(&config.data_dir));
+    }
+    Ok(())
+}
+
+pub(crate) fn no_data(data_dir: &Path) -> Error {
+    let copies = quarantine::dir(data_dir);
+    let dir = data_dir.display();
+    let mut text = format!(
+        "this server has no data in {dir} that can be read. Use another member, or restore a backup. To start \
+         here without data, run `ferrokeeper recover zoo.cfg --empty`"
+    );
+    if copies.exists() {
+        let copies = copies.display();
+        text += &format!(". To read a copy in {copies}, add --quarantine NAME");
+    }
+    Error::failed(text)
+}
+
+/// The earliest non-fuzzy tree of the view.
+pub(crate) fn first_tree(view: &View) -> Result<Tree> {
+    let _progress = Progress::new("reading the tree", 0);
+    Ok(view.tree()?)
+}
+
+/// The tree at the end of the log, committed or not.
+pub(crate) fn last_tree(view: &View) -> Result<Tree> {
+    let mut tree = first_tree(view)?;
+    let _progress = Progress::new("replaying transactions", 0);
+    storage::replay(&mut tree, &view.log, view.log.last_zxid())?;
+    Ok(tree)
+}

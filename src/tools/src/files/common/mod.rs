@@ -1,0 +1,9 @@
+//! What the commands that work on files share: which files are meant (`locate`), and which point in their history
+//! (`moment`); as which user to open them (`owner`); how to read them (`data`); and how to write them (`staging`, `install`).
+
+pub(crate) mod data;
+pub(super) mod install;
+pub(crate) mod locate;
+pub(super) mod moment;
+pub mod owner;
+pub(super) mod staging;

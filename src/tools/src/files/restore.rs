@@ -1,0 +1,479 @@
+//! Creates a new server's data from a backup, as of the backup's end, a zxid or a point in time.
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use base::ids::Zxid;
+use base::time::WallTime;
+use clap::Args;
+use config::Config;
+use datatree::tree::Tree;
+use server::storage_config;
+use storage::java::{self, LogFiles};
+use storage::snapshot::Limits;
+use storage::{Storage, StorageConfig, StorageError};
+
+use super::backup;
+use super::backup::manifest::{Base, Manifest, SealedFile, Segment};
+use super::backup::replay::{Summary, replay};
+use crate::common::arguments::Environment;
+use crate::common::error::{Error, Result, bail};
+use crate::common::output::print_line;
+use crate::common::progress::Progress;
+use crate::common::{arguments, time};
+use crate::files::common::data::{self, FOREIGN_LIMITS};
+use crate::files::common::install;
+use crate::files::common::moment::MomentSearch;
+use crate::files::common::owner::{as_root, become_writer};
+
+#[derive(Debug, PartialEq, Args)]
+pub struct RestoreArgs {
+    /// The backup's directory
+    from: PathBuf,
+    /// The configuration file of the new server. Its data directory must have no data
+    #[arg(required_unless_present = "verify")]
+    file: Option<PathBuf>,
+    /// Restore up to this transaction, and including it: 0x100000007
+    #[arg(long, value_parser = arguments::zxid)]
+    zxid: Option<Zxid>,
+    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
+    /// ago
+    #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
+    time: Option<WallTime>,
+    /// Only check every file of the backup, and show what it holds
+    #[arg(long)]
+    verify: bool,
+}
+
+pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<()> {
+    let Some(file) = arguments.file.as_ref().filter(|_| !arguments.verify) else {
+        return print_line(verify(&arguments.from)?.join("\n"));
+    };
+    let target = Target::of(arguments.zxid, arguments.time);
+    let config = become_writer(environment.load(file)?)?;
+    let stopped = data::lock(&config).map(drop);
+    match stopped.and_then(|()| restore(&config, &arguments.from, target)) {
+        Err(Error::Storage(StorageError::InUse { holder, .. })) => bail!(
+            "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
+             into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
+        ),
+        restored => print_line(format!("restored: {}", restored?)),
+    }
+}
+
+/// The point to restore to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    End,
+    Zxid(Zxid),
+    /// All changes up to this time.
+    Time(WallTime),
+}
+
+impl Target {
+    pub(crate) fn of(zxid: Option<Zxid>, time: Option<WallTime>) -> Target {
+        let target = zxid.map(Target::Zxid).or(time.map(Target::Time));
+        target.unwrap_or(Target::End)
+    }
+}
+
+/// The files needed to reach a target.
+struct Plan<'a> {
+    base: &'a Base,
+    segments: Vec<&'a Segment>,
+    /// The target, or for a time the last transaction that may be the target.
+    up_to: Zxid,
+}
+
+fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
+    let fits = |base: &&Base| match target {
+        Target::End => true,
+        Target::Zxid(zxid) => base.zxid <= zxid,
+        Target::Time(time) => base.taken_at <= time,
+    };
+    let last = manifest.last_zxid();
+    let bases = manifest.bases.iter().filter(fits);
+    let base = bases.max_by_key(|base| base.zxid);
+    let base = base.ok_or_else(|| outside(manifest, target))?;
+    let up_to = match target {
+        Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
+        Target::Zxid(zxid) => zxid,
+        Target::Time(time) if !spans(manifest).iter().any(|span| span.contains(&time)) => {
+            return Err(outside(manifest, target));
+        }
+        // Timestamps are not monotonic, so every transaction has to be checked.
+        Target::Time(_) => manifest.reached(base.zxid).0,
+        Target::End => last,
+    };
+    let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
+        format!(
+            "transactions are missing in the backup between the snapshot at {} and {up_to}",
+            base.zxid
+        )
+    })?;
+    Ok(Plan {
+        base,
+        segments,
+        up_to,
+    })
+}
+
+/// The error message for a target outside the backup, with the range that is available.
+fn outside(manifest: &Manifest, target: Target) -> String {
+    if let Target::Time(time) = target {
+        let times = times(manifest);
+        return format!("{time} is not in the backup: it has {times}");
+    }
+    let first = manifest.bases.iter().map(|base| base.zxid).min();
+    let first = first.unwrap_or_default();
+    let last = manifest.last_zxid();
+    format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
+}
+
+/// The time ranges for which the backup has every transaction, in order. A gap means that the server purged its log
+/// before the next backup. The time of the last backup before a gap is unknown, so that range ends at its last
+/// transaction.
+fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
+    let mut bases: Vec<&Base> = manifest.bases.iter().collect();
+    bases.sort_by_key(|base| base.zxid);
+    let mut spans: Vec<RangeInclusive<WallTime>> = Vec::new();
+    let mut reached = None;
+    for base in bases {
+        let (zxid, last_time) = manifest.reached(base.zxid);
+        let last_time = last_time.max(base.taken_at);
+        match spans.last_mut() {
+            Some(span) if reached >= Some(base.zxid) => {
+                *span = *span.start()..=last_time.max(*span.end());
+            }
+            _ => spans.push(base.taken_at..=last_time),
+        }
+        reached = reached.max(Some(zxid));
+    }
+    if let Some(last) = spans.last_mut() {
+        *last = *last.start()..=manifest.reached_at();
+    }
+    spans
+}
+
+/// Describes the restorable time ranges.
+fn times(manifest: &Manifest) -> String {
+    let spans = spans(manifest);
+    let told = spans.iter().filter(|span| !span.is_empty());
+    let told = told.map(|span| format!("from {} to {}", span.start(), span.end()));
+    let told: Vec<String> = told.collect();
+    if !told.is_empty() {
+        format!("any time {}", told.join(", and "))
+    } else {
+        format!(
+            "one moment, {}, which is restored without --time; the next backup into its directory adds what \
+         follows",
+            spans.last().map_or(WallTime::ZERO, |span| *span.start())
+        )
+    }
+}
+
+/// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
+pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
+    let manifest = as_root(|| read(dir))?;
+    let plan = as_root(|| exact_plan(dir, &manifest, target))?;
+    let store = open_empty(config)?;
+    let mut bare = Tree::bare(config.extended_types_enabled);
+    if !config.tree_digest_enabled {
+        bare = bare.without_digest();
+    }
+    let (tree, summary) = as_root(|| plan.load(dir, target, storage_config(config).limits, bare))?;
+    install::restored(config, store, tree, manifest.last_zxid())?;
+    Ok(summary)
+}
+
+fn open_empty(config: &Config) -> Result<Storage> {
+    let storage = StorageConfig {
+        autocreate: true,
+        ..storage_config(config)
+    };
+    let found = match storage::open(&storage) {
+        Ok((store, _)) if store.log.last_zxid() == Zxid::ZERO => return Ok(store),
+        Ok((store, tree)) => {
+            install::renew_final_snapshot(config, &store, &tree)?;
+            format!("up to zxid {}", store.log.last_zxid())
+        }
+        Err(error) => error.damage().ok_or(error)?,
+    };
+    bail!(
+        "{} already holds this server's data ({found}). To replace that data, first run `ferrokeeper recover zoo.cfg \
+         --empty`, which keeps the old files",
+        config.data_dir.display()
+    )
+}
+
+/// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.
+pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> {
+    if !backup::is_in(dir) && dir.join(backup::FILES).is_dir() {
+        let dir = dir.display();
+        bail!(
+            "there is no backup in {dir}: it lacks a MANIFEST. If it has a server's data, name that server's zoo.cfg \
+             instead, or for a server without one, run the command in its working directory"
+        );
+    }
+    let manifest = read(dir)?;
+    Ok(exact_plan(dir, &manifest, target)?
+        .load(dir, target, FOREIGN_LIMITS, bare)?
+        .0)
+}
+
+impl Plan<'_> {
+    /// Verifies the files, and loads them into `bare`.
+    fn load(
+        &self,
+        dir: &Path,
+        target: Target,
+        limits: Limits,
+        bare: Tree,
+    ) -> Result<(Tree, Summary)> {
+        let _progress = Progress::new("reading the backup", 0);
+        let logs = self.segments.iter().map(|segment| &segment.file);
+        let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
+        let zxid = self.base.zxid;
+        let log = LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
+        let up_to = self.up_to;
+        let snapshot = java::read_snapshot(&paths[0], zxid, limits, bare)?;
+        let (tree, summary) = replay(snapshot, log, up_to)?;
+        let exact = tree.exact_from();
+        if up_to < exact {
+            if target != Target::End {
+                bail!(
+                    "the snapshot at zxid {zxid} is fuzzy: it can only be restored to zxid {exact} or later"
+                );
+            }
+            tracing::warn!(
+                "the snapshot shows changes up to zxid {exact}, but the log ends at {up_to}: some may be missing"
+            );
+        }
+        Ok((tree, summary))
+    }
+}
+
+fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>> {
+    let progress = Progress::new("checking files", files.len() as u64);
+    let paths = files.iter().map(|file| file.verify(dir));
+    paths.inspect(|_| progress.add(1)).collect()
+}
+
+/// Like [`plan`], but looks a time up in the log.
+fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<Plan<'a>> {
+    let rough = plan(manifest, target)?;
+    let Target::Time(time) = target else {
+        return Ok(rough);
+    };
+    let up_to = zxid_at(dir, manifest, &rough, time)?;
+    if up_to < rough.base.zxid {
+        return Ok(plan(manifest, Target::Zxid(up_to))?);
+    }
+    Ok(Plan { up_to, ..rough })
+}
+
+/// The zxid at `time`. Reads the log before the plan's snapshot too, because a slow clock may have dated that snapshot.
+fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> Result<Zxid> {
+    let _progress = Progress::new("finding the time in the log", 0);
+    let scan = |search: &mut MomentSearch, segments: &[&Segment], after, up_to| -> Result<()> {
+        let paths = segments.iter().map(|segment| dir.join(&segment.file.name));
+        let mut log = LogFiles::of(paths.collect(), after, FOREIGN_LIMITS.field_bytes_max);
+        while let Some((_, txn)) = log.next()?.filter(|(zxid, _)| *zxid <= up_to) {
+            search.txn(&jute::from_slice(&txn)?);
+        }
+        Ok(())
+    };
+    let base = plan.base;
+    let mut search = MomentSearch::new(time);
+    let mut reached = Zxid::ZERO;
+    for segment in manifest
+        .segments
+        .iter()
+        .filter(|segment| segment.after < base.zxid)
+    {
+        if segment.after > reached {
+            search.gap();
+        }
+        // The restore does not need these files, so they may be damaged or archived.
+        if scan(
+            &mut search,
+            &[segment],
+            segment.after.max(reached),
+            base.zxid,
+        )
+        .is_ok()
+        {
+            reached = reached.max(segment.last);
+        }
+    }
+    search.snapshot(base.zxid, base.taken_at);
+    scan(&mut search, &plan.segments, base.zxid, plan.up_to)?;
+    search.finish()
+}
+
+fn read(dir: &Path) -> Result<Manifest> {
+    if dir.is_file() {
+        let file = dir.display();
+        bail!("{file} is a file: name a directory that `ferrokeeper backup` has written");
+    }
+    let found = Manifest::read(dir)?;
+    found.ok_or_else(|| Error::failed(format!("there is no backup in {}", dir.display())))
+}
+
+/// Verifies every file of a backup. Returns lines that describe what can be restored.
+pub fn verify(dir: &Path) -> Result<Vec<String>> {
+    let manifest = read(dir)?;
+    let files = verify_files(dir, manifest.files().collect())?.len();
+    let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
+    let mut lines = vec![format!(
+        "{files} files, {bytes} bytes: all as they were written"
+    )];
+    for base in &manifest.bases {
+        lines.push(format!(
+            "any zxid from {} to {} (snapshot taken {})",
+            base.zxid,
+            manifest.reached(base.zxid).0,
+            base.taken_at,
+        ));
+    }
+    lines.push(times(&manifest));
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::ids::SessionId;
+    use proto::OpCode;
+    use proto::txn::TxnHeader;
+    use storage::java::LogWriter;
+
+    use super::*;
+
+    fn manifest() -> Manifest {
+        let file = SealedFile {
+            name: "version-2/any".to_owned(),
+            bytes: 1,
+            sha256: String::new(),
+        };
+        let base = |zxid, ms| Base {
+            zxid,
+            taken_at: WallTime::from_millis(ms),
+            file: file.clone(),
+        };
+        let segment = |after, last, ms| Segment {
+            after,
+            last,
+            last_time: WallTime::from_millis(ms),
+            last_crc: 0,
+            file: file.clone(),
+        };
+        Manifest {
+            bases: vec![base(Zxid(5), 100), base(Zxid(20), 300)],
+            segments: vec![
+                segment(Zxid(5), Zxid(8), 90),
+                segment(Zxid(8), Zxid(20), 250),
+            ],
+            until: WallTime::from_millis(400),
+        }
+    }
+
+    #[test]
+    fn only_times_that_the_backup_has_are_restored() {
+        let manifest = manifest();
+        let from = |ms| {
+            plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
+        };
+        for (ms, base) in [(100, 5), (299, 5), (300, 20), (400, 20)] {
+            assert_eq!(from(ms), Ok(Zxid(base)), "{ms}");
+        }
+        let range =
+            "it has any time from 1970-01-01T00:00:00.100+0000 to 1970-01-01T00:00:00.400+0000";
+        for ms in [99, 401] {
+            assert!(from(ms).unwrap_err().ends_with(range), "{ms}");
+        }
+        let at = |zxid| plan(&manifest, Target::Zxid(zxid)).map(|plan| plan.base.zxid);
+        for zxid in [4, 21] {
+            assert!(
+                at(Zxid(zxid))
+                    .unwrap_err()
+                    .ends_with("zxids from 0x5 to 0x14")
+            );
+        }
+        let first = Manifest {
+            until: WallTime::from_millis(99),
+            ..manifest
+        };
+        let refused = plan(&first, Target::Time(WallTime::from_millis(99)))
+            .map(drop)
+            .unwrap_err();
+        assert!(refused.contains("without --time"), "{refused}");
+    }
+
+    /// The server had purged its log by the time of the second snapshot.
+    #[test]
+    fn times_in_log_gap_are_refused() {
+        let mut manifest = manifest();
+        manifest.segments = vec![manifest.segments[0].clone()];
+        manifest.segments[0].last_time = WallTime::from_millis(150);
+        let from = |ms| {
+            plan(&manifest, Target::Time(WallTime::from_millis(ms))).map(|plan| plan.base.zxid)
+        };
+        for (ms, base) in [(100, 5), (150, 5), (300, 20), (400, 20)] {
+            assert_eq!(from(ms), Ok(Zxid(base)), "{ms}");
+        }
+        for ms in [99, 151, 299, 401] {
+            let refused = from(ms).unwrap_err();
+            assert!(refused.contains("00.150+0000, and from 1970"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn manifest_without_until_uses_file_times() {
+        let mut manifest = Manifest {
+            until: WallTime::from_millis(0),
+            ..manifest()
+        };
+        assert_eq!(manifest.reached_at().as_millis(), 300);
+        manifest.bases.pop();
+        assert_eq!(manifest.reached_at().as_millis(), 250);
+    }
+
+    #[test]
+    fn snapshot_under_a_slow_clock_does_not_hide_a_later_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut manifest = manifest();
+        manifest.bases[1].zxid = Zxid(8);
+        manifest.segments.truncate(1);
+        manifest.segments[0].file.name = "version-2/log.6".to_owned();
+        let found = || {
+            let target = Target::Time(WallTime::from_millis(350));
+            exact_plan(dir.path(), &manifest, target).map(|plan| (plan.base.zxid.0, plan.up_to.0))
+        };
+        let with_log = |times: [i64; 3]| {
+            let mut log = LogWriter::create(dir.path(), Zxid(6)).unwrap();
+            for (zxid, time) in (6..).zip(times) {
+                let header = TxnHeader {
+                    client_id: SessionId(1),
+                    cxid: 1,
+                    zxid: Zxid(zxid),
+                    time,
+                    op: OpCode::ERROR,
+                };
+                log.append(&jute::to_vec(&header).unwrap()).unwrap();
+            }
+            log.finish().unwrap();
+            let found = found();
+            std::fs::remove_file(dir.path().join("version-2/log.6")).unwrap();
+            found
+        };
+        assert_eq!(found().unwrap(), (8, 8), "the old log is archived");
+        assert_eq!(with_log([110, 120, 290]).unwrap(), (8, 8));
+        assert_eq!(with_log([110, 360, 290]).unwrap(), (5, 6));
+        let refused = with_log([110, 9000, 290]).unwrap_err().to_string();
+        assert!(
+            refused.contains("zxid 0x6 ") && refused.contains("zxid 0x8 "),
+            "{refused}"
+        );
+    }
+}
