@@ -12,7 +12,7 @@ from harness.project import ROOT
 
 pytestmark = pytest.mark.node
 
-PAGE = ROOT / "src/admin/src/admin_server/dashboard/page"
+PAGE = ROOT / "src/admin/src/ports/admin_server/dashboard/page"
 
 
 def test_biome(sandbox):

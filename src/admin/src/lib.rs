@@ -1,50 +1,30 @@
 //! The interface for operators and their tools: four-letter commands, the AdminServer with its dashboard, and the
 //! Prometheus port.
 //!
-//! [`Status`] is the running server, and [`report`] what a server says about itself. `four_letter`, `commands` and
-//! `metrics_port` format the same `gauges` and `listings`, and `pools` limits the work. [`query`] describes the
-//! diagnoses that ask all members.
+//! [`Status`] is the running server, and [`report`] what a server says about itself.
 
 #![forbid(unsafe_code)]
 
-mod access;
-mod admin_server;
-mod backup;
-pub mod clients;
-mod commands;
-mod duplicate;
-pub mod ensemble;
-mod error;
-pub mod events;
-mod four_letter;
-mod gauges;
-mod json;
-mod large_nodes;
-mod listings;
-pub mod lock;
-mod memory_monitor;
-mod metrics_port;
-mod other_members;
-mod pools;
-pub mod query;
+pub mod backup;
+pub mod checks;
+mod common;
+pub mod diagnoses;
+mod monitors;
+mod ports;
 pub mod report;
 pub mod requests;
-pub mod restore;
-mod runtime_metrics;
-pub mod self_check;
-pub mod sessions;
-pub mod slow;
 mod status;
 #[cfg(test)]
 mod testing;
 
 use std::sync::Arc;
 
-pub use admin_server::AdminServer;
 pub use backup::Backup;
-pub use error::OpenError;
-pub use metrics_port::open as open_metrics_port;
-use other_members::ReportRelay;
+use checks::{duplicate, self_check};
+use common::other_members::ReportRelay;
+pub use ports::admin_server::AdminServer;
+pub use ports::error::OpenError;
+pub use ports::metrics::open as open_metrics_port;
 pub use status::Status;
 
 /// Responds, on the current runtime, to administrative requests and to other members' queries and relayed requests.
@@ -70,7 +50,7 @@ pub fn serve(status: &Arc<Status>) {
         net.respond_with(Arc::new(move || response().unwrap_or_default()));
     }
     requests::serve(status);
-    admin_server::relay::serve(status);
+    ports::admin_server::relay::serve(status);
     if status.config.ensemble.listen_on_all_addresses {
         tokio::spawn(duplicate::watch(status.clone()));
     }

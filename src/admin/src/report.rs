@@ -27,8 +27,8 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use telemetry::alarms::AlarmKind;
 
-use crate::ensemble::session_keys::KeyFingerprints;
-use crate::self_check::record::SelfCheckReport;
+use crate::checks::self_check::record::SelfCheckReport;
+use crate::diagnoses::ensemble::session_keys::KeyFingerprints;
 
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";

@@ -18,19 +18,19 @@ use storage::{LogHandle, disk_space};
 use telemetry::alarms::AlarmKind;
 use telemetry::metrics::Metrics;
 
-use crate::access::is_public;
 use crate::backup::Backup;
-use crate::clients::RecentRequests;
-use crate::ensemble::session_keys::KeyFingerprints;
-use crate::large_nodes::LargeNodeScan;
-use crate::memory_monitor::MemoryMonitor;
-use crate::other_members::ReportRelay;
-use crate::pools::Pools;
+use crate::checks::self_check::SelfCheck;
+use crate::common::access::is_public;
+use crate::common::other_members::ReportRelay;
+use crate::common::pools::Pools;
+use crate::diagnoses::ensemble::session_keys::KeyFingerprints;
+use crate::monitors::large_nodes::LargeNodeScan;
+use crate::monitors::memory::MemoryMonitor;
+use crate::monitors::recent_requests::RecentRequests;
 use crate::report::{
     Alarm, Announced, MemberReport, PendingSettings, ProcessReport, Report, Role, ServerState,
     Summary,
 };
-use crate::self_check::SelfCheck;
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;

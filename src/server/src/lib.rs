@@ -30,7 +30,7 @@ use std::sync::atomic::Ordering;
 
 pub use admin::OpenError;
 use admin::Status;
-use admin::self_check::SelfCheck;
+use admin::checks::self_check::SelfCheck;
 use base::hooks;
 use config::{Config, SystemProperties};
 use context::settings::{Settings, rules, settings};

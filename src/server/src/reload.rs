@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use admin::Status;
-use admin::ensemble::session_keys::KeyFingerprints;
+use admin::diagnoses::ensemble::session_keys::KeyFingerprints;
 use admin::report::PendingSettings;
 use base::locks::{Mutex, Rank};
 use config::{Config, Invalid, Loaded, SystemProperties};

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use admin::ensemble::session_keys::KeyFingerprints;
+use admin::diagnoses::ensemble::session_keys::KeyFingerprints;
 use config::{Config, Finding, Impact, SessionKeyFiles};
 use datatree::session::password::{SessionKey, SessionKeys};
 use security::session_key::{KeyFileError, SessionSecret};

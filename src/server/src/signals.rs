@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use admin::self_check::SelfCheck;
+use admin::checks::self_check::SelfCheck;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::ServerError;

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use storage::view::data_identity;
 use storage::{LogHandle, group};
 
-use crate::access::who;
 use crate::backup::{Backup, Taken};
+use crate::common::access::who;
 use crate::status::Status;
 
 /// A chunk of the log exceeds this by at most one transaction.

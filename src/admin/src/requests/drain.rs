@@ -14,7 +14,7 @@ use proto::additions::drain::{DrainRequest, DrainResponse, RebalanceRequest, Reb
 use telemetry::client_log::ConnectionState;
 use telemetry::events::ServerEvent;
 
-use crate::access::who;
+use crate::common::access::who;
 use crate::status::Status;
 
 pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {

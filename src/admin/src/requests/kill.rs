@@ -13,7 +13,7 @@ use proto::additions::admin::{AdminCommand, AdminError};
 use telemetry::audit::{self, Outcome};
 use telemetry::client_log::{ClientEvent, ClientLogEntry, ConnectionState};
 
-use crate::access::who;
+use crate::common::access::who;
 
 /// Limits the name of the administrator. A client may have many long identities, and the client log keeps the name.
 const NAME_BYTES_MAX: usize = 512;

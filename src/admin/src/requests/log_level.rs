@@ -13,7 +13,7 @@ pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     let now = Instant::now();
     if !wanted.level.is_empty() {
         let (to, duration) = validate(&wanted).map_err(AdminError::Refused)?;
-        let who = crate::access::who(request);
+        let who = crate::common::access::who(request);
         if duration.is_zero() {
             tracing::info!("{who} resets the log level");
             level::revert();

@@ -21,9 +21,9 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use self::backup::RemoteBackups;
-use crate::query::Query;
+use crate::diagnoses::query::Query;
+use crate::diagnoses::{clients, lock, sessions, slow};
 use crate::status::Status;
-use crate::{clients, lock, sessions, slow};
 
 const KILL_STEPS: [AdminCommand; 3] = [
     AdminCommand::REVOKE_SESSION,

@@ -15,7 +15,7 @@ use crate::ErrorCode;
 pub struct AdminCommand(pub i32);
 
 impl AdminCommand {
-    /// An `admin::query::Query`. The request and the response are JSON.
+    /// An `admin::diagnoses::query::Query`. The request and the response are JSON.
     pub const QUERY: AdminCommand = AdminCommand(1);
     /// [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);

@@ -2,7 +2,7 @@
 //!
 //! A member that looks for a leader has no link. So if notifications say that a member is looking, and that member's
 //! link still outlives `syncLimit`, two processes use the id. The leader detects this for its learners, and a learner
-//! for its leader. A second process that cannot get an election connection reports itself (`admin::duplicate`).
+//! for its leader. A second process that cannot get an election connection reports itself (`admin::checks::duplicate`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Examines a running member's machine for `admin::self_check`: rereads the files as the next start would, compares them
-//! with what is in force, and tries what can decay without a change.
+//! Examines a running member's machine for `admin::checks::self_check`: rereads the files as the next start would,
+//! compares them with what is in force, and tries what can decay without a change.
 
 mod ports;
 
@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use admin::Status;
-use admin::self_check::{NextSettings, NextStart};
+use admin::checks::self_check::{NextSettings, NextStart};
 use config::{Config, Finding, Impact};
 use ports::OwnPorts;
 use quorum::QuorumPeer;

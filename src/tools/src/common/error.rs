@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
-use admin::query::NoResponse;
+use admin::diagnoses::query::NoResponse;
 
 use crate::common::text::escaped;
 

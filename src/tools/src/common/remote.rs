@@ -8,9 +8,9 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use admin::ensemble::survey::{AskError, Member};
-pub(crate) use admin::ensemble::{Address, in_parallel};
-use admin::query::Query;
+use admin::diagnoses::ensemble::survey::{AskError, Member};
+pub(crate) use admin::diagnoses::ensemble::{Address, in_parallel};
+use admin::diagnoses::query::Query;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, ValueHint};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin::query::Period;
+use admin::diagnoses::query::Period;
 use base::time::WallTime;
 use base::timestamp;
 use clap::Args;

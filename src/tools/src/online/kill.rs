@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use admin::ensemble::in_parallel;
-use admin::ensemble::survey::{AskError, Member, Survey};
+use admin::diagnoses::ensemble::in_parallel;
+use admin::diagnoses::ensemble::survey::{AskError, Member, Survey};
 use admin::report::Role;
 use base::ids::SessionId;
 use clap::Args;

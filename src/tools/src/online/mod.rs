@@ -3,7 +3,7 @@
 //! All share their connection options (`common::remote`). They use the client port in three ways:
 //!
 //! - **Without a session**, so that a member without a quorum responds too: `rprt` gives one member's report, and `mbrs`
-//!   those of the others. `admin::ensemble` surveys all members, and judges by `zab`'s quorum rule.
+//!   those of the others. `admin::diagnoses::ensemble` surveys all members, and judges by `zab`'s quorum rule.
 //! - **Ordinary requests**, so that ACLs hold and Java works: `get`, `tree`, and the steps of `ensemble add` and `remove`.
 //!   Trailing bytes of a getACL, which Java ignores, ask whether the znode is a container or has a TTL.
 //! - **Administrative requests** (`admin::requests`): the queries of `diagnose` and `top`, which the dashboard sends too,

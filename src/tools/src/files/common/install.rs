@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use admin::restore::begin_epoch;
+use admin::backup::restore::begin_epoch;
 use base::ids::{Epoch, Zxid};
 use base::time::{AsMillis, WallTime};
 use checkpoint::recovery::check_types;

@@ -1,14 +1,14 @@
 //! `ferrokeeper events`, `slow`, `lock` and `session`: each asks all members on their client ports, and prints what `admin`
-//! makes of the responses. See [`admin::query`].
+//! makes of the responses. See [`admin::diagnoses::query`].
 
 mod render;
 pub(crate) mod report;
 
-use admin::ensemble::in_parallel;
-use admin::ensemble::survey::{AskError, Member, Survey};
-use admin::lock::{Lock, ParticipantState};
-use admin::query::{Inquiry, Query};
-use admin::sessions::SessionReport;
+use admin::diagnoses::ensemble::in_parallel;
+use admin::diagnoses::ensemble::survey::{AskError, Member, Survey};
+use admin::diagnoses::lock::{Lock, ParticipantState};
+use admin::diagnoses::query::{Inquiry, Query};
+use admin::diagnoses::sessions::SessionReport;
 use base::time::WallTime;
 use clap::{Args, Subcommand};
 use client::connect_string::ConnectString;
@@ -89,7 +89,7 @@ enum Change {
 
 pub(crate) fn events(arguments: &EventsArgs, environment: &Environment) -> Result<()> {
     diagnose(&arguments.remote.open(environment)?, |inquiry| {
-        let events = admin::events::gather(inquiry, arguments.period.period())?;
+        let events = admin::diagnoses::events::gather(inquiry, arguments.period.period())?;
         Ok((render::events(&events), json!({ "events": events })))
     })
 }
@@ -97,7 +97,7 @@ pub(crate) fn events(arguments: &EventsArgs, environment: &Environment) -> Resul
 pub(crate) fn slow(arguments: &SlowArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
     diagnose(&remote, |inquiry| {
-        let mut slow = admin::slow::gather(inquiry, arguments.since)?;
+        let mut slow = admin::diagnoses::slow::gather(inquiry, arguments.since)?;
         // A request outside the chroot stays in the list, because it may have delayed the others.
         for row in &mut slow.requests {
             let path = row.record.path.as_deref();
@@ -112,7 +112,7 @@ pub(crate) fn lock(arguments: &LockArgs, environment: &Environment) -> Result<()
     let path = &arguments.path;
     let mut exists = false;
     diagnose(&remote, |inquiry| {
-        let mut lock = admin::lock::gather(inquiry, &remote.servers.absolute(path))?;
+        let mut lock = admin::diagnoses::lock::gather(inquiry, &remote.servers.absolute(path))?;
         exists = lock.exists;
         // Clients may watch a path that does not exist. Those are printed before the error.
         if !exists && lock.participants.is_empty() {
@@ -147,7 +147,8 @@ pub(crate) fn session(arguments: &SessionArgs, environment: &Environment) -> Res
     };
     let remote = arguments.remote.open(environment)?;
     diagnose(&remote, |inquiry| {
-        let mut sessions = admin::sessions::gather(inquiry, who, arguments.period.period())?;
+        let mut sessions =
+            admin::diagnoses::sessions::gather(inquiry, who, arguments.period.period())?;
         for SessionReport { record, .. } in &mut sessions {
             let paths = record.paths.iter();
             record.paths = paths

@@ -1,9 +1,9 @@
 //! Formats the result of each diagnosis as text. No I/O.
 
-use admin::events::{Line, longest_pause};
-use admin::lock::{Lock, Participant, ParticipantState};
-use admin::sessions::{SESSIONS_MAX, SessionReport};
-use admin::slow::SlowRequests;
+use admin::diagnoses::events::{Line, longest_pause};
+use admin::diagnoses::lock::{Lock, Participant, ParticipantState};
+use admin::diagnoses::sessions::{SESSIONS_MAX, SessionReport};
+use admin::diagnoses::slow::SlowRequests;
 use base::time::Millis;
 use jiff::SignedDuration;
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use admin::ensemble::in_parallel;
-use admin::ensemble::survey::{Member, Survey};
-use admin::query::{Inquiry, NoResponse, Period, Query};
-use admin::{events, sessions, slow};
+use admin::diagnoses::ensemble::in_parallel;
+use admin::diagnoses::ensemble::survey::{Member, Survey};
+use admin::diagnoses::query::{Inquiry, NoResponse, Period, Query};
+use admin::diagnoses::{events, sessions, slow};
 use base::time::WallTime;
 use clap::Args;
 use flate2::Compression;

@@ -14,7 +14,7 @@ pub(crate) mod report;
 
 use std::time::Duration;
 
-pub(crate) use admin::ensemble::survey;
+pub(crate) use admin::diagnoses::ensemble::survey;
 use base::ids::ServerId;
 use clap::{Args, Subcommand};
 use move_leader::LeaderArgs;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use admin::ensemble::survey::{Given, NoReport, Probe};
+use admin::diagnoses::ensemble::survey::{Given, NoReport, Probe};
 use admin::report::RelayedReport;
 pub(crate) use admin::report::{Report, Role, ServerState};
 use base::ids::ServerId;

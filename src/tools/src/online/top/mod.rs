@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal, Write};
 use std::thread;
 use std::time::Duration;
 
-use admin::query::NoResponse;
+use admin::diagnoses::query::NoResponse;
 use clap::Args;
 use client::shell::pager;
 use datatree::auth::scheme;

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use admin::clients::ClientRow;
-use admin::clients::top::TopPage;
-use admin::query::Query;
+use admin::diagnoses::clients::ClientRow;
+use admin::diagnoses::clients::top::TopPage;
+use admin::diagnoses::query::Query;
 use base::ids::ServerId;
 use client::Client;
 use proto::four_letter::{Command, NOT_SERVING};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 
-use admin::clients::ClientRow;
+use admin::diagnoses::clients::ClientRow;
 use base::ids::ServerId;
 use clap::ValueEnum;
 use serde_json::{Value, json};
