@@ -36,7 +36,7 @@ use config::SystemProperties;
 use development::{bench, dev};
 use files::{backup, history, recover, restore};
 use net::descriptors;
-use online::{diagnose, ensemble, log_level, status, top, tree, znodes};
+use online::{ensemble, events, lock, log_level, report, session, slow, status, top, tree, znodes};
 
 #[derive(Debug, PartialEq, Subcommand)]
 pub enum Tool {
@@ -59,19 +59,19 @@ pub enum Tool {
     /// Make the digest of a password, for superDigest or an ACL
     Digest(digest::DigestArgs),
     /// Show why a session ended and whose it was, or list the sessions that expired
-    Session(Box<diagnose::SessionArgs>),
+    Session(Box<session::SessionArgs>),
     /// Show the busiest clients, hosts and paths of all members
     Top(Box<top::TopArgs>),
     /// Show the log level of the members, or raise it for a limited time
     LogLevel(Box<log_level::LogLevelArgs>),
     /// Show who holds a lock, who waits for the lock, and who watches the path
-    Lock(Box<diagnose::LockArgs>),
+    Lock(Box<lock::LockArgs>),
     /// Show the elections, pauses and alarms of all members, in the order of time
-    Events(Box<diagnose::EventsArgs>),
+    Events(Box<events::EventsArgs>),
     /// Show which requests were slow, and what they waited for
-    Slow(Box<diagnose::SlowArgs>),
+    Slow(Box<slow::SlowArgs>),
     /// Write one archive for a bug report, with what all members say of themselves
-    Report(Box<diagnose::report::ReportArgs>),
+    Report(Box<report::ReportArgs>),
     /// Measure, search, dump and load subtrees, of a server or of a backup
     #[command(subcommand)]
     Tree(Box<tree::TreeTool>),
@@ -121,13 +121,13 @@ fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
         Tool::Recover(arguments) => recover::run(arguments, environment),
         Tool::Digest(arguments) => digest::run(arguments),
         Tool::History(arguments) => history::run(arguments, environment),
-        Tool::Session(arguments) => diagnose::session(arguments, environment),
+        Tool::Session(arguments) => session::run(arguments, environment),
         Tool::Top(arguments) => top::run(arguments, environment),
         Tool::LogLevel(arguments) => log_level::run(arguments, environment),
-        Tool::Lock(arguments) => diagnose::lock(arguments, environment),
-        Tool::Events(arguments) => diagnose::events(arguments, environment),
-        Tool::Slow(arguments) => diagnose::slow(arguments, environment),
-        Tool::Report(arguments) => diagnose::report::run(arguments, environment),
+        Tool::Lock(arguments) => lock::run(arguments, environment),
+        Tool::Events(arguments) => events::run(arguments, environment),
+        Tool::Slow(arguments) => slow::run(arguments, environment),
+        Tool::Report(arguments) => report::run(arguments, environment),
         Tool::Tree(tool) => tree::run(tool, environment),
         Tool::Ensemble(arguments) => ensemble::run(arguments, environment),
     }

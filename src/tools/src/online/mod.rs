@@ -1,4 +1,5 @@
-//! The commands that talk to running servers. `znodes` has the small ones, such as `get` and `set`.
+//! The commands that talk to running servers. `znodes` has the small ones, such as `get` and `set`. `diagnosis`
+//! is no command: it has the steps of those that put a query to all members.
 //!
 //! All share their connection options (`common::remote`). They use the client port in three ways:
 //!
@@ -6,16 +7,20 @@
 //!   those of the others. `admin::diagnoses::ensemble` surveys all members, and judges by `zab`'s quorum rule.
 //! - **Ordinary requests**, so that ACLs hold and Java works: `get`, `tree`, and the steps of `ensemble add` and `remove`.
 //!   Trailing bytes of a getACL, which Java ignores, ask whether the znode is a container or has a TTL.
-//! - **Administrative requests** (`admin::requests`): the queries of `diagnose` and `top`, which the dashboard sends too,
-//!   `session kill`, `drain`, `rebalance` and the log level.
+//! - **Administrative requests** (`admin::requests`): the queries of `top` and of each `diagnosis`, which the dashboard
+//!   sends too, `session kill`, `drain`, `rebalance` and the log level.
 //!
 //! `tree` can also read a backup or a server's files, for which it uses `files`.
 
 pub mod cli;
-pub(crate) mod diagnose;
+mod diagnosis;
 pub mod ensemble;
-pub(crate) mod kill;
+pub(crate) mod events;
+pub(crate) mod lock;
 pub(crate) mod log_level;
+pub(crate) mod report;
+pub(crate) mod session;
+pub(crate) mod slow;
 pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod tree;

@@ -23,7 +23,7 @@ use crate::common::error::{Error, Result, bail};
 use crate::common::remote::Remote;
 use crate::common::text::count;
 use crate::common::{arguments, time};
-use crate::online::kill::kill;
+use crate::online::session::kill::kill;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const DELAY_NOTE: &str = "The delay is in the proxy, where `ferrokeeper slow` cannot see it";

@@ -19,7 +19,7 @@ use proto::four_letter::Command;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{ask_all, print_warnings};
+use super::diagnosis::{ask_all, print_warnings};
 use crate::common::arguments::Environment;
 use crate::common::error::{Result, bail, in_file};
 use crate::common::remote::{Remote, RemoteArgs};
