@@ -1,8 +1,7 @@
 //! `ferrokeeper digest`: the id for `superDigest` or for an ACL of the scheme `digest`. Corresponds to the `main` of
 //! Java's `DigestAuthenticationProvider`, which takes the password from the command line, where others can read it.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 use datatree::auth::digest::{self, Algorithm};
@@ -51,12 +50,6 @@ pub(super) fn run(arguments: &DigestArgs) -> Result<()> {
     let id = digest::id_of(arguments.algorithm, &credentials);
     let json = json!({ "digest": id });
     arguments.output.print(id, json)
-}
-
-pub(crate) fn random_password() -> io::Result<String> {
-    let mut bytes = [0; 16];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }
 
 fn prompt() -> Result<String> {

@@ -16,6 +16,7 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
 use crate::common::output::print_line;
 use crate::common::progress::Progress;
+use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs};
 use crate::files::common::install;
 use crate::files::common::owner::{as_root, become_writer};
@@ -140,7 +141,7 @@ impl FilesArgs {
         if self.dry_run {
             print_line("nothing was changed")?;
         } else if !self.yes {
-            super::ensemble_recover::confirm()?;
+            confirm()?;
         }
         Ok(!self.dry_run)
     }

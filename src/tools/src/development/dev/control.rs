@@ -17,7 +17,7 @@ use super::narration::narrate;
 use super::supervisor::{Action, Supervisor};
 use crate::common::error::{Error, Result, WRONG, bail};
 use crate::common::output::{Output, print_line};
-use crate::digest::random_password;
+use crate::common::password::random_password;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const BODY_BYTES_MAX: usize = 64 << 10;

@@ -37,8 +37,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::common::arguments::Environment;
 use crate::common::error::Result;
 use crate::common::output::Output;
+use crate::common::password::random_password;
 use crate::common::progress;
-use crate::digest::random_password;
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Has the messages of a detached `dev`.

@@ -31,6 +31,7 @@ use zab::quorum::Quorum;
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
 use crate::files::backup::{count_after, logged_at};
+use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs, no_data};
 use crate::files::common::install::{self, unseen_epoch};
 use crate::files::common::owner::{as_root, become_reader, become_writer};
@@ -82,18 +83,6 @@ pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<
     plan.execute()?;
     let next = "now start this server, and go on with `ferrokeeper help recovery lost-quorum`";
     writeln!(out, "recovered: {next}")?;
-    Ok(())
-}
-
-pub(super) fn confirm() -> Result<()> {
-    let mut out = io::stdout();
-    write!(out, "Type yes to go on: ").map_err(Error::failed)?;
-    out.flush().map_err(Error::failed)?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    if answer.trim() != "yes" {
-        bail!("not confirmed: nothing was changed");
-    }
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::change::{Ensemble, may_reconfigure};
 use crate::common::error::{Error, Result};
-use crate::digest::random_password;
+use crate::common::password::random_password;
 
 pub(super) const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
 

@@ -162,7 +162,10 @@ fn connect_and_find_method(remote: &Remote) -> Result<(Client, Method)> {
 
 /// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled digests.
 fn connect(remote: &Remote) -> Result<Client> {
-    let credentials = format!("{LOAD_USER}:{}", crate::digest::random_password()?);
+    let credentials = format!(
+        "{LOAD_USER}:{}",
+        crate::common::password::random_password()?
+    );
     let mut client = remote.session()?;
     client.add_auth("digest", credentials.as_bytes());
     let mut synced = sync(&client);
