@@ -53,7 +53,7 @@ pub enum Tool {
     /// Create the data of a new server from a backup
     Restore(restore::RestoreArgs),
     /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old files
-    Recover(recover::FilesArgs),
+    Recover(recover::RecoverArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     History(history::HistoryArgs),
     /// Make the digest of a password, for superDigest or an ACL

@@ -26,7 +26,7 @@ use crate::files::common::owner::{as_root, become_writer};
     after_help = "If an ensemble has lost its quorum, use `ferrokeeper ensemble recover` instead.\n\n\
     Exit codes: 0 intact, recovered or only shown, 1 failed, 2 wrong arguments. See `ferrokeeper help recovery`."
 )]
-pub struct FilesArgs {
+pub struct RecoverArgs {
     /// The server's configuration file
     file: PathBuf,
     /// Let the server start without data. A member then gets the data from its leader
@@ -42,7 +42,7 @@ pub struct FilesArgs {
     yes: bool,
 }
 
-pub(crate) fn run(arguments: &FilesArgs, environment: &Environment) -> Result<()> {
+pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<()> {
     let config = become_writer(environment.load(&arguments.file)?)?;
     if arguments.empty {
         empty(&config, arguments)
@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &FilesArgs, environment: &Environment) -> Result<()
     }
 }
 
-fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
+fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let source = arguments.quarantine.redirect(config);
     let (view, locks) = data::open_stopped(&source)?;
     data::check_and_warn(&source, &view)?;
@@ -88,7 +88,7 @@ fn salvage(config: &Config, arguments: &FilesArgs) -> Result<()> {
     print_line(format!("recovered: the server can start from zxid {last}"))
 }
 
-fn empty(config: &Config, arguments: &FilesArgs) -> Result<()> {
+fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let storage = storage_config(config);
     let _locks = data::lock(config)?;
     as_root(|| check_ports_are_free(config))?;
@@ -130,7 +130,7 @@ fn check_ports_are_free(config: &Config) -> Result<()> {
     Ok(())
 }
 
-impl FilesArgs {
+impl RecoverArgs {
     /// Shows the offer. Returns false for a dry run, and fails if the operator declines.
     fn accepts(&self, offer: &str) -> Result<bool> {
         // A closed pipe must not pass for success.
@@ -158,8 +158,8 @@ mod tests {
     use super::*;
     use crate::testing::{append, config, installed, open, start, tree_of};
 
-    fn arguments(dry_run: bool) -> FilesArgs {
-        FilesArgs {
+    fn arguments(dry_run: bool) -> RecoverArgs {
+        RecoverArgs {
             file: PathBuf::new(),
             empty: false,
             quarantine: QuarantineArgs::default(),

@@ -37,7 +37,7 @@ use crate::files::common::install::{self, unseen_epoch};
 use crate::files::common::owner::{as_root, become_reader, become_writer};
 
 #[derive(Debug, PartialEq, Args)]
-pub(crate) struct RecoverArgs {
+pub(crate) struct EnsembleRecoverArgs {
     /// The member's configuration file
     file: PathBuf,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub struct Options {
     pub quarantine: QuarantineArgs,
 }
 
-pub(crate) fn run(arguments: &RecoverArgs, environment: &Environment) -> Result<()> {
+pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) -> Result<()> {
     let config = environment.load(&arguments.file)?;
     let mut out = io::stdout();
     if arguments.dry_run {

@@ -17,13 +17,13 @@ use std::time::Duration;
 pub(crate) use admin::diagnoses::ensemble::survey;
 use base::ids::ServerId;
 use clap::{Args, Subcommand};
-use move_leader::LeaderArgs;
+use move_leader::MoveLeaderArgs;
 
 use crate::common::arguments::Environment;
 use crate::common::error::Result;
 use crate::common::remote::RemoteArgs;
 use crate::common::time;
-use crate::files::ensemble_recover::{self, RecoverArgs};
+use crate::files::ensemble_recover::{self, EnsembleRecoverArgs};
 
 const AFTER_HELP: &str = "\
 Without a command, finds all members from the one given, and shows their state. That needs no credentials, and no
@@ -69,9 +69,9 @@ pub(crate) enum EnsembleTool {
     /// Remove a member, unless that leaves no quorum
     Remove(remove::RemoveArgs),
     /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
-    MoveLeader(LeaderArgs),
+    MoveLeader(MoveLeaderArgs),
     /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
-    Recover(RecoverArgs),
+    Recover(EnsembleRecoverArgs),
 }
 
 pub(crate) fn run(arguments: &EnsembleArgs, environment: &Environment) -> Result<()> {

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, PartialEq, Args)]
-pub(crate) struct LeaderArgs {
+pub(crate) struct MoveLeaderArgs {
     /// The id of the next leader. By default the leader chooses a voter that is up to date
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
     to: Option<i64>,
@@ -28,7 +28,7 @@ pub(crate) struct LeaderArgs {
     remote: RemoteArgs,
 }
 
-pub(super) fn run(arguments: &LeaderArgs, environment: &Environment) -> Result<()> {
+pub(super) fn run(arguments: &MoveLeaderArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
     let to = arguments.to.map(ServerId);
     if let Some(id) = to
