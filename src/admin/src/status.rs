@@ -23,10 +23,10 @@ use crate::checks::self_check::SelfCheck;
 use crate::common::access::is_public;
 use crate::common::other_members::ReportRelay;
 use crate::common::pools::Pools;
-use crate::diagnoses::ensemble::session_keys::KeyFingerprints;
 use crate::monitors::large_nodes::LargeNodeScan;
 use crate::monitors::memory::MemoryMonitor;
 use crate::monitors::recent_requests::RecentRequests;
+use crate::report::key_fingerprints::KeyFingerprints;
 use crate::report::{
     Alarm, Announced, MemberReport, PendingSettings, ProcessReport, Report, Role, ServerState,
     Summary,

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use admin::Status;
-use admin::diagnoses::ensemble::session_keys::KeyFingerprints;
 use admin::report::PendingSettings;
+use admin::report::key_fingerprints::KeyFingerprints;
 use base::locks::{Mutex, Rank};
 use config::{Config, Invalid, Loaded, SystemProperties};
 use connection::sasl::Mechanism;

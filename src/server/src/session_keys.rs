@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use admin::diagnoses::ensemble::session_keys::KeyFingerprints;
+use admin::report::key_fingerprints::KeyFingerprints;
 use config::{Config, Finding, Impact, SessionKeyFiles};
 use datatree::session::password::{SessionKey, SessionKeys};
 use security::session_key::{KeyFileError, SessionSecret};

@@ -7,7 +7,6 @@
 //! refuses new connections.
 
 mod probes;
-pub mod record;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +17,13 @@ use base::locks::Mutex;
 use config::{Finding, Impact};
 use net::election::ElectionNetConfig;
 use quorum::QuorumPeer;
-use record::{Check, Fault, SelfCheckReport};
 use telemetry::alarms::AlarmKind;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::diagnoses::ensemble::survey::{Member, Survey};
+use crate::report::self_check::{Check, Fault, SelfCheckReport};
 use crate::report::{Mode, Report, Role, ServerState};
 use crate::status::Status;
 

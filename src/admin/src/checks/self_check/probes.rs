@@ -7,8 +7,8 @@ use base::ids::ServerId;
 use net::election::ElectionNetConfig;
 use proto::membership::PeerAddress;
 
-use super::record::{Ports, Probe, REFUSED};
 use crate::report::Report;
+use crate::report::self_check::{Ports, Probe, REFUSED};
 
 #[derive(Clone, Copy)]
 pub(super) struct Target {

@@ -12,8 +12,8 @@ use base::ids::ServerId;
 use zab::quorum::Quorum;
 
 use super::survey::{Member, Survey};
-use crate::checks::self_check::record::{Check, Ports, REFUSED, SelfCheckReport};
 use crate::report::Report;
+use crate::report::self_check::{Check, Ports, REFUSED, SelfCheckReport};
 
 base::named_enum! {
     /// What a member's restart would lead to.
@@ -336,8 +336,8 @@ mod tests {
 
     use super::Outlook::*;
     use super::*;
-    use crate::checks::self_check::record::Probe;
     use crate::diagnoses::ensemble::verdict::Health;
+    use crate::report::self_check::Probe;
     use crate::report::{Role, ServerState};
 
     /// Server 1 leads, and no check has found anything.

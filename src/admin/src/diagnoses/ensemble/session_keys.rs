@@ -3,49 +3,13 @@
 //! A client holds the password that its last member issued. So the rule is that **every member must accept what every
 //! member issues.** For a restart, the rule must hold for the old and the new process together.
 
-use std::fmt;
-
 use base::ids::ServerId;
-use datatree::session::password::SessionKeys;
-use serde::{Deserialize, Serialize};
 
 use super::restarts::Outlook;
 use super::survey::{Member, Survey};
+use crate::report::key_fingerprints::KeyFingerprints;
 
 const HELP: &str = "(`ferrokeeper help security session-keys`)";
-
-/// Identifies a member's keys in its report. `None` stands for ZooKeeper's passwords.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyFingerprints {
-    issue: Option<u32>,
-    accept: Option<u32>,
-}
-
-impl KeyFingerprints {
-    pub fn of(keys: &SessionKeys) -> KeyFingerprints {
-        KeyFingerprints {
-            issue: keys.issue.fingerprint(),
-            accept: keys.accept.fingerprint(),
-        }
-    }
-
-    /// Whether clients can move in both directions.
-    fn is_compatible_with(self, other: KeyFingerprints) -> bool {
-        self.issue == other.issue || (self.accept == other.issue && other.accept == self.issue)
-    }
-}
-
-impl fmt::Display for KeyFingerprints {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name =
-            |key: Option<u32>| key.map_or("zookeeper".to_owned(), |key| format!("{key:08x}"));
-        write!(f, "the session key {}", name(self.issue))?;
-        if self.accept != self.issue {
-            write!(f, ", and also accepts {}", name(self.accept))?;
-        }
-        Ok(())
-    }
-}
 
 impl Survey {
     /// A sentence for the verdict, if sessions expire now, or would in some member's restart.
@@ -148,7 +112,7 @@ impl Member {
 #[cfg(test)]
 mod tests {
     use base::ids::SessionId;
-    use datatree::session::password::SessionKey;
+    use datatree::session::password::{SessionKey, SessionKeys};
 
     use super::*;
     use crate::report::Report;

@@ -10,6 +10,9 @@
 //! A member that is looking or synchronising grants no session, so none of these needs one. Anybody may therefore read
 //! the report, which must contain no hidden znode path, no address of a client and no file name.
 
+pub mod key_fingerprints;
+pub mod self_check;
+
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::str::FromStr;
@@ -27,8 +30,8 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use telemetry::alarms::AlarmKind;
 
-use crate::checks::self_check::record::SelfCheckReport;
-use crate::diagnoses::ensemble::session_keys::KeyFingerprints;
+use self::key_fingerprints::KeyFingerprints;
+use self::self_check::SelfCheckReport;
 
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
