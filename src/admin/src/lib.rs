@@ -1,7 +1,19 @@
 //! The interface for operators and their tools: four-letter commands, the AdminServer with its dashboard, and the
 //! Prometheus port.
 //!
-//! [`Status`] is the running server, and [`report`] what a server says about itself.
+//! Each module may use only those above it:
+//!
+//! | Module | Has |
+//! |---|---|
+//! | `report` | what a server says about itself, as data |
+//! | `common` | what a user may see, the pools that limit the work, and the way to ask other members |
+//! | `backup` | snapshots and restores of the running server |
+//! | `monitors` | the periodic measurements of this server |
+//! | `status` | [`Status`], the running server as the modules below see it |
+//! | `diagnoses` | the ensemble's health and the queries to all members, which the tools and the dashboard share |
+//! | `checks` | the periodic checks that ask other members |
+//! | `requests` | the administrative requests that tools send in a session |
+//! | `ports` | four-letter commands, the AdminServer and Prometheus |
 
 #![forbid(unsafe_code)]
 
@@ -13,19 +25,20 @@ mod monitors;
 mod ports;
 pub mod report;
 pub mod requests;
-mod status;
+pub mod status;
 #[cfg(test)]
 mod testing;
 
 use std::sync::Arc;
 
 pub use backup::Backup;
-use checks::{duplicate, self_check};
+use checks::duplicate;
 use common::other_members::ReportRelay;
 pub use ports::admin_server::AdminServer;
 pub use ports::error::OpenError;
 pub use ports::metrics::open as open_metrics_port;
 pub use status::Status;
+use status::self_check::PAUSE_FOR_MEMBERS;
 
 /// Responds, on the current runtime, to administrative requests and to other members' queries and relayed requests.
 pub fn serve(status: &Arc<Status>) {
@@ -36,7 +49,7 @@ pub fn serve(status: &Arc<Status>) {
         let status = Arc::downgrade(status);
         let response = move || {
             let status = status.upgrade()?;
-            status.refresh_self_check(self_check::PAUSE_FOR_MEMBERS);
+            status.refresh_self_check(PAUSE_FOR_MEMBERS);
             let mut report = status.report();
             // The texts name paths, and the asker may be unable to use the client port.
             for alarm in &mut report.process.alarms {

@@ -13,29 +13,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use base::locks::Mutex;
 use config::{Finding, Impact};
 use net::election::ElectionNetConfig;
 use quorum::QuorumPeer;
 use telemetry::alarms::AlarmKind;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::diagnoses::ensemble::survey::{Member, Survey};
-use crate::report::self_check::{Check, Fault, SelfCheckReport};
+use crate::report::self_check::{Check, Fault};
 use crate::report::{Mode, Report, Role, ServerState};
 use crate::status::Status;
+use crate::status::self_check::{Progress, SelfCheckState};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The leader's interval while it sees a risk.
 const INTERVAL_AT_RISK: Duration = Duration::from_secs(10);
 /// How long a risk must last to raise the alarm. A pause, or the replacement of several files, is over sooner.
 const GRACE: Duration = Duration::from_secs(30);
-/// A request for the report starts a check if the last one ended this long ago.
-pub const PAUSE_FOR_COMMANDS: Duration = Duration::from_secs(2);
-/// The same for a status query. Probes are such queries, so the members check at about the same time.
-pub(crate) const PAUSE_FOR_MEMBERS: Duration = Duration::from_secs(7);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Anybody can ask for a rehearsal, so those share the files that were read this recently.
 const READ_REUSE: Duration = Duration::from_millis(250);
@@ -85,17 +80,7 @@ pub struct SelfCheck {
     read_files: Box<dyn Fn() -> NextStart + Send + Sync>,
     /// Locked during a read, so that a hanging disk blocks only one thread.
     last_read: Arc<tokio::sync::Mutex<Option<(Instant, NextStart)>>>,
-    progress: Mutex<Progress>,
-    is_due: Notify,
-    started_at: Instant,
-}
-
-#[derive(Default)]
-struct Progress {
-    /// The latest complete check, and when it began.
-    latest: Option<(Instant, Check)>,
-    ended_at: Option<Instant>,
-    is_running: bool,
+    state: Arc<SelfCheckState>,
 }
 
 impl SelfCheck {
@@ -104,15 +89,14 @@ impl SelfCheck {
         Arc::new(SelfCheck {
             read_files: Box::new(read_files),
             last_read: Arc::default(),
-            progress: Mutex::default(),
-            is_due: Notify::new(),
-            started_at: Instant::now(),
+            state: Arc::new(SelfCheckState::new()),
         })
     }
 
     /// Runs the checks on the current runtime. Call before the first election.
     pub fn start(self: Arc<Self>, status: &Arc<Status>, member: &Arc<QuorumPeer>) {
-        let own = status.self_check.get_or_init(|| self.clone()).clone();
+        status.self_check.get_or_init(|| self.state.clone());
+        let own = self.clone();
         member.election_net().rehearse_with(Box::new(move || {
             let own = own.clone();
             Box::pin(async move { own.next_start(READ_REUSE).await.settings.ok() })
@@ -130,20 +114,7 @@ impl SelfCheck {
 
     /// Starts a check, at the latest after the current one.
     pub fn request(&self) {
-        self.is_due.notify_one();
-    }
-
-    pub(crate) fn report(&self, status: &Status, member: &QuorumPeer) -> SelfCheckReport {
-        let latest = self.progress.lock().latest.clone();
-        SelfCheckReport {
-            uptime: self.started_at.elapsed().into(),
-            settings: common_settings(status),
-            offers: member.probe_offers(),
-            latest: latest.map(|(began, check)| Check {
-                age: began.elapsed().into(),
-                ..check
-            }),
-        }
+        self.state.request();
     }
 
     async fn next_start(self: Arc<Self>, age_max: Duration) -> NextStart {
@@ -168,20 +139,6 @@ impl SelfCheck {
     }
 }
 
-impl Status {
-    /// Starts a self-check, unless one is running or has ended within `pause`. Does not wait.
-    pub(crate) fn refresh_self_check(&self, pause: Duration) {
-        let Some(check) = self.self_check.get() else {
-            return;
-        };
-        let mut progress = check.progress.lock();
-        if !progress.is_running && progress.ended_at.is_none_or(|at| at.elapsed() >= pause) {
-            progress.is_running = true;
-            check.request();
-        }
-    }
-}
-
 /// The task that runs one check after the other.
 struct Checker {
     shared: Arc<SelfCheck>,
@@ -197,11 +154,11 @@ impl Checker {
     async fn run(mut self) {
         loop {
             let interval = self.at_risk_since.map_or(INTERVAL, |_| INTERVAL_AT_RISK);
-            let _ = timeout(interval, self.shared.is_due.notified()).await;
-            self.shared.progress.lock().is_running = true;
+            let _ = timeout(interval, self.shared.state.is_due.notified()).await;
+            self.shared.state.progress.lock().is_running = true;
             let began = Instant::now();
             let check = self.check().await;
-            *self.shared.progress.lock() = Progress {
+            *self.shared.state.progress.lock() = Progress {
                 ended_at: check.is_some().then(Instant::now),
                 latest: check.map(|check| (began, check)),
                 is_running: false,
@@ -315,7 +272,7 @@ impl Checker {
                 Some(response) => response.member.self_check.clone(),
                 None => view
                     .is_self
-                    .then(|| self.shared.report(&self.status, &self.member)),
+                    .then(|| self.shared.state.report(&self.status, &self.member)),
             };
             Some(Member {
                 is_voter: view.is_voter,
@@ -324,23 +281,4 @@ impl Checker {
         });
         Some(Survey::default().with_members(position.membership, members.collect()))
     }
-}
-
-/// The settings with which members disagree about a request, a session or a timeout if they differ.
-fn common_settings(status: &Status) -> BTreeMap<String, String> {
-    let config = &status.config;
-    let settings: [(&str, &dyn ToString); _] = [
-        ("tickTime", &config.tick.as_millis()),
-        ("initLimit", &config.ensemble.init_limit_ticks),
-        ("syncLimit", &config.ensemble.sync_limit_ticks),
-        ("minSessionTimeout", &config.session_timeout_min.as_millis()),
-        ("maxSessionTimeout", &config.session_timeout_max.as_millis()),
-        ("jute.maxbuffer", &config.frame_bytes_max),
-        ("skipACL", &config.skip_acl),
-        ("enforceQuota", &status.context.rules.enforces_quota()),
-        ("extendedTypesEnabled", &config.extended_types_enabled),
-        ("digest.enabled", &config.tree_digest_enabled),
-        ("election.seamless", &config.ensemble.seamless_elections),
-    ];
-    BTreeMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_string())))
 }

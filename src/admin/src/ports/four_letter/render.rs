@@ -14,12 +14,12 @@ use serde_json::json;
 use telemetry::metrics::Value;
 use telemetry::process;
 
-use crate::checks::self_check::PAUSE_FOR_COMMANDS;
 use crate::common::other_members::ReportRelay;
 use crate::ports::gauges;
 use crate::ports::listings::{self, Buckets};
 use crate::report::{LONG_NODES, Role};
 use crate::status::Status;
+use crate::status::self_check::PAUSE_FOR_COMMANDS;
 
 /// Executes a whitelisted command.
 pub(super) fn reply(

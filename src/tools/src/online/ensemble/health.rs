@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use admin::checks::self_check::PAUSE_FOR_COMMANDS;
 use admin::diagnoses::ensemble::restarts::Outlook;
 use admin::diagnoses::ensemble::verdict::{Health, Verdict, latency};
 use admin::report::ProcessReport;
+use admin::status::self_check::PAUSE_FOR_COMMANDS;
 use base::ids::ServerId;
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -17,12 +17,12 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::checks::self_check::PAUSE_FOR_MEMBERS;
 use crate::common::other_members::{QueryMethod, ask};
 use crate::diagnoses::ensemble::is_loopback;
 use crate::diagnoses::ensemble::survey::{Member, NoReport, Survey};
 use crate::report::{Mode, Report, ServerState};
 use crate::status::Status;
+use crate::status::self_check::PAUSE_FOR_MEMBERS;
 
 const EVERY: Duration = Duration::from_secs(3);
 /// After a longer pause between polls, a member that is down again may have been up in between.

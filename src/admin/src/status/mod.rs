@@ -1,5 +1,7 @@
 //! Gives all commands one view of the running server, and fills in the server's own [`Report`].
 
+pub mod self_check;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,8 +20,8 @@ use storage::{LogHandle, disk_space};
 use telemetry::alarms::AlarmKind;
 use telemetry::metrics::Metrics;
 
+use self::self_check::SelfCheckState;
 use crate::backup::Backup;
-use crate::checks::self_check::SelfCheck;
 use crate::common::access::is_public;
 use crate::common::other_members::ReportRelay;
 use crate::common::pools::Pools;
@@ -59,7 +61,7 @@ pub struct Status {
     mismatches: AtomicU64,
     /// The dashboard's URL, if enabled.
     pub dashboard: OnceLock<String>,
-    pub(crate) self_check: OnceLock<Arc<SelfCheck>>,
+    pub(crate) self_check: OnceLock<Arc<SelfCheckState>>,
     pub(crate) report_relay: OnceLock<ReportRelay>,
     /// Tells this process from another with the same server id.
     pub(crate) instance: u64,
