@@ -13,7 +13,7 @@ impl Config {
         let mut keys = changed_members(members, &on_disk.membership);
         for change in self.source.changes_to(&on_disk.source) {
             let is_covered = match change.restart {
-                Restart::Loaded | Restart::Probed | Restart::Tried | Restart::Members => true,
+                Restart::Covered | Restart::Members => true,
                 Restart::SafeIf(holds) => holds(self, on_disk),
                 Restart::Unverified => false,
             };

@@ -44,15 +44,18 @@ pub(crate) enum Reload {
 /// How a running member finds out whether it would come back from a restart with another value of a key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Restart {
-    /// The self-check reads the value and its files as a start does. The member comes back with any value that loads.
-    Loaded,
-    /// The self-check also tries the value on connections to the other members, or compares it with theirs.
-    Probed,
-    /// The self-check also tries the value on this machine: it binds a port, and compares a memory limit with the tree.
-    Tried,
+    /// A change needs no check here, because the self-check would find a value with which the member does not come back.
+    ///
+    /// The self-check reads every value and its files as a start does, which is enough for most keys. It also uses TLS, SASL,
+    /// reachability checks and session keys on connections to the other members, or compares them with theirs
+    /// (`admin::checks::self_check`). And it binds the ports, and compares the memory limit with the tree
+    /// (`server::next_start`).
+    ///
+    /// This mark adds no check. A key that can load and still keep the member out needs one there first.
+    Covered,
     /// The membership that results must be the one in force.
     Members,
-    /// As `Loaded` if this holds for the running and the new configuration, and otherwise `Unverified`.
+    /// As `Covered` if this holds for the running and the new configuration, and otherwise `Unverified`.
     SafeIf(fn(&Config, &Config) -> bool),
     /// Only the restart would tell, so the member's outlook is `unknown`.
     Unverified,

@@ -139,7 +139,7 @@ fn generate(old_page: &str) -> String {
             };
             let restart = match key.restart {
                 Restart::Members | Restart::Unverified => " (unverified)",
-                Restart::Loaded | Restart::Probed | Restart::Tried | Restart::SafeIf(_) => "",
+                Restart::Covered | Restart::SafeIf(_) => "",
             };
             let aliases: String = key
                 .aliases
