@@ -46,6 +46,7 @@ pub fn serve(status: &Arc<Status>) {
         status
             .report_relay
             .get_or_init(|| ReportRelay::start(member));
+
         let status = Arc::downgrade(status);
         let response = move || {
             let status = status.upgrade()?;
@@ -59,9 +60,11 @@ pub fn serve(status: &Arc<Status>) {
             report.member.history = Some(status.member.as_ref()?.history_report());
             serde_json::to_string(&report).ok()
         };
+
         let net = member.election_net();
         net.respond_with(Arc::new(move || response().unwrap_or_default()));
     }
+
     requests::serve(status);
     ports::admin_server::relay::serve(status);
     if status.config.ensemble.listen_on_all_addresses {

@@ -54,11 +54,13 @@ impl Backup {
     pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();
+
         if streaming {
             if !self.state.is_supported() {
                 let why = "RocksDB cannot run on the file system of dataDir: back up from the server's files";
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
+
             self.checkpoints.request_checkpoint();
             let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted;
             wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;
@@ -68,9 +70,11 @@ impl Backup {
                 Err(io::ErrorKind::StorageFull.into())
             };
         }
+
         if self.pipeline.context().disk_space.is_low() {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         // Purges only if `autopurge.purgeInterval` is set. Otherwise the retention is zero, only the count of snapshots
         // protects the history, and a few calls would purge what an operator needs for an undo. With an interval,
         // frequent calls must purge, because no regular snapshot is ever due.
@@ -85,6 +89,7 @@ impl Backup {
                 .newest_snapshot()
                 .filter(|zxid| *zxid >= wanted)
         })?;
+
         let tree = self.pipeline.context().tree.read();
         Ok(Taken {
             zxid,
@@ -102,6 +107,7 @@ impl Backup {
         }
         let tables = StateView::file_count(&self.storage);
         net::descriptors::check_for_files(tables)?;
+
         let path = self
             .config
             .data_dir
@@ -114,14 +120,17 @@ impl Backup {
             .open(&path)?;
         // Unlink the open file, so that the space is freed on close whatever happens next.
         fs::remove_file(&path)?;
+
         let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
         let view = wait_for(|| StateView::open(&self.storage).ok())?;
         view.restore(&mut writer).map_err(io::Error::other)?;
+
         let nodes = writer.node_count();
         let (zxid, file) = writer.finish()?;
         let mut file = file.into_inner()?;
         let bytes = file.stream_position()?;
         file.rewind()?;
+
         Ok(Taken {
             zxid,
             nodes,
@@ -149,6 +158,7 @@ impl Backup {
         authorized: impl Future<Output = Result<(), Denied>>,
     ) -> io::Result<Result<Zxid, Denied>> {
         let _busy = self.begin()?;
+
         let tree = Tree::bare(self.config.extended_types_enabled);
         let tree = if self.config.tree_digest_enabled {
             tree
@@ -157,9 +167,11 @@ impl Backup {
         };
         let field_bytes_max = self.config.field_bytes_max();
         let mut reader = SnapshotReader::file(tree, Limits { field_bytes_max });
+
         let account = &self.pipeline.context().settings.memory.tree;
         while let Some(chunk) = body.next().await? {
             reader.push(&chunk).map_err(io::Error::other)?;
+            // Checked after each chunk, so that a snapshot that is too large is refused before it exhausts the memory.
             reader.tree().charge_to(account);
             if account.is_exceeded() {
                 account.count_refusal();
@@ -168,9 +180,11 @@ impl Backup {
                 return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
             }
         }
+
         if let Err(denied) = authorized.await {
             return Ok(Err(denied));
         }
+
         let pipeline = self.pipeline.clone();
         let state = self.state.clone();
         let put = move || {

@@ -60,11 +60,13 @@ pub fn restore(
     if context.role() != Role::Standalone {
         return Err(RestoreError::NotStandalone);
     }
+
     check_types(&new)?;
     remove_orphans(&mut new);
     if state.files().spare_bytes() <= new.stored_bytes() {
         return Err(RestoreError::NoSpace);
     }
+
     replica.set_role(NewRole::Looking(Clients::Close));
     let (done, outcome) = sync_channel(1);
     replica.log_job(Box::new(move |log| {
@@ -73,6 +75,7 @@ pub fn restore(
         if seen > new.applied_zxid() {
             begin_epoch(&mut new, &context.rules, seen.epoch().next());
         }
+
         let install = match prepare(&state, &new, seen) {
             Ok(install) => install,
             Err(e) => {
@@ -80,12 +83,15 @@ pub fn restore(
                 return Ok(());
             }
         };
+
         let result = checkpoint::replace::install(&context, &state, new, install, log);
         let failure = |e: &StorageError| RestoreError::InSwitch(e.to_string());
         let _ = done.send(result.as_ref().copied().map_err(failure));
         result
     }));
+
     let result = outcome.recv().map_err(|_| RestoreError::Stopping)?;
+    // After a failure in the switch a restart may find either tree, so the old one must not be served again.
     if !matches!(result, Err(RestoreError::InSwitch(_))) {
         replica.set_role(NewRole::Standalone);
     }
@@ -117,6 +123,7 @@ pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
     let sessions = tree.sessions().map(|(id, _)| (Write::CloseSession, id));
     let nothing = (Write::Unknown, SessionId::NONE);
     let requests: Vec<_> = std::iter::once(nothing).chain(sessions).collect();
+
     let mut zxid = Zxid::new(epoch, 0);
     for (op, session) in requests {
         zxid = zxid.next();
@@ -135,6 +142,7 @@ pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
             members: None,
             work_meter: Default::default(),
         };
+
         ops::write(&mut ctx, 0, op, &[], &mut txn);
         if let Err(e) = ops::apply(tree, &txn, &mut Unwatched) {
             panic!("cannot decode a server-generated transaction: {e}");

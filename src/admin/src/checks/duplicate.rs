@@ -20,12 +20,14 @@ pub(crate) async fn watch(status: Arc<Status>) {
         return;
     };
     let id = status.server_id();
+
     loop {
         let response = tokio::time::timeout(INTERVAL, member.election_net().ask(id)).await;
         let response = response.ok().and_then(Result::ok).unwrap_or_default();
         let namesake = Report::from_json(&response).filter(|report| report.member.id == Some(id));
         let instance = namesake.and_then(|report| report.process.instance);
         let is_self = instance == Some(status.instance);
+
         let alarms = &status.context.alarms;
         let text = format!(
             "two processes have the myid {id}: another process responds at the election address of server {id}. Stop \
@@ -37,8 +39,10 @@ pub(crate) async fn watch(status: Arc<Status>) {
         } else {
             alarms.clear_about(AlarmKind::DuplicateId, id);
         }
+
         // Some networks never connect a server to its own address. Serving, the server is evidently no copy.
-        if is_self || !is_duplicate && member.outage().is_none() {
+        let is_original = is_self || !is_duplicate && member.outage().is_none();
+        if is_original {
             return;
         }
         tokio::time::sleep(INTERVAL).await;

@@ -40,6 +40,7 @@ pub(crate) fn history_filter<'a>(
         .is_ok()
         && context.installs() == 0;
     let started_at = WallTime::now() - context.uptime();
+
     move |path, time| {
         (sees_all && time > started_at) || may_find(&context.tree.read(), user.providers, path, ids)
     }
@@ -58,6 +59,7 @@ pub(crate) fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id
         tree.get(&path[..at])
             .map_or(&unknown[..], |node| tree.acl(node))
     });
+
     let mut entries = 0;
     above.all(|acl| {
         entries += acl.len();

@@ -77,6 +77,7 @@ async fn ask_all(
         let own = own.clone();
         asked.spawn(async move { (view.id, ask(&own, &view, before).await) });
     }
+
     methods.clear();
     let mut reports = Vec::new();
     while let Some(finished) = asked.join_next().await {
@@ -93,6 +94,7 @@ async fn ask_all(
         }
         methods.insert(id, method);
     }
+
     reports
 }
 
@@ -124,6 +126,7 @@ pub(crate) async fn ask(
         {
             return Ok((QueryMethod::Srvr, report));
         }
+
         if let Some(QueryMethod::Neither(since)) = before
             && since.elapsed() < QUERY_BACK_OFF
             && own.election_net().is_connected(view.id)
@@ -131,6 +134,7 @@ pub(crate) async fn ask(
             return Ok((QueryMethod::Neither(since), Report::default()));
         }
     }
+
     let answer = timeout(RESPONSE_TIMEOUT, own.election_net().ask(view.id)).await??;
     Ok(match parse(&answer) {
         Some(report) => (QueryMethod::ElectionPort, report),

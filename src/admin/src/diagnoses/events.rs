@@ -50,12 +50,14 @@ fn mark_elections(lines: &mut [Line]) {
         _ => None,
     });
     let elected = BTreeSet::from_iter(elected);
+
     let mut latest = None;
     for line in lines {
         if let ServerEvent::JoinedLeader { epoch, .. } | ServerEvent::Elected { epoch } =
             line.record.event
         {
-            if latest.is_some_and(|latest| epoch > latest) && !elected.contains(&epoch) {
+            let is_new_epoch = latest.is_some_and(|latest| epoch > latest);
+            if is_new_epoch && !elected.contains(&epoch) {
                 line.kind = EventKind::Election;
             }
             latest = latest.max(Some(epoch));

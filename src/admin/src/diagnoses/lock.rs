@@ -126,11 +126,13 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
             sessions,
         })
     };
+
     let queues = ask(Vec::new())?.into_iter().map(|queue| queue.record);
     // A member that does not believe a relayed identity hides contenders that the user may read.
     let newest = queues
         .max_by_key(|queue| (queue.shows_all_contenders(), queue.zxid))
         .unwrap_or_default();
+
     let mut lock = newest.lock;
     let mut clients = BTreeMap::new();
     let mut watcher_count = 0;
@@ -141,11 +143,13 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
         lock.participants.extend(record.watchers);
         watcher_count += record.watcher_count;
     }
+
     let holders_below = lock.locks_below.iter_mut().map(|lock| &mut lock.holder);
     for participant in lock.participants.iter_mut().chain(holders_below) {
         let session = participant.session.as_ref();
         participant.client = session.and_then(|session| clients.get(session)).cloned();
     }
+
     lock.summary += &format!(", {watcher_count} watching.");
     Ok(lock)
 }
@@ -164,6 +168,7 @@ pub(crate) fn report(
     if !path::is_valid(path) {
         return Err(format!("{path} is not a valid path"));
     }
+
     let tree = context.tree.read();
     let providers = &context.rules.providers;
     let may_read = |node: &Node| providers.check(tree.acl(node), perm::READ, ids);
@@ -172,6 +177,7 @@ pub(crate) fn report(
     if !tree.get(path).or(nearest).is_some_and(may_read) {
         return Err(format!("this user has no permission to read {path}"));
     }
+
     let id = tree.find(path);
     let queue = match id {
         Some(id) => queue(&tree, id).map_err(|why| format!("{path} {why}"))?,
@@ -179,6 +185,7 @@ pub(crate) fn report(
     };
     let holders = holders(&queue);
     let waiters = queue.len() - holders;
+
     let mut report = LockReport {
         zxid: tree.applied_zxid(),
         ..LockReport::default()
@@ -188,6 +195,7 @@ pub(crate) fn report(
         Some(first) => format!("{}: {holders} holding, {waiters} waiting", first.kind()),
         None => "No contenders".to_owned(),
     };
+
     let mut watched = vec![path.to_owned()];
     for (position, entry) in queue.iter().take(LISTED_MAX).enumerate() {
         let state = if position < holders {
@@ -206,9 +214,13 @@ pub(crate) fn report(
         }
         report.lock.participants.push(contender);
     }
-    if let Some(id) = id.filter(|_| !is_lock(&queue)) {
+
+    if let Some(id) = id
+        && !is_lock(&queue)
+    {
         report.add_locks_below(&tree, id, may_read);
     }
+
     let contenders = Vec::from_iter(queue.iter().map(|entry| SessionId(entry.node.owner)));
     drop(tree);
 
@@ -222,6 +234,7 @@ pub(crate) fn report(
             }
         }
     }
+
     sessions.extend(&report.owners);
     let conns = sessions.into_iter().filter_map(conn_of);
     for client in conns.filter_map(|conn| connections.get(conn)) {
@@ -246,10 +259,11 @@ impl LockReport {
         state: ParticipantState,
         is_readable: bool,
     ) -> Participant {
-        let readable = Some(entry.node).filter(|_| is_readable);
+        let readable = is_readable.then_some(entry.node);
         let ephemeral = readable.filter(|node| is_ephemeral(tree, node));
         self.owners
             .extend(ephemeral.map(|node| SessionId(node.owner)));
+
         Participant {
             state,
             mode: if entry.shares { "shared" } else { "exclusive" }.to_owned(),
@@ -266,16 +280,20 @@ impl LockReport {
         let mut parents = VecDeque::from([top]);
         let mut work = 0;
         let mut is_complete = true;
+
         while let Some(id) = parents.pop_front() {
             let node = tree.node(id);
             work += node.child_count() as usize + tree.acl(node).len();
-            if work > SEARCH_WORK_MAX || self.lock.locks_below.len() == LOCKS_BELOW_MAX {
+            let is_at_limit =
+                work > SEARCH_WORK_MAX || self.lock.locks_below.len() == LOCKS_BELOW_MAX;
+            if is_at_limit {
                 is_complete = false;
                 break;
             }
             if !may_read(node) {
                 continue;
             }
+
             let queue = queue(tree, id).unwrap_or_default();
             if is_lock(&queue) {
                 let first = &queue[0];
@@ -296,6 +314,7 @@ impl LockReport {
                 parents.extend(inner.map(|(id, _)| id));
             }
         }
+
         self.lock.locks_below.sort_by(|a, b| a.path.cmp(&b.path));
         match (self.lock.locks_below.len(), is_complete) {
             (0, true) => {}
@@ -345,9 +364,11 @@ fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Contender<'_>>, String> {
         }
         return Ok(vec![entry]);
     }
+
     if node.child_count() > CHILDREN_MAX {
         return Err(format!("has more than {CHILDREN_MAX} children"));
     }
+
     let mut queue = Vec::from_iter(tree.children(id).map(|(_, child)| Contender::of(child)));
     queue.retain(|entry| entry.recipe.is_some() || is_ephemeral(tree, entry.node));
     if queue.iter().any(|entry| entry.sequence.is_some()) {
@@ -366,6 +387,7 @@ impl Contender<'_> {
             .filter(|(_, digits)| digits.bytes().all(|b| b.is_ascii_digit()))
             .unzip();
         let prefix = prefix.unwrap_or_default();
+
         let (recipe, shares) = match RECIPES
             .iter()
             .find(|(mark, ..)| ends_with_word(prefix, mark))
@@ -374,6 +396,7 @@ impl Contender<'_> {
             // ZooKeeper's `WriteLock` puts the session id between its mark and the sequence number.
             None => (prefix.starts_with("x-").then_some("ZooKeeper lock"), false),
         };
+
         Contender {
             node,
             sequence,

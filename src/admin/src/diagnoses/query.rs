@@ -111,6 +111,7 @@ impl<'a> Inquiry<'a> {
                 Err(why) => self.warnings.push(format!("{}: {why}", member.name())),
             }
         }
+
         if responses.is_empty() {
             return Err(NoResponse(self.warnings.clone()));
         }

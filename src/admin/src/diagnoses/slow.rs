@@ -52,12 +52,15 @@ pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests
             *counts.entry(cause).or_default() += count;
         }
     }
+
     requests.sort_by_key(|request| Reverse(request.record.waited));
     let pauses = events::merge(pauses);
+
     let mut summary = summary(counts, election.as_deref());
     if let Some(pause) = events::longest_pause(&pauses) {
         summary += &format!(" {pause}");
     }
+
     Ok(SlowRequests {
         requests,
         pauses,
@@ -73,19 +76,23 @@ pub(crate) fn report(context: &Context, since: WallTime, ids: &[Id]) -> SlowRepo
     for request in &requests {
         *counts.entry(request.cause).or_default() += request.count;
     }
+
     requests.sort_by_key(|request| Reverse(request.waited));
     let delayed = requests
         .iter()
         .find(|request| request.cause == Cause::Election);
     let election = delayed.and_then(|request| election_before(context, request.time));
+
     requests.truncate(REQUESTS_MAX);
     let is_visible = history_filter(context, ids);
     for SlowRequest { path, time, .. } in &mut requests {
         path.take_if(|path| !is_visible(path, *time));
     }
+
     let mut pauses = context.events.list();
     let threshold = Some(context.settings.live.slow_threshold());
     pauses.retain(|one| one.time >= since && one.event.pause() >= threshold);
+
     SlowReport {
         requests,
         counts,
@@ -106,6 +113,7 @@ fn summary(counts: BTreeMap<Cause, u64>, election: Option<&str>) -> String {
     let Some((cause, count)) = counts.into_iter().max_by_key(|(_, count)| *count) else {
         return "No wait above slowRequest.thresholdMs is on record for this period.".to_owned();
     };
+
     let explanation = match cause {
         Cause::Admission => "Too many requests were in flight: `ferrokeeper top` shows whose",
         Cause::Election => election.unwrap_or("The server had no leader: its log file says why"),

@@ -102,6 +102,7 @@ impl Progress {
                     has_long_list: list > data,
                 });
             }
+
             if node.cversion() >= COUNTER_HIGH {
                 self.add_counter(node.cversion(), tree.path_of(id));
             }
@@ -123,12 +124,14 @@ fn report_sizes(found: &LargeNodes, alarms: &Alarms) {
     if found.count == 0 {
         return alarms.clear(AlarmKind::LargeNode);
     }
+
     let text = format!(
         "znodes that are nearly too long for clients: {}. A client accepts responses up to its jute.maxbuffer, 1 MB by \
          default (4 MB before ZooKeeper 3.6), and disconnects on larger ones. Raise jute.maxbuffer on the clients, or \
          split the children or data of these znodes",
         found.count
     );
+
     let named = found.named.iter().take(NAMED_IN_ALARM_MAX);
     let paths = named.map(|node| node.path.clone()).collect();
     alarms.raise(Alarm::new(AlarmKind::LargeNode, text).with_paths(paths));
@@ -138,11 +141,13 @@ fn report_counters(counters: Vec<(i32, String)>, alarms: &Alarms) {
     let Some((highest, _)) = counters.first() else {
         return alarms.clear(AlarmKind::SequenceCounter);
     };
+
     let text = format!(
         "a parent's counter for sequential names is past 2^30, and the names repeat after {} more creates. Stop their \
          clients, drain or copy the children that are still needed, then delete these parents and create them again",
         i32::MAX - highest
     );
+
     let paths = counters.into_iter().map(|(_, path)| path).collect();
     alarms.raise(Alarm::new(AlarmKind::SequenceCounter, text).with_paths(paths));
 }

@@ -51,6 +51,7 @@ impl MemoryMonitor {
     /// Updates the accounts and the alarm. Call about once a second.
     pub fn check(&self) {
         self.sample();
+
         let context = self.pipeline.context();
         let alarms = &context.alarms;
         let limit = &context.rules.tree_limit;
@@ -58,6 +59,7 @@ impl MemoryMonitor {
         let bytes_max = limit.content_bytes_max();
         let was_process_low = self.is_process_low.load(Ordering::Relaxed);
         let was_low = alarms.is_raised(AlarmKind::MemoryLow) && !was_process_low;
+
         let warning = is_low(bytes / (bytes_max / 10).max(1), WARNING_TENTHS, was_low).then(|| {
             format!(
                 "the memory is filling up: the tree takes {} MiB, and {} has memory for {} MiB; delete znodes, or give \
@@ -68,6 +70,7 @@ impl MemoryMonitor {
             )
         });
         let warning = warning.or_else(|| watch_warning(&context.settings.memory.watches, was_low));
+
         let of_process = process_warning(&context.settings.memory, was_process_low)
             .filter(|_| warning.is_none());
         self.is_process_low
@@ -106,6 +109,7 @@ fn process_warning(budget: &MemoryBudget, was_low: bool) -> Option<String> {
     if hooks::shares_process() {
         return None;
     }
+
     let bytes = memory::held_bytes()? as usize;
     let bytes_max = budget.total_bytes;
     is_low(bytes / (bytes_max / 10).max(1), PROCESS_WARNING_TENTHS, was_low).then(|| {

@@ -36,6 +36,7 @@ pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
     let session = client.session()?;
     let stats = &client.stats;
     let answered = stats.answered.load(Relaxed).max(1) as i64;
+
     Some(SessionStats {
         session_id: session.id,
         last_operation: last_operation(OpCode(stats.last_op.load(Relaxed))),
@@ -140,6 +141,7 @@ pub(crate) fn ephemerals(context: &Context, bytes_max: usize) -> Vec<(SessionId,
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
     let owners = owners(&context.tree.read());
+
     let mut all = Vec::new();
     let mut bytes = 0;
     for owner in owners {
@@ -159,10 +161,12 @@ pub(crate) fn ephemerals(context: &Context, bytes_max: usize) -> Vec<(SessionId,
                 break;
             }
         }
+
         if !paths.is_empty() {
             all.push((owner, paths));
         }
     }
+
     if bytes >= bytes_max {
         tracing::warn!("the list of ephemerals is truncated after {bytes} bytes");
     }
@@ -189,6 +193,7 @@ pub(crate) fn watch_summary(connections: &Connections) -> WatchSummary {
         summary.num_paths += usize::from(summary.num_total_watches > before);
         ControlFlow::Continue(())
     });
+
     summary.num_connections = conns.len();
     summary
 }
@@ -208,6 +213,7 @@ pub(crate) fn watches_by_session(
         }
         ControlFlow::Continue(())
     });
+
     let with_session = |(conn, paths)| (session_of(connections, conn), paths);
     by_conn.into_iter().map(with_session)
 }
@@ -227,6 +233,7 @@ pub(crate) fn watches_by_path(
         }
         check_length(bytes, bytes_max)
     });
+
     by_path.into_iter().map(|(path, conns)| {
         let sessions = conns.into_iter().map(|conn| session_of(connections, conn));
         (path, sessions.collect())

@@ -275,11 +275,13 @@ impl Report {
         if text.starts_with(NOT_SERVING) {
             return Some(Report::default());
         }
+
         let value = |name: &str| {
             text.lines()
                 .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
         };
         let number = |name| value(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+
         let summary = Summary {
             version: value("Zookeeper version").map(str::to_owned),
             role: Some(Role::parse(value("Mode")?)?),
@@ -314,12 +316,14 @@ impl From<Summary> for Report {
             Some((_, own)) => (own.split(',').next(), false),
             None => (full.split(['-', ',']).next(), true),
         };
+
         let role = summary.role;
         let state = match role {
             None => ServerState::NotServing,
             Some(Role::ReadOnly) => ServerState::ReadOnly,
             Some(_) => ServerState::Serving,
         };
+
         Report {
             version: version.unwrap_or_default().to_owned(),
             is_java,

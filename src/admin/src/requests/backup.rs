@@ -116,6 +116,7 @@ impl RemoteBackups {
                  with `ferrokeeper backup zoo.cfg DIR`",
             ));
         }
+
         let BackupRequest { part, from, to } = jute::from_slice(&request.body)?;
         match part {
             Part::POSITION => Ok(jute::to_vec(&position(status)?)?),
@@ -159,13 +160,16 @@ impl RemoteBackups {
 
 fn position(status: &Status) -> Result<Position, AdminError> {
     let identity = data_identity(&status.backup.storage).map_err(refused)?;
+
     let tree = status.context.tree.read();
     let applied = tree.applied_zxid();
     let digest = tree.digest_sum();
     drop(tree);
+
     // A member's tree may be ahead of its log.
     crate::backup::wait_for(|| (status.log.last_zxid() >= applied).then_some(()))
         .map_err(refused)?;
+
     Ok(Position {
         identity: identity.map_or(0, |id| id.0 as i64),
         purged: status.log.purged_zxid(),
@@ -182,6 +186,7 @@ fn log_chunk(log: &LogHandle, after: Zxid, up_to: Zxid) -> Result<Vec<u8>, Admin
     let Some(mut log) = log.read_after(after.min(up_to)) else {
         return Ok(jute::to_vec(&LogChunk { txns: Buffer::NULL })?);
     };
+
     let mut txns = Vec::new();
     while txns.len() < CHUNK_BYTES
         && let Some((zxid, txn)) = log.next().map_err(refused)?
@@ -189,6 +194,7 @@ fn log_chunk(log: &LogHandle, after: Zxid, up_to: Zxid) -> Result<Vec<u8>, Admin
     {
         group::push(&mut txns, txn);
     }
+
     let txns = Buffer::from(&txns[..]);
     Ok(jute::to_vec(&LogChunk { txns })?)
 }
@@ -204,14 +210,17 @@ fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8
     let Some(snapshot) = download.as_ref().and_then(|own| own.snapshot.get()) else {
         return Ok(jute::to_vec(&chunk)?);
     };
+
     let snapshot = snapshot.as_ref().map_err(cannot_take)?;
     let left = snapshot.bytes.checked_sub(offset as u64);
     let (Some(file), Some(left)) = (&snapshot.file, left) else {
         return Err(AdminError::Code(ErrorCode::BAD_ARGUMENTS));
     };
+
     let mut bytes = vec![0; left.min(CHUNK_BYTES as u64) as usize];
     let read = file.read_exact_at(&mut bytes, offset as u64);
     read.map_err(|e| cannot_take(&e))?;
+
     chunk = SnapshotChunk {
         is_pending: false,
         zxid: snapshot.zxid,
@@ -230,6 +239,7 @@ impl Download {
         if let Err(e) = self.snapshot.get_or_init(|| taken) {
             tracing::error!("cannot take a snapshot for a backup: {e}");
         }
+
         while self.client.open_session().is_some() && self.last_request.lock().elapsed() < IDLE_MAX
         {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -22,6 +22,7 @@ pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>
         is_drained,
         close_max,
     } = jute::from_slice(&request.body)?;
+
     if set_drained(&status.connections, is_drained) {
         let event = if is_drained {
             ServerEvent::Drained
@@ -31,6 +32,7 @@ pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>
         tracing::info!("this server {event}, on request of {}", who(request));
         status.context.events.record(event);
     }
+
     let counts = if is_drained {
         shed_clients(&status.connections, close_max)
     } else {
@@ -73,11 +75,13 @@ fn shed_clients(connections: &Connections, close_max: i32) -> DrainResponse {
     let mut counts = DrainResponse::default();
     let mut clients = connections.all();
     clients.sort_unstable_by_key(|client| client.id);
+
     for client in clients {
         let mut state = client.state();
         if state.phase() == Phase::New || !state.takes_requests() {
             continue;
         }
+
         match state.drain_class {
             DrainClass::Tool => {}
             DrainClass::Returned => counts.returned += 1,
@@ -107,13 +111,18 @@ fn close_surplus(status: &Status, request: RebalanceRequest) -> RebalanceRespons
     for client in status.connections.all() {
         let state = client.state();
         let is_connected = state.phase() == Phase::Established && state.takes_requests();
+        if !is_connected {
+            continue;
+        }
         let class = state.drain_class;
-        let Some(session) = state.session().cloned().filter(|_| is_connected) else {
+        let Some(session) = state.session().cloned() else {
             continue;
         };
         drop(state);
+
         counts.clients += i32::from(class != DrainClass::Tool);
         counts.returned += i32::from(class == DrainClass::Returned);
+
         let is_owner = status
             .context
             .tree
@@ -121,20 +130,22 @@ fn close_surplus(status: &Status, request: RebalanceRequest) -> RebalanceRespons
             .ephemerals_of(session.id)
             .next()
             .is_some();
-        if class == DrainClass::Movable
+        let may_move = class == DrainClass::Movable
             && !session.is_local()
-            && (request.moves_owners || !is_owner)
-        {
+            && (request.moves_owners || !is_owner);
+        if may_move {
             counts.movable += 1;
             movable.push((is_owner, session.id, client));
         }
     }
+
     movable.sort_unstable_by_key(|(is_owner, _, client)| (*is_owner, Reverse(client.id)));
     let until = status.context.now() + RETURN_TIMEOUT;
     for (_, session, client) in movable {
         if counts.clients <= request.clients_max {
             break;
         }
+
         counts.clients -= 1;
         counts.movable -= 1;
         let mut state = client.state();

@@ -25,6 +25,7 @@ pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec
         context: pipeline.context(),
         request,
     };
+
     Ok(match request.command {
         AdminCommand::REVOKE_SESSION => {
             let timeout = kill.revoke_session(id)?;
@@ -54,9 +55,11 @@ impl Kill<'_> {
         if !self.context.owns_sessions() {
             return Err(AdminError::Refused("it no longer leads".to_owned()));
         }
+
         let session = self.context.sessions.get(id).filter(|one| !one.is_local());
         let is_first = session.as_ref().is_some_and(|session| session.revoke());
         drop(tree);
+
         if is_first {
             self.record_kill(id);
         }
@@ -68,6 +71,7 @@ impl Kill<'_> {
         let Some(session) = self.context.sessions.get(id) else {
             return false;
         };
+
         let client = session
             .conn()
             .and_then(|conn| self.pipeline.connections().get(conn));
@@ -77,6 +81,7 @@ impl Kill<'_> {
             // The connection's task may be slow to close the socket.
             client.sink.end();
         }
+
         let is_local = session.end_local();
         if is_local {
             self.record_kill(id);
@@ -99,9 +104,11 @@ impl Kill<'_> {
         let mut name = who(self.request);
         name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
         tracing::warn!("killing session {id}, on request of {name}");
+
         let event = ClientEvent::Killed(name);
         let entry = ClientLogEntry::new(WallTime::now(), id, event);
         self.context.events.client_log.push(entry);
+
         if self.context.settings.audit {
             let ip = base::java_text::ip(self.request.client.remote.ip());
             audit::write(&audit::record(

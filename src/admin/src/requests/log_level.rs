@@ -11,6 +11,7 @@ use tracing::Level;
 pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     let wanted: LogLevelRequest = jute::from_slice(&request.body)?;
     let now = Instant::now();
+
     if !wanted.level.is_empty() {
         let (to, duration) = validate(&wanted).map_err(AdminError::Refused)?;
         let who = crate::common::access::who(request);
@@ -23,6 +24,7 @@ pub(super) fn execute(request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
             tracing::info!("{who} raises the log level to {to} for {seconds} s");
         }
     }
+
     let state = level::state();
     let left = state.until.map(|at| at.saturating_duration_since(now));
     Ok(jute::to_vec(&LogLevelResponse {

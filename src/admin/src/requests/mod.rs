@@ -58,15 +58,18 @@ async fn run(status: Weak<Status>, backups: Arc<RemoteBackups>, request: AdminRe
     let Some(status) = status.upgrade() else {
         return;
     };
-    let is_query = request.command == AdminCommand::QUERY;
-    let query = is_query
-        .then(|| serde_json::from_slice(&request.body).ok())
-        .flatten();
+
+    let query: Option<Query> = if request.command == AdminCommand::QUERY {
+        serde_json::from_slice(&request.body).ok()
+    } else {
+        None
+    };
     let pool = match &query {
         Some(query) => pool_for(&status, query),
         None if request.command == AdminCommand::BACKUP => status.pools.expensive.clone(),
         None => status.pools.cheap.clone(),
     };
+
     let remote = request.client.remote.ip();
     let respond = move || {
         let result = execute(&status, &backups, &request, query);
@@ -98,6 +101,7 @@ fn execute(
         command if KILL_STEPS.contains(&command) => Right::ReplaceTree,
         _ => Right::Operate,
     };
+
     let user = status.context.user(&request.ids);
     let tree = status.context.tree.read();
     let applied = tree.applied_zxid();
@@ -106,6 +110,7 @@ fn execute(
         Forbidden::ProtectedZnodes => AdminError::Refused(NEEDS_SUPER_USER.to_owned()),
         Forbidden::ProtectedLog => AdminError::Refused(LOG_NEEDS_SUPER_USER.to_owned()),
     })?;
+
     match request.command {
         AdminCommand::BACKUP => backups.execute(status, request, applied),
         AdminCommand::QUERY => {

@@ -143,6 +143,7 @@ impl Status {
         let zxid = tree.last_zxid();
         let nodes = tree.node_count() as u64 + 1;
         drop(tree);
+
         Summary {
             version: Some(base::version::FULL.to_owned()),
             role,
@@ -161,11 +162,13 @@ impl Status {
         let role = self.role();
         let mut report = Report::from(self.summary(role));
         report.state = self.state(role, position.as_ref());
+
         // Without Java's second root.
         report.nodes = report.nodes.map(|nodes| nodes - 1);
         let connections = self.connections.all();
         let clients = connections.iter().filter_map(|client| client.session());
         report.clients = Some(clients.count() as u64);
+
         let memory = &self.memory.sample().tree;
         let [has_plain, has_secure] = self.client_ports().map(|port| port >= 0);
         let (disk_free_bytes, disk_total_bytes) = self.disk_space().unzip();
@@ -193,10 +196,12 @@ impl Status {
             dashboard: None,
             session_keys: Some(KeyFingerprints::of(&self.context.settings.session_keys)),
         };
+
         if let Some((member, position)) = self.member.as_ref().zip(position) {
             report.role = position.role;
             report.leader = position.leader;
             report.snapshot_nodes = position.snapshot_nodes.map(|nodes| nodes as u64);
+
             let addresses = member.client_addresses().into_iter();
             let addresses = addresses.map(|(id, at)| Announced {
                 id,
@@ -205,6 +210,7 @@ impl Status {
             });
             let absences = member.absences().into_iter();
             report.epoch = position.epoch;
+
             report.member = MemberReport {
                 id: self.member_id(),
                 absences: absences.map(|(id, age)| (id, Millis(age))).collect(),
@@ -216,12 +222,14 @@ impl Status {
                 self_check: self.self_check.get().map(|own| own.report(self, member)),
             };
         }
+
         report
     }
 
     fn state(&self, role: Option<Role>, position: Option<&Position>) -> ServerState {
         let contact_age = position.and_then(|position| position.contact_age);
         let serves_clients = self.context.serves_clients();
+
         match role {
             _ if self.is_stopping.load(Ordering::Relaxed) => ServerState::Stopping,
             Some(Role::ReadOnly) => ServerState::ReadOnly,

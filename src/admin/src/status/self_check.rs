@@ -65,8 +65,11 @@ impl Status {
         let Some(check) = self.self_check.get() else {
             return;
         };
+
         let mut progress = check.progress.lock();
-        if !progress.is_running && progress.ended_at.is_none_or(|at| at.elapsed() >= pause) {
+        let is_due =
+            !progress.is_running && progress.ended_at.is_none_or(|at| at.elapsed() >= pause);
+        if is_due {
             progress.is_running = true;
             check.request();
         }

@@ -51,8 +51,10 @@ impl NextStart {
     fn into_check(mut self) -> Check {
         let impact = self.settings.err().map(|finding| finding.impact);
         let mut start = impact.map(|impact| summary(impact).to_owned());
-        self.doubts
-            .extend(start.take_if(|_| impact == Some(Impact::Unchecked)));
+        if impact == Some(Impact::Unchecked) {
+            self.doubts.extend(start.take());
+        }
+
         Check {
             start,
             vote: self.vote,
@@ -96,11 +98,13 @@ impl SelfCheck {
     /// Runs the checks on the current runtime. Call before the first election.
     pub fn start(self: Arc<Self>, status: &Arc<Status>, member: &Arc<QuorumPeer>) {
         status.self_check.get_or_init(|| self.state.clone());
+
         let own = self.clone();
         member.election_net().rehearse_with(Box::new(move || {
             let own = own.clone();
             Box::pin(async move { own.next_start(READ_REUSE).await.settings.ok() })
         }));
+
         let checker = Checker {
             shared: self,
             status: status.clone(),
@@ -126,6 +130,7 @@ impl SelfCheck {
             let read = move || last.get_or_insert_with(read).1.clone();
             Ok(tokio::task::spawn_blocking(read).await?)
         };
+
         let read = net::within(READ_TIMEOUT, reading).await;
         read.unwrap_or_else(|e| {
             let why = "reading its files, or resolving its name, hangs";
@@ -155,6 +160,7 @@ impl Checker {
         loop {
             let interval = self.at_risk_since.map_or(INTERVAL, |_| INTERVAL_AT_RISK);
             let _ = timeout(interval, self.shared.state.is_due.notified()).await;
+
             self.shared.state.progress.lock().is_running = true;
             let began = Instant::now();
             let check = self.check().await;
@@ -163,6 +169,7 @@ impl Checker {
                 latest: check.map(|check| (began, check)),
                 is_running: false,
             };
+
             self.update_alarm();
         }
     }
@@ -171,15 +178,19 @@ impl Checker {
     async fn check(&mut self) -> Option<Check> {
         let position = self.member.position();
         let epoch = position.epoch?;
+
         let next = self.next_start().await;
         let net = self.member.election_net();
         let running = Arc::new(net.running_settings(position.membership));
         let settings = next.settings.clone().ok();
         let mut check = next.into_check();
+
+        // The voters that are known to accept probes go first, because their reports tell which of the others do.
         let others = running.committed.voter_ids().filter(|id| *id != running.id);
         let offers = self.member.probe_offers();
         let is_certain = |id: &ServerId| offers.contains(id) && net.is_connected(*id);
         let (certain, doubtful): (Vec<_>, _) = others.partition(is_certain);
+
         self.reports.clear();
         for wave in [certain, doubtful] {
             let mut tasks = JoinSet::new();
@@ -192,6 +203,7 @@ impl Checker {
                     check.skipped.push(voter);
                 }
             }
+
             while let Some(finished) = tasks.join_next().await {
                 let (probe, report) = finished.ok()?;
                 self.reports
@@ -199,6 +211,7 @@ impl Checker {
                 check.probes.push(probe);
             }
         }
+
         if self.status.role() == Some(Role::Observer) {
             // Nobody probes an observer's own port, which the voters with higher ids dial, or `observerMasterPort`.
             let has_masters = self.status.config.ensemble.observer_master_port.is_some();
@@ -207,8 +220,10 @@ impl Checker {
                 .skipped
                 .extend(voters.filter(|id| has_masters || *id > running.id));
         }
+
         check.probes.sort_by_key(|probe| probe.voter);
-        (self.member.position().epoch == Some(epoch)).then_some(check)
+        let is_same_epoch = self.member.position().epoch == Some(epoch);
+        is_same_epoch.then_some(check)
     }
 
     /// Rereads the files, and logs a fault once.
@@ -221,6 +236,7 @@ impl Checker {
                 format!("the host of its server.N line does not resolve to its machine: {e}");
             next.settings = Err(Finding::new(Impact::Unavailable, text));
         }
+
         let fault = next
             .settings
             .clone()
@@ -234,6 +250,7 @@ impl Checker {
                 "this member would not start again, or not serve, because {summary}: {text}"
             );
         }
+
         self.logged = fault;
         next
     }
@@ -244,14 +261,15 @@ impl Checker {
         let reports = self.reports.values();
         let mut reports = reports.filter_map(|report| report.member.self_check.as_ref());
         let knows_best = self.reports.is_empty() || self.status.role() != Some(Role::Observer);
-        knows_best && self.member.probe_offers().contains(&voter)
-            || reports.any(|report| report.offers.contains(&voter))
+        let has_offered_here = knows_best && self.member.probe_offers().contains(&voter);
+        has_offered_here || reports.any(|report| report.offers.contains(&voter))
     }
 
     fn update_alarm(&mut self) {
         let risk = self.survey().and_then(|survey| survey.restarts().risk());
         let since = self.at_risk_since.unwrap_or_else(Instant::now);
         self.at_risk_since = risk.is_some().then_some(since);
+
         let risk = risk.filter(|_| since.elapsed() >= GRACE);
         let alarms = &self.status.context.alarms;
         alarms.set(AlarmKind::RestartUnsafe, risk);
@@ -261,7 +279,10 @@ impl Checker {
     fn survey(&self) -> Option<Survey> {
         let position = self.member.position();
         let own_id = self.status.server_id();
-        position.leader.filter(|leader| *leader == own_id)?;
+        if position.leader != Some(own_id) {
+            return None;
+        }
+
         let members = self.member.members().into_iter().filter_map(|view| {
             let mut report = Report {
                 state: ServerState::Serving,
@@ -279,6 +300,7 @@ impl Checker {
                 ..Member::new(Some(view.id), Ok(report))
             })
         });
+
         Some(Survey::default().with_members(position.membership, members.collect()))
     }
 }

@@ -30,10 +30,12 @@ impl Target {
             self.dial_as_new_process(next.as_deref()),
             running.rehearse(self.voter),
         );
+
         let mut after_voters_restart = now.clone();
         if let Some(outcome) = rehearsal {
             after_voters_restart.election = outcome.err().map(describe);
         }
+
         let probe = Probe {
             voter: self.voter,
             now,
@@ -65,12 +67,14 @@ impl Target {
             settings.probe_election_port(self.voter),
             settings.probe_quorum_port(self.voter),
         );
+
         let report = response.and_then(|text| match Report::from_json(&text) {
             Some(report) if report.member.id == Some(self.voter) => Ok(report),
             Some(_) => Err(io::Error::other("another server responds")),
             None => Err(ErrorKind::UnexpectedEof.into()),
         });
         let report = report.map_err(describe);
+
         let is_fault = |e: &io::Error| self.leads || e.kind() != ErrorKind::ConnectionRefused;
         let ports = Ports {
             election: report.as_ref().err().cloned(),

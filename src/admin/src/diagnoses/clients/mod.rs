@@ -113,6 +113,7 @@ pub(crate) fn public_page(status: &Status, order: &str, offset: u16) -> Page {
         row.users = None;
         row.schemes.clear();
     }
+
     let own = Sourced {
         record: own,
         server: status.member_id(),
@@ -127,6 +128,7 @@ fn page(rankings: Vec<Sourced<Ranking>>, order: &str, offset: usize) -> Page {
         connected += record.connected;
         rows.extend(sourced(server, record.rows));
     }
+
     rows.sort_by_key(|row| row.record.rank(order));
     Page {
         sessions: rows.into_iter().skip(offset).take(PAGE_ROWS).collect(),
@@ -137,6 +139,7 @@ fn page(rankings: Vec<Sourced<Ranking>>, order: &str, offset: usize) -> Page {
 
 pub(crate) fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
     status.recent_requests.beat(&status.connections);
+
     let row = |client: &Client| {
         Some(ClientRow {
             requests_per_hour: status.recent_requests.per_hour(client),
@@ -146,6 +149,7 @@ pub(crate) fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
     let clients = status.connections.all();
     let mut rows = Vec::from_iter(clients.iter().filter_map(|client| row(client)));
     let connected = rows.len();
+
     rows.sort_by_key(|row| row.rank(order));
     rows.truncate(ROWS_MAX.min(offset + PAGE_ROWS));
     Ranking { rows, connected }

@@ -46,6 +46,7 @@ fn page(context: &Context, connections: &Connections, from: i64, bytes_max: usiz
     let mut clients = connections.all();
     clients.retain(|client| i64::from(client.id.0) >= from);
     clients.sort_unstable_by_key(|client| client.id);
+
     let mut response = TopPage::default();
     let mut bytes = 0;
     for client in clients {

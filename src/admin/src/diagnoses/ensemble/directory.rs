@@ -57,6 +57,7 @@ impl Directory {
                 .map(|members| members.version);
             (report.is_in_quorum(), report.epoch, report.leads(), version)
         });
+
         let mut announcements = Vec::new();
         for report in reports {
             if let Some(membership) = &report.member.membership {
@@ -65,6 +66,7 @@ impl Directory {
             let addresses = report.member.client_addresses.iter();
             announcements.extend(addresses.map(|of| (report.member.id == Some(of.id), of)));
         }
+
         // What a member says of itself comes last, and wins.
         announcements.sort_by_key(|(is_own, _)| *is_own);
         for (_, of) in announcements {
@@ -113,9 +115,13 @@ impl Directory {
             let is_shared = self
                 .ids()
                 .any(|other| other != id && self.hosts.get(&other) == host);
+            if is_shared {
+                return None;
+            }
+
             let known = self.ids().find_map(|other| self.listen_address(other));
             let address = Address {
-                host: host.filter(|_| !is_shared)?.clone(),
+                host: host?.clone(),
                 port: known.map_or(self.given_port, |known| known.port),
             };
             return Some(Location {
@@ -124,6 +130,7 @@ impl Directory {
                 may_be_elsewhere: false,
             });
         };
+
         // Another machine's loopback address would lead to this machine.
         let is_elsewhere =
             |own: &&String| is_loopback(own) && host.is_some_and(|host| !is_loopback(host));
@@ -132,6 +139,7 @@ impl Directory {
             .as_ref()
             .filter(|own| !listen.is_wildcard() && !is_elsewhere(own));
         let named = own.filter(|own| self.is_named(id, own));
+
         let address = Address {
             host: named.or(host)?.clone(),
             port: listen.port,
@@ -166,6 +174,7 @@ impl Directory {
             .secure_client
             .as_ref()
             .or(announced.and_then(|addresses| addresses.secure.as_ref()));
+
         if self.uses_tls {
             // The plain port may take TLS too. But a Java member's line usually omits a secure port that exists.
             secure.or(plain.filter(|plain| announced.is_some() || plain.port == self.given_port))

@@ -65,6 +65,7 @@ impl Restarts {
                 text += &format!("A restart of server {ids} {consequence}. ");
             }
         }
+
         let (id, fault) = self
             .faults
             .iter()
@@ -78,12 +79,14 @@ impl Survey {
         let Some(checks) = Checks::of(self) else {
             return Restarts::default();
         };
+
         let members = self.serving().filter_map(|member| member.id);
         let outlook = |id| self.with_session_keys(id, checks.outlook(id));
         let outlooks = BTreeMap::from_iter(members.map(|id| (id, outlook(id))));
         let unknown = outlooks
             .iter()
             .filter(|(id, outlook)| **outlook == Outlook::Unknown && checks.are_complete_for(**id));
+
         Restarts {
             doubts: unknown
                 .filter_map(|(id, _)| Some((*id, checks.doubt(*id)?)))
@@ -97,10 +100,10 @@ impl Survey {
     /// This survey without the members that the stop of `stopping` need not wait for. A voter needs no observer.
     pub fn relevant_to(&self, stopping: Option<ServerId>) -> Survey {
         let mut survey = self.clone();
-        if stopping
+        let is_voter_stopping = stopping
             .and_then(|id| self.member(id))
-            .is_some_and(|member| member.is_voter)
-        {
+            .is_some_and(|member| member.is_voter);
+        if is_voter_stopping {
             survey
                 .members
                 .retain(|member| member.is_voter || member.is_in_quorum());
@@ -113,6 +116,7 @@ impl Survey {
         let Some(checks) = Checks::of(self) else {
             return Vec::new();
         };
+
         let is_recent = |id| {
             let report = self.member(id)?.reported()?;
             Some(report.latest_check()?.age.0 <= report.received_at? - since + slack)
@@ -164,7 +168,12 @@ impl<'a> Checks<'a> {
             .clone()
             .filter_map(|id| Some(reports.get(id)?.uptime.0));
         let age_max = uptimes.min().unwrap_or(Duration::MAX);
-        voters.all(|id| survey.serves(*id)).then_some(Checks {
+
+        if !voters.all(|id| survey.serves(*id)) {
+            return None;
+        }
+
+        Some(Checks {
             leader: survey.leader()?.id?,
             quorum,
             reports,
@@ -177,6 +186,7 @@ impl<'a> Checks<'a> {
             self.check(leader).is_none_or(|check| check.lead.is_none())
                 && self.is_quorum_without(member, |id| self.follows(id, leader, None))
         };
+
         if !self.quorum.met(|id| id != member) {
             Outlook::Essential
         } else if !self.leaders_after(member).all(can_lead) {
@@ -207,6 +217,7 @@ impl<'a> Checks<'a> {
     fn doubt(&self, member: ServerId) -> Option<String> {
         let own = self.check(member).and_then(|check| check.doubts.clone());
         let mut doubts = own.unwrap_or_default();
+
         let is_reachable = |leader| {
             self.is_quorum_without(member, |id| {
                 id == leader || self.follows(id, leader, None) && !self.is_refused_by_leader(id)
@@ -216,6 +227,7 @@ impl<'a> Checks<'a> {
             let text = "its open quorum port refuses connections, so a firewall may reject those to its successor too";
             doubts.push(text.to_owned());
         }
+
         (!doubts.is_empty()).then(|| doubts.join(", and "))
     }
 
@@ -295,6 +307,7 @@ impl<'a> Checks<'a> {
             let Some(check) = self.check(id) else {
                 continue;
             };
+
             for (action, fault) in [
                 ("take part in an election", &check.vote),
                 ("lead", &check.lead),
@@ -311,6 +324,7 @@ impl<'a> Checks<'a> {
                     format!("would not start, or not serve: {why} (see its log)"),
                 ));
             }
+
             for probe in &check.probes {
                 let cases = [
                     (&probe.now, ""),
@@ -325,6 +339,7 @@ impl<'a> Checks<'a> {
                 }));
             }
         }
+
         [starts, connections].concat()
     }
 }

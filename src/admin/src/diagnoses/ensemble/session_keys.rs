@@ -19,6 +19,7 @@ impl Survey {
                 "Sessions expire between servers {one} and {other}, whose session keys are incompatible."
             ));
         }
+
         let mut ids = self.session_keys().map(|(id, _)| id);
         let id = ids.find(|id| self.restart_expires_sessions(*id))?;
         Some(format!(
@@ -66,9 +67,11 @@ impl Survey {
                 .into_iter()
                 .chain(one.next_session_keys())
         });
-        if own.issue == own.accept && all.all(|keys| keys == own) {
+        let is_single_common_key = own.issue == own.accept && all.all(|keys| keys == own);
+        if is_single_common_key {
             return None;
         }
+
         let remark = match member.next_session_keys() {
             Some(next) => format!(". After a restart it uses {next}"),
             None if member.reported()?.process.session_keys.is_none() => {

@@ -239,6 +239,7 @@ impl Survey {
     fn round(probe: &impl Probe, mut directory: Directory) -> Survey {
         let given = probe.given().addresses;
         let mut responses = Responses::new();
+
         for _ in 0..WAVES_MAX {
             let located = directory.ids().filter_map(|id| directory.locate(id));
             let known = given
@@ -252,6 +253,7 @@ impl Survey {
             if new.is_empty() {
                 break;
             }
+
             let wave = in_parallel(new, |address| {
                 let report = probe.report(&address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
@@ -264,6 +266,7 @@ impl Survey {
                 let identity = is_unknown.then(|| probe.identify_java(&address));
                 (address, report, identity.flatten())
             });
+
             for (address, report, identity) in wave {
                 if let Some((id, membership)) = identity {
                     directory.set_membership(&membership);
@@ -271,11 +274,13 @@ impl Survey {
                 }
                 responses.insert(address, report);
             }
+
             reject_other_ensembles(&mut responses, &given);
             let others = responses.keys().filter(|address| !given.contains(address));
             let report = |address| responses.get(address)?.as_ref().ok();
             directory.learn(&Vec::from_iter(others.chain(&given).filter_map(report)));
         }
+
         Survey::assemble(directory, &responses, &given, |at| {
             probe.relayed_reports(at)
         })
@@ -301,12 +306,14 @@ impl Survey {
                 ..Survey::default()
             };
         };
+
         let member = |id| Member {
             is_voter: membership.is_voter(id),
             ..find_member(id, &directory, responses)
         };
         let mut members: Vec<Member> = directory.ids().map(member).collect();
         add_relayed_reports(&mut members, responses, given_addresses, relay);
+
         let strays = given.filter_map(|(address, report)| {
             let mut addresses = members.iter().flat_map(|member| &member.address);
             let why = match report {
@@ -325,6 +332,7 @@ impl Survey {
             };
             Some((address.clone(), why))
         });
+
         let survey = Survey {
             strays: strays.collect(),
             directory,
@@ -337,12 +345,14 @@ impl Survey {
     pub fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
         self.membership = Some(membership);
         self.members = members;
+
         let Some(leader) = self.leader() else {
             return self;
         };
         let id = leader.id;
         let epoch = leader.reported().and_then(|report| report.epoch);
         let zxid = leader.reported().and_then(|report| report.zxid);
+
         for member in self.members.iter_mut().filter(|member| member.id != id) {
             if let Ok(report) = &member.report
                 && report.is_in_quorum()
@@ -358,6 +368,7 @@ impl Survey {
     pub fn compare_with(&mut self, earlier: &Survey) {
         let earlier_zxid = earlier.leader().and_then(|leader| leader.reported()?.zxid);
         let relay = self.members.iter().find_map(|member| member.relayed_by);
+
         for member in &mut self.members {
             let Ok(now) = &member.report else { continue };
             let behind = earlier_zxid
@@ -365,6 +376,7 @@ impl Survey {
                 .map(|(leader, own)| lag(leader, own));
             let is_disk_behind = member.disk_lag().is_some();
             member.is_lagging = member.lag.is_some() && (behind > Some(0) || is_disk_behind);
+
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
@@ -392,6 +404,7 @@ fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     let Some(own) = given.iter().find_map(|at| identity(responses.get(at)?)) else {
         return;
     };
+
     for report in responses.values_mut() {
         if identity(report).is_some_and(|other| other != own) {
             *report = Err(NoReport::OtherEnsemble);
@@ -419,6 +432,7 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
         }
         Some(error) => error.clone(),
     };
+
     // The given address may be the only one that works from here, as with a forwarded port.
     let is_this = |report: &Report| report.member.id == Some(id);
     let elsewhere = responses
@@ -451,11 +465,11 @@ fn add_relayed_reports(
 ) {
     let reached = Vec::from_iter(given.iter().filter_map(|address| {
         let own = &responses.get(address)?.as_ref().ok()?.member;
-        let id = own
-            .id
-            .filter(|_| members.iter().any(|member| member.id == own.id))?;
-        Some((id, own.ensemble, address))
+        let id = own.id?;
+        let is_member = members.iter().any(|member| member.id == Some(id));
+        is_member.then_some((id, own.ensemble, address))
     }));
+
     let is_given = |member: &Member| {
         reached.iter().any(|(id, ..)| member.id == Some(*id))
             || member.address.as_ref().is_some_and(|at| given.contains(at))
@@ -464,6 +478,7 @@ fn add_relayed_reports(
     if others.is_empty() || others.iter().any(|member| member.report.is_ok()) {
         return;
     }
+
     let asked_at = Instant::now();
     let response = reached
         .iter()
@@ -471,6 +486,7 @@ fn add_relayed_reports(
     let Some((via, ensemble, reports)) = response else {
         return;
     };
+
     for member in others {
         let Err(why @ (NoReport::Unreachable(_) | NoReport::UnknownAddress)) = &member.report
         else {
@@ -513,12 +529,13 @@ fn lag(leader: Zxid, own: Zxid) -> u64 {
 fn rate(before: &Report, now: &Report, own_requests: u64) -> Option<f64> {
     let requests = now.requests?.checked_sub(before.requests?)?;
     let requests = requests.saturating_sub(own_requests);
+
     let seconds = now
         .received_at?
         .duration_since(before.received_at?)
         .as_secs_f64();
-    (now.process.instance == before.process.instance && seconds > 0.0)
-        .then_some(requests as f64 / seconds)
+    let is_same_process = now.process.instance == before.process.instance;
+    (is_same_process && seconds > 0.0).then_some(requests as f64 / seconds)
 }
 
 #[cfg(test)]

@@ -62,6 +62,7 @@ impl Survey {
         if health == Health::Unavailable {
             return Verdict { health, summary };
         }
+
         for member in self.serving() {
             if let Some(trouble) = trouble(member) {
                 health = Health::Degraded;
@@ -71,6 +72,7 @@ impl Survey {
                 summary += &format!(" {name} {trouble}.");
             }
         }
+
         if let Some(slowness) = self.slowness() {
             health = health.max(Health::Slow);
             summary += &slowness;
@@ -84,6 +86,7 @@ impl Survey {
             .serving()
             .filter_map(|member| Some((member.slow_write_us()?, member)));
         let (write_us, slowest) = slow.max_by_key(|(write_us, _)| *write_us)?;
+
         let mut causes = String::new();
         for member in self.serving() {
             if let Some(fsync_us) = member.slow_fsync_us() {
@@ -91,6 +94,7 @@ impl Survey {
                 causes += &format!(" The disk of {name} takes {}.", latency(fsync_us));
             }
         }
+
         if causes.is_empty() {
             // Every write passes through the leader, so one quick write clears the leader.
             let latest = |member: &Member| member.reported()?.process.write_us.first().copied();
@@ -98,10 +102,15 @@ impl Survey {
                 .serving()
                 .filter_map(latest)
                 .any(|us| us < SLOW_WRITE_US / 2);
-            let suspect = self.leader().filter(|_| !is_any_quick).unwrap_or(slowest);
+            let suspect = if is_any_quick {
+                slowest
+            } else {
+                self.leader().unwrap_or(slowest)
+            };
             let name = suspect.name();
             causes = format!(" No disk is slow: check the load and the network of {name}.");
         }
+
         let name = slowest.name();
         Some(format!(
             " Writes at {name} take {}.{causes}",
@@ -123,6 +132,7 @@ impl Survey {
                 )
             }))
         };
+
         let is_healthy = |survey: &Survey| survey.judge_present().health <= Health::Slow;
         is_healthy(earlier) && is_healthy(self) && marks(earlier) == marks(self)
     }
@@ -151,10 +161,12 @@ impl Survey {
         let serves = |id: ServerId| self.serves(id);
         let is_unreachable =
             |id: ServerId| self.member(id).is_some_and(|member| member.report.is_err());
+
         let mut counts = format!("{} of {} voters", self.count(true).0, self.count(true).1);
         if let (serving, all @ 1..) = self.count(false) {
             counts += &format!(" and {serving} of {all} observers");
         }
+
         if self.leader().is_some() && quorum.met(serves) {
             let mut voters = quorum.voters().iter();
             let has_spare = voters.all(|lost| quorum.met(|id| id != *lost && serves(id)));
@@ -164,6 +176,7 @@ impl Survey {
                 (false, true) => " One failure stops the ensemble.",
                 (false, false) => " One more failure stops the ensemble.",
             };
+
             let health = if is_complete {
                 Health::Healthy
             } else {
@@ -171,6 +184,7 @@ impl Survey {
             };
             return (health, format!("{counts} serve.{risk}"));
         }
+
         // A member serves only while it has contact with a quorum, which the tool may be unable to reach.
         let witness = self.serving().next();
         let is_possible = quorum.met(|id| serves(id) || is_unreachable(id))
@@ -251,6 +265,7 @@ fn trouble(member: &Member) -> Option<String> {
         alarm.severity == Severity::Critical.name() && alarm.name != AlarmKind::DataMayBeLost.name()
     };
     let is_stall = |lag| member.is_lagging || lag > LOG_WAIT_MAX;
+
     match report.process.alarms.iter().find(is_critical) {
         Some(alarm) => Some(format!("has the alarm {}", alarm.name)),
         None if member.disk_lag().is_some_and(is_stall) => Some(format!(

@@ -50,6 +50,7 @@ pub fn gather(
     if matches.is_empty() {
         return Ok(Vec::new());
     }
+
     let sessions = matches.iter().map(|one| one.session).collect();
     let evidence = inquiry.list(Query::ClientLog { sessions })?;
     let report = |one: &Match| explain(one.session, &evidence, !inquiry.warnings.is_empty());
@@ -66,6 +67,7 @@ fn keep_best(matches: &mut Vec<Match>) {
 pub(crate) fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
     let ids = Vec::from_iter(id);
+
     let mut matches = Vec::new();
     for entry in scan(status, &ids).filter(|entry| period.contains(entry.time)) {
         if ids.contains(&entry.session) || is_match(&entry, who) {
@@ -75,10 +77,12 @@ pub(crate) fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
                 session: entry.session,
             });
         }
+        // Pruning during the scan bounds the memory, however long the client log is.
         if matches.len() > 2 * SESSIONS_MAX {
             keep_best(&mut matches);
         }
     }
+
     keep_best(&mut matches);
     matches
 }
@@ -104,6 +108,7 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
             session if sessions.contains(&session) => SESSION_ENTRIES_MAX,
             _ => continue,
         };
+
         let latest = by_session.entry(entry.session).or_default();
         // A client that keeps returning must not displace the end of its session.
         let is_refusal = |entry: &ClientLogEntry| entry.event == ClientEvent::Refused;
@@ -114,6 +119,7 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
             latest.pop_first();
         }
     }
+
     let is_visible = history_filter(&status.context, ids);
     let mut entries = Vec::from_iter(by_session.into_values().flatten());
     for entry in &mut entries {
@@ -136,6 +142,7 @@ fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientL
     for client in status.connections.all() {
         present.extend(client.entry(ConnectionState::Open, now));
     }
+
     let living = |id: &SessionId| status.context.sessions.get(*id);
     for session in sessions.iter().filter_map(living) {
         let mut record = session.record(SessionState::Alive);
@@ -148,6 +155,7 @@ fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientL
             ClientEvent::Session(record),
         ));
     }
+
     let client_log = &status.context.events.client_log;
     client_log.entries(&status.config.data_dir).chain(present)
 }

@@ -111,6 +111,7 @@ fn connections<'a>(entries: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evide
             ClientEvent::Connection(record) => record.since,
             _ => continue,
         };
+
         let key = (since, one.record.address);
         let best = connections.entry(key).or_insert(one);
         if one.connection() > best.connection() {

@@ -36,6 +36,7 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
     {
         return verdict;
     }
+
     if facts.state == SessionState::Alive
         && let Some(silence) = overdue(facts)
     {
@@ -46,6 +47,7 @@ pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
         );
         return ("alive", text);
     }
+
     let (cause, text) = match facts.state {
         SessionState::Alive => ("alive", "The session is alive."),
         SessionState::Closed => ("closed", "Nobody's fault: the client closed the session."),
@@ -79,6 +81,7 @@ fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
         // Some other connection has probably kept the session alive.
         return None;
     }
+
     let Some(connection) = last.connection() else {
         return of_restart(facts, last);
     };
@@ -90,6 +93,7 @@ fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     let is_start =
         |one: &&&Evidence| one.server == last.server && one.record.event == ClientEvent::Started;
     let start = facts.of_servers.iter().find(is_start)?;
+
     let text = format!(
         "Probably the ensemble's fault: {} stopped or crashed, and the client did not reconnect in time.",
         server_name(last.server)
@@ -102,10 +106,12 @@ fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -
     use ConnectionState::{Closed, NoQuorum, Reset};
     let lost_at = last.record.time.min(facts.ended_at);
     let was_given_up = matches!(connection.state, Closed | Reset | NoQuorum);
+
     let outages = facts.of_servers.iter().filter_map(|one| {
         let ClientEvent::Outage(outage, _) = one.record.event else {
             return None;
         };
+
         let patient_until = one.began_at() + facts.timeout / 3;
         let is_here = one.server == last.server;
         let period = patient_until..=one.record.time + SLACK;
@@ -118,6 +124,7 @@ fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -
         is_cause.then_some((outage, one))
     });
     let (outage, evidence) = outages.min()?;
+
     let cause = match outage {
         Outage::Pause => "member_paused",
         Outage::DiskStall => "disk_stall",
@@ -139,6 +146,7 @@ fn of_connection(
     use ConnectionState::*;
     // Clients send a ping after a third of the timeout.
     let was_overdue = last.record.time - connection.heard_at > facts.timeout / 2;
+
     let (cause, whose, conclusion) = match connection.state {
         Open | Moved | SessionClosed => return None,
         Silent => (
@@ -181,6 +189,7 @@ fn of_connection(
         Evicted => ("evicted", "the client's", NOT_IN_TIME),
         Shed | Rejected => ("disconnected", "the client's", NOT_IN_TIME),
     };
+
     let server = server_name(last.server);
     let state = connection.state.describe();
     let text = format!("Probably {whose} fault: the connection to {server} {state}, {conclusion}.");

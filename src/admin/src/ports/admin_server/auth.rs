@@ -113,6 +113,7 @@ fn identities(status: &Status, request: &HttpRequest, given: &str) -> Result<Vec
             }
         }
     };
+
     if ids.is_empty() {
         return Err(Denied::NotAuthenticated);
     }
@@ -131,13 +132,15 @@ fn parts(given: &str) -> Option<(&str, Option<&str>)> {
 /// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if configured.
 fn address(request: &HttpRequest, trusts_forwarded_for: bool) -> IpAddr {
     let remote = request.remote.ip();
+    if !trusts_forwarded_for {
+        return remote;
+    }
+
+    // The proxy appends an entry, either to the existing header or as a new header, so the last entry is the proxy's.
     let forwarded = request.head.headers.get_all("x-forwarded-for");
     forwarded
         .iter()
         .next_back()
-        .filter(|_| trusts_forwarded_for)
-        // The proxy appends an entry, either to the existing header or as a new header, so the last entry is the
-        // proxy's.
         .and_then(|list| list.rsplit(',').next())
         .and_then(|last| last.trim().parse().ok())
         .unwrap_or(remote)

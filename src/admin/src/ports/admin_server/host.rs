@@ -22,11 +22,13 @@ impl Hosts {
             .into_iter()
             .flatten()
             .filter_map(|at| at.host.clone());
+
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let machine = names_of_machine(
             &read("/proc/sys/kernel/hostname"),
             &read("/etc/resolv.conf"),
         );
+
         let allowed = config.admin.allowed_hosts.iter().cloned();
         Hosts(
             allowed
@@ -49,6 +51,7 @@ impl Hosts {
         };
         let name = name.trim_end_matches('.');
         let number = name.trim_start_matches('[').trim_end_matches(']');
+
         let is_private = match name.rsplit_once('.') {
             None => true,
             Some((_, end)) => PRIVATE

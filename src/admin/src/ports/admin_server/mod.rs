@@ -70,12 +70,14 @@ impl AdminServer {
         if !settings.enabled || is_without_its_certificates {
             return Ok(None);
         }
+
         let is_tls = context.is_some() && !settings.accepts_plaintext;
         let transport = match context {
             None => Transport::Plain,
             Some(context) if settings.accepts_plaintext => Transport::Either(context),
             Some(context) => Transport::Tls(context),
         };
+
         let idle = settings.idle_timeout;
         let interval = settings.rate_interval;
         let asked = &settings.address;
@@ -90,12 +92,14 @@ impl AdminServer {
             sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),
             restores: Limiter::new(interval),
         };
+
         let resolved = resolve(asked, config.preferred_family);
         let opened = resolved.map_err(OpenError::from).and_then(|addresses| {
             let address = addresses.preferred;
             HttpPort::bind(addresses, transport, idle, Arc::new(server))
                 .map_err(|error| OpenError::Admin { address, error })
         });
+
         let host = asked.host.as_deref().unwrap_or("0.0.0.0");
         match opened {
             Ok(port) => {
@@ -128,15 +132,18 @@ impl AdminServer {
             "/ready" => return self.readiness(),
             _ => {}
         }
+
         if !self.hosts.allow(request) {
             let remote = request.remote;
             let path = &head.path;
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
             return json(StatusCode::FORBIDDEN, &response::error(OTHER_NAME));
         }
+
         if let Some(response) = self.dashboard.respond(request).await {
             return response;
         }
+
         let command_url = &*self.status.config.admin.command_url;
         let behind = match command_url {
             "/" => Some(&head.path[..]),
@@ -173,6 +180,7 @@ impl AdminServer {
             Method::POST => true,
             _ => return Response::not_allowed("GET, HEAD, POST"),
         };
+
         let Some(command) = commands::find(name) else {
             let error = format!("Unknown command: {name}");
             return bare(StatusCode::OK, name, Some(&error));
@@ -180,6 +188,7 @@ impl AdminServer {
         if command.needs_server && self.status.role().is_none() {
             return bare(StatusCode::OK, name, Some(NOT_SERVING));
         }
+
         let right = match command.action {
             Action::Snapshot if is_streaming(request) => Some(Right::ReadTree),
             Action::Snapshot | Action::Shed => Some(Right::Operate),
@@ -195,12 +204,14 @@ impl AdminServer {
         {
             return deny(name, request, denied);
         }
+
         if is_post != command.is_post() {
             let method = if command.is_post() { "POST" } else { "GET" };
             let error = format!("{} takes {method}", command.name());
             let response = bare(StatusCode::METHOD_NOT_ALLOWED, command.name(), Some(&error));
             return response.with("Allow", method);
         }
+
         let pools = &self.status.pools;
         let remote = request.remote.ip();
         let done = |members| json(StatusCode::OK, &commands::finished(members, command.name()));
@@ -240,7 +251,6 @@ impl AdminServer {
     /// Returns a closure that builds the response.
     fn reply(&self, command: &Command, reply: Reply) -> impl FnOnce() -> String + Send + use<> {
         let status = self.status.clone();
-
         let name = command.name();
         move || json::print(&commands::finished(reply(&status), name))
     }
@@ -251,6 +261,7 @@ impl AdminServer {
         if viewer.ids.is_empty() {
             return Err(Denied::Missing);
         }
+
         let refused = Err(Denied::Forbidden(Forbidden::NoAdministrator));
         let check = move || viewer.authorize(&status, right);
         let pool = &self.status.pools.cheap;
@@ -261,6 +272,7 @@ impl AdminServer {
     async fn snapshot(&self, command: &Command, request: &HttpRequest) -> Response {
         let metrics = &self.status.context.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
+
         if !self.status.config.admin.snapshot_enabled {
             tracing::warn!("Snapshot command is disabled");
             return bare_response(StatusCode::SERVICE_UNAVAILABLE);
@@ -269,6 +281,7 @@ impl AdminServer {
             metrics.snapshot_rate_limited_count.increment();
             return bare_response(StatusCode::TOO_MANY_REQUESTS);
         }
+
         let streaming = is_streaming(request);
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
         let slot = if streaming {
@@ -279,10 +292,12 @@ impl AdminServer {
         if streaming && slot.is_none() {
             return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
+
         let backup = self.status.backup.clone();
         let released = || self.status.context.tree.read().released_protected_acls();
         let released_before = released();
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
+
         if streaming {
             // The file may have protected znodes that were created since the first check, and even deleted again.
             let mut allowed = self.authorize(request, Right::ReadTree).await;
@@ -293,6 +308,7 @@ impl AdminServer {
                 return deny(command.name(), request, denied);
             }
         }
+
         match taken.map_err(std::io::Error::other).flatten() {
             Ok(taken) => {
                 let response = match taken.file.zip(slot) {
@@ -323,6 +339,7 @@ impl AdminServer {
     ) -> Response {
         let metrics = &self.status.context.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
+
         if !self.status.config.admin.restore_enabled {
             tracing::warn!("Restore command is disabled");
             return bare_response(StatusCode::SERVICE_UNAVAILABLE);
@@ -334,6 +351,7 @@ impl AdminServer {
             metrics.restore_rate_limited_count.increment();
             return bare_response(StatusCode::TOO_MANY_REQUESTS);
         }
+
         let began = std::time::Instant::now();
         let authorized = self.authorize(request, Right::ReplaceTree);
         match self.status.backup.restore(body, authorized).await {

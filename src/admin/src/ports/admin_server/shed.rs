@@ -14,9 +14,11 @@ pub(super) async fn shed(
 ) -> Result<Value, &'static str> {
     let body = body.whole(BODY_BYTES_MAX).await.ok().flatten();
     let percentage = percentage(&String::from_utf8_lossy(&body.ok_or(INVALID)?))?;
+
     let mut clients = connections.all();
     clients.retain(|_| getrandom::u32().is_ok_and(|chance| i64::from(chance % 100) < percentage));
     clients.iter().for_each(|client| client.shed());
+
     tracing::info!("Shed {} connections ({percentage}%)", clients.len());
     Ok(json!({
         "connections_shed": clients.len(),
@@ -29,6 +31,7 @@ fn percentage(body: &str) -> Result<i64, &'static str> {
     if !body.contains("\"percentage\"") {
         return Err("Missing required field: percentage");
     }
+
     let fields = serde_json::from_str::<Map<_, _>>(body).ok();
     let number = || match fields
         .filter(|fields| fields.len() == 1)?
@@ -37,6 +40,7 @@ fn percentage(body: &str) -> Result<i64, &'static str> {
         Value::String(text) => text.parse().ok(),
         other => other.as_i64(),
     };
+
     match number().ok_or(INVALID)? {
         percentage @ 0..=100 => Ok(percentage),
         _ => Err("Percentage must be between 0 and 100"),

@@ -30,6 +30,7 @@ impl FourLetterHandler for Status {
             Some(Command::Stmk) if self.allows(Command::Stmk) => Command::LEN + size_of::<i64>(),
             _ => Command::LEN,
         };
+
         if first.len() < wanted {
             return Detection::More(wanted);
         }
@@ -55,9 +56,11 @@ impl FourLetterHandler for Status {
         if !self.allows(command) {
             return format!("{command} is not executed because it is not in the whitelist.\n");
         }
+
         let mut text = String::new();
         render::reply(self, self.role(), command, argument, &mut text)
             .expect("a String takes everything");
+
         // Only a check: the connection charges the text to the budget.
         if matches!(command, Command::Dump | Command::Wchc | Command::Wchp)
             && let Err(why) = self.pools.check_space(&text)

@@ -37,6 +37,7 @@ pub(super) fn reply(
         }
     };
     let serves = role.is_some() && status.context.serves_clients();
+
     match command {
         TelnetClose => Ok(()),
         Ruok => out.write_str("imok"),
@@ -96,7 +97,6 @@ pub(super) fn reply(
         }
         Wchp => {
             let groups = listings::watches_by_path(&status.connections, bytes_max);
-
             watches(groups, bytes_max, out)
         }
         Hash => {
@@ -141,12 +141,14 @@ fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut Stri
         out.write_str("Clients:\n")?;
         connections(status, |_, _| Ok(()), out)?;
     }
+
     let summary = status.summary(role);
     let stats = &status.context.stats;
     let latency = stats.latency_ms.totals();
     let min = latency.min;
     let avg = Double(latency.average());
     let max = latency.max;
+
     writeln!(out, "Latency min/avg/max: {min}/{avg}/{max}")?;
     writeln!(out, "Received: {}", summary.received)?;
     writeln!(out, "Sent: {}", stats.sent.get())?;
@@ -155,6 +157,7 @@ fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut Stri
     writeln!(out, "Zxid: {}", summary.zxid)?;
     writeln!(out, "Mode: {}", summary.mode_name())?;
     writeln!(out, "Node count: {}", summary.nodes)?;
+
     if let Some([last, min, max]) = status.proposal_sizes() {
         writeln!(out, "Proposal sizes last/min/max: {last}/{min}/{max}")?;
     }
@@ -186,6 +189,7 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     let Some(stats) = listings::session_stats(client) else {
         return Ok(());
     };
+
     write!(out, ",sid={}", stats.session_id)?;
     write!(out, ",lop={}", stats.last_operation)?;
     write!(out, ",est={}", stats.established.as_millis())?;
@@ -193,6 +197,7 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     if stats.last_cxid >= 0 {
         write!(out, ",lcxid=0x{:x}", stats.last_cxid)?;
     }
+
     write!(out, ",lzxid={}", stats.last_zxid)?;
     write!(out, ",lresp={}", stats.last_response_time)?;
     write!(out, ",llat={}", stats.last_latency)?;
@@ -207,6 +212,7 @@ fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result 
     let [data_dir, log_dir] = status.directory_names();
     let [data_bytes, log_bytes] = status.directory_sizes();
     let backlog = config.listen_backlog.map_or(-1, i64::from);
+
     writeln!(out, "clientPort={plain_port}")?;
     writeln!(out, "secureClientPort={secure_port}")?;
     writeln!(out, "dataDir={data_dir}")?;
@@ -228,6 +234,7 @@ fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result 
     )?;
     writeln!(out, "clientPortListenBacklog={backlog}")?;
     writeln!(out, "serverId={}", status.server_id())?;
+
     // Until the first reload, the response is exactly Java's.
     if let Some(source) = &*status.reloaded_source.lock() {
         for (key, value) in source.reloadable_settings() {
@@ -236,6 +243,7 @@ fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result 
             }
         }
     }
+
     match &status.member {
         Some(member) => ensemble(status, role, &member.position().membership, out),
         None => Ok(()),
@@ -256,12 +264,14 @@ pub(super) fn ensemble(
         let addresses = own.iter().flat_map(|own| &own.addresses);
         Vec::from_iter(addresses.map(|at| port(at).to_string())).join("|")
     };
+
     writeln!(out, "initLimit={}", settings.init_limit_ticks)?;
     writeln!(out, "syncLimit={}", settings.sync_limit_ticks)?;
     writeln!(out, "electionAlg=3")?;
     writeln!(out, "electionPort={}", ports(|at| at.election_port))?;
     writeln!(out, "quorumPort={}", ports(|at| at.quorum_port))?;
     writeln!(out, "peerType={}", u8::from(is_observer))?;
+
     if role == Some(Role::ReadOnly) {
         return Ok(());
     }
@@ -316,6 +326,7 @@ pub(super) fn sets<T, S: Display>(
 ) -> fmt::Result {
     let count: usize = buckets.values().map(Vec::len).sum();
     writeln!(out, "{title} Sets ({})/({count}):", buckets.len())?;
+
     for (time, items) in buckets {
         let date = time.utc(JAVA_DATE);
         writeln!(out, "{} expire at {date}:", items.len())?;
@@ -351,6 +362,7 @@ fn monitor(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result
     if let Some(peer) = status.peer() {
         writeln!(out, "zk_peer_state\t{}", peer.peer_state())?;
     }
+
     gauges::monitor(status, &summary, &mut |name, value| match value {
         Value::Int(value) => *out += &format!("zk_{name}\t{value}\n"),
         Value::Float(value) => *out += &format!("zk_{name}\t{}\n", Double(value)),

@@ -41,8 +41,10 @@ pub fn open(
     if settings.provider != MetricsProvider::Prometheus {
         return Ok(None);
     }
+
     let addresses = resolve(&settings.address, status.config.preferred_family)?;
     let address = addresses.preferred;
+
     let exports_process_metrics = settings.exports_process_metrics;
     let scraped = status.clone();
     let windows = Rank::AboveLeaves.mutex(Windows::new(Instant::now()));
@@ -50,6 +52,7 @@ pub fn open(
         text: Arc::new(move |wanted| text(&scraped, &windows, wanted)),
         pool: status.pools.cheap.clone(),
     };
+
     let (transport, spoken) = match context {
         None => (Transport::Plain, "HTTP"),
         Some(context) if settings.accepts_plaintext => {
@@ -59,6 +62,7 @@ pub fn open(
     };
     let port = HttpPort::bind(addresses, transport, IDLE, Arc::new(site))
         .map_err(|error| OpenError::Metrics { address, error })?;
+
     tracing::info!(
         "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {exports_process_metrics}",
         settings.address.host.as_deref().unwrap_or("0.0.0.0"),
@@ -71,6 +75,7 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
     let mut out = Exposition::new(wanted, status.config.metrics.has_totals);
     let role = status.role();
     let summary = status.summary(role);
+
     if role.is_some() {
         let mut sink = |name: &str, value: Value| match value {
             Value::Int(value) => out.gauge(name, value as f64),
@@ -78,17 +83,20 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
         };
         gauges(status, &summary, &mut sink);
     }
+
     for (name, values) in datatree::ops::quota_gauges(&status.context.tree.read()) {
         out.family(name, Kind::Gauge);
         for (namespace, value) in values {
             out.sample(name, &[("key", namespace)], value as f64);
         }
     }
+
     let metrics = status.metrics();
     let mut windows = windows.lock();
     windows.begin(Instant::now());
     metrics.expose(&mut windows, &mut out);
     drop(windows);
+
     expose_own(status, role, &summary, &mut out);
     if status.config.metrics.exports_process_metrics {
         runtime_metrics::expose(&mut out);
@@ -105,17 +113,20 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     }
     let leads = matches!(role, Some(Role::Leader | Role::Standalone));
     out.gauge("is_leader", f64::from(leads));
+
     let labels = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("zookeeper_version", version::FULL),
     ];
     out.single("ferrokeeper_build_info", Kind::Gauge, &labels, 1.0);
+
     expose_alarms(&status.context.alarms, out);
     status.context.events.expose(out);
     let slow = &status.context.slow_log.counts;
     slow.expose("ferrokeeper_slow_requests_total", "cause", out);
     status.context.stats.stages.expose(out);
     expose_memory(status.memory.sample(), out);
+
     let clients = status.connections.all();
     let queued: usize = clients.iter().map(|client| client.queued()).sum();
     out.gauge("ferrokeeper_queued_requests", queued as f64);
@@ -125,6 +136,7 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
         "ferrokeeper_nodes_near_client_limit",
         summary.long_nodes as f64,
     );
+
     if let Some((free, total)) = status.disk_space() {
         out.gauge("ferrokeeper_disk_free_bytes", free as f64);
         out.gauge("ferrokeeper_disk_total_bytes", total as f64);
@@ -134,6 +146,7 @@ fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut 
     out.counter("ferrokeeper_slow_syncs_total", status.log.slow_syncs());
     let repairs = status.context.stats.repairs.load(Ordering::Relaxed);
     out.counter("ferrokeeper_repairs_total", repairs);
+
     for (name, of_state) in status.backup.state.metrics() {
         let name = format!("ferrokeeper_rocksdb_{name}");
         out.single(&name, Kind::Gauge, &[("db", "state")], of_state as f64);
@@ -152,12 +165,14 @@ fn expose_alarms(alarms: &Alarms, out: &mut Exposition) {
 
 fn expose_memory(budget: &MemoryBudget, out: &mut Exposition) {
     out.gauge("ferrokeeper_memory_total_bytes", budget.total_bytes as f64);
+
     let mut family = |name, kind, value: fn(&Account) -> f64| {
         out.family(name, kind);
         for (label, account) in budget.accounts() {
             out.sample(name, &[("account", label)], value(account));
         }
     };
+
     family("ferrokeeper_memory_used_bytes", Kind::Gauge, |one| {
         one.used() as f64
     });
@@ -204,7 +219,10 @@ fn wanted(query: &str) -> Vec<String> {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let named = pairs.filter_map(|(name, value)| {
         let decode = |text| net::http::head::decode(text, true);
-        (decode(name)? == "name[]").then(|| decode(value)).flatten()
+        if decode(name)? != "name[]" {
+            return None;
+        }
+        decode(value)
     });
     named.collect()
 }

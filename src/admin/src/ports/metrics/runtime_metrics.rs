@@ -35,6 +35,7 @@ pub(crate) fn expose(out: &mut Exposition) {
     ] {
         out.gauge(name, value);
     }
+
     let heap = usage.heap_bytes as f64;
     let max = usage.memory_bytes_max as f64;
     for (what, heap, other) in [
@@ -55,6 +56,7 @@ pub(crate) fn expose(out: &mut Exposition) {
     }
     let name = "jvm_memory_pool_allocated_bytes_total";
     out.single(name, Kind::Counter, &[("pool", "heap")], heap);
+
     out.family("jvm_gc_collection_seconds", Kind::Summary);
     for name in [
         "jvm_gc_collection_seconds_count",
@@ -62,6 +64,7 @@ pub(crate) fn expose(out: &mut Exposition) {
     ] {
         out.sample(name, &[("gc", "none")], 0.0);
     }
+
     for (name, value) in [
         ("jvm_threads_current", usage.threads),
         ("jvm_threads_daemon", 0),
@@ -72,11 +75,13 @@ pub(crate) fn expose(out: &mut Exposition) {
         out.gauge(name, value as f64);
     }
     out.counter("jvm_threads_started_total", usage.threads);
+
     out.family("jvm_threads_state", Kind::Gauge);
     for state in THREAD_STATES {
         let count = if state == "WAITING" { usage.threads } else { 0 };
         out.sample("jvm_threads_state", &[("state", state)], count as f64);
     }
+
     out.gauge("jvm_classes_loaded", 0.0);
     out.gauge("jvm_classes_currently_loaded", 0.0);
     out.counter("jvm_classes_loaded_total", 0);

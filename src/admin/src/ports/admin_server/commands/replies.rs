@@ -99,6 +99,7 @@ pub(super) fn dump(status: &Status) -> Value {
     for (time, sessions) in sessions.into_iter().flatten().flatten() {
         by_time.entry(time).or_default().extend(sessions);
     }
+
     let ephemerals = listings::ephemerals(&status.context, status.pools.listing_bytes_max());
     let mut out = json!({ "expiry_time_to_session_ids": by_time });
     out["session_id_to_ephemeral_paths"] =
@@ -169,6 +170,7 @@ pub(super) fn monitor(status: &Status) -> Value {
     if let Some(peer) = status.peer() {
         out["peer_state"] = peer.peer_state().into();
     }
+
     let mut sink = |name: &str, value| out[name] = json!(value);
     gauges::monitor(status, &status.summary(role), &mut sink);
     out
@@ -194,6 +196,7 @@ pub(super) fn server_stats(status: &Status) -> Value {
     let latency_ms = stats.latency_ms.totals();
     let [data, log] = status.directory_sizes();
     let response_sizes = sizes(stats.response_sizes.last_min_max());
+
     let mut out = json!({
         "version": summary.version,
         "read_only": role == Some(Role::ReadOnly),
@@ -219,6 +222,7 @@ pub(super) fn server_stats(status: &Status) -> Value {
         },
         "client_response": response_sizes,
     });
+
     if let Some(proposals) = status.proposal_sizes() {
         out["proposal_stats"] = sizes(proposals);
     }
@@ -308,6 +312,7 @@ fn multiple_addresses(addresses: &[PeerAddress], port: fn(&PeerAddress) -> u16) 
     let all: Vec<_> = (addresses.iter())
         .map(|at| format!("{}:{}", at.host, port(at)))
         .collect();
+
     json!({
         "empty": all.is_empty(),
         "one": all.first(),
@@ -326,6 +331,7 @@ pub(super) fn zab_state(status: &Status) -> Value {
     let Some(peer) = status.peer() else {
         return json!({ "voting": false, "zabstate": "" });
     };
+
     let id = status.server_id();
     let own = peer.membership.servers.get(&id);
     let addresses = own.map_or(&[][..], |own| &own.addresses);
@@ -333,6 +339,7 @@ pub(super) fn zab_state(status: &Status) -> Value {
     let client =
         client.map(|at| format!("{}:{}", at.host.as_deref().unwrap_or("0.0.0.0"), at.port));
     let zxid = status.context.tree.read().last_zxid();
+
     json!({
         "myid": id,
         "is_leader": peer.leader == Some(id) && peer.epoch.is_some(),

@@ -51,6 +51,7 @@ pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
     let pool = &asked.status.pools.expensive;
     let remote = asked.viewer.remote;
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
+
     for _ in 0..LOOKS_MAX {
         let mut search = Search::new(limit);
         loop {
@@ -73,6 +74,7 @@ pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
             }
         }
     }
+
     Ok(error(
         "the children change too quickly to be listed: try again",
     ))
@@ -88,6 +90,7 @@ fn look(
 ) -> Option<ControlFlow<Value, Search>> {
     let slice = TimeSlice::new(Instant::now(), time);
     let find = find.to_lowercase();
+
     loop {
         let tree = context.tree.read();
         let Some(parent) = self::find(&tree, wanted) else {
@@ -96,6 +99,7 @@ fn look(
         if !may_read(&tree, tree.node(parent)) {
             return Some(Break(json!({ "denied": true })));
         }
+
         let mut rest = match &search.seen {
             None => tree.children(parent),
             Some((name, czxid)) => {
@@ -112,6 +116,7 @@ fn look(
         let count = i64::from(tree.node(parent).child_count());
         // Unlock first: searching a long name is much slower than copying.
         drop(tree);
+
         for name in &piece {
             if !find.is_empty() && !name.to_lowercase().contains(&find) {
                 continue;
@@ -121,6 +126,7 @@ fn look(
                 search.first.see(name.clone());
             }
         }
+
         if !is_last {
             search.seen = piece.pop().map(|name| (name, czxid));
             if slice.is_over() {
@@ -128,6 +134,7 @@ fn look(
             }
             continue;
         }
+
         let Page { names, has_more } = search.first.finish();
         let next = names.last().filter(|_| has_more).cloned();
         let shown = names.iter().filter_map(|name| {
@@ -147,6 +154,7 @@ fn look(
                 json!({ "name": name })
             })
         });
+
         return Some(Break(json!({
             "count": count,
             "found": search.found,
@@ -181,7 +189,10 @@ fn piece<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
 }
 
 pub(super) fn find(tree: &Tree, wanted: &str) -> Option<NodeId> {
-    path::is_valid(wanted).then(|| tree.find(wanted))?
+    if !path::is_valid(wanted) {
+        return None;
+    }
+    tree.find(wanted)
 }
 
 fn child_of(tree: &Tree, parent: &str, name: &str) -> Option<NodeId> {

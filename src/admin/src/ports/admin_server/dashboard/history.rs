@@ -53,16 +53,20 @@ impl History {
             let received = stats.received.get();
             (Instant::now(), received, stats.metrics.commit_count.get())
         };
+
         let mut before = counters();
         loop {
             tokio::time::sleep(EVERY).await;
+
             let now = counters();
             let ms = now.0.duration_since(before.0).as_millis().max(1) as u64;
             // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
-            let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
+            let requests = per_s(now.1, before.1);
+            let txns = per_s(now.2, before.2);
             status.recent_requests.beat(&status.connections);
             before = now;
+
             let outstanding = status.connections.limits.admission.requests() as i64;
             let connections = status.connections.count() as i64;
             let mut sample = vec![
@@ -75,6 +79,7 @@ impl History {
             for (stage, recent) in &mut stages {
                 sample.extend(recent.percentiles(stage, [0.5, 0.99, 1.0]));
             }
+
             self.0.lock().push(sample);
         }
     }

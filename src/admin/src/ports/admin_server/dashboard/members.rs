@@ -74,12 +74,15 @@ impl Poller {
                 .push(Member::new(None, Ok(Report::default())));
             return poll;
         };
+
+        // The lock is held for the whole poll, so that viewers who arrive meanwhile share its result.
         let mut last = self.0.lock().await;
         let (before, is_continuous) = match &*last {
             Some((at, poll)) if at.elapsed() < EVERY => return poll.clone(),
             Some((at, poll)) => (poll.clone(), at.elapsed() < CONTINUITY),
             None => (Poll::default(), false),
         };
+
         status.refresh_self_check(PAUSE_FOR_MEMBERS);
         let mut asked = JoinSet::new();
         let began_at = WallTime::now();
@@ -88,6 +91,7 @@ impl Poller {
             let own = own.clone();
             asked.spawn(async move { (view.id, ask(&own, &view, way).await) });
         }
+
         while let Some(finished) = asked.join_next().await {
             let Ok((id, result)) = finished else {
                 continue;
@@ -113,11 +117,13 @@ impl Poller {
             };
             poll.others.insert(id, result);
         }
+
         let status = status.clone();
         let pool = status.pools.cheap.clone();
         let report = pool.run(viewer, move || status.report());
         poll.survey = poll.survey(own, report.await.unwrap_or_default());
         poll.survey.compare_with(&before.survey);
+
         *last = Some((Instant::now(), poll.clone()));
         poll
     }
@@ -140,6 +146,7 @@ impl Poll {
                 ..Member::new(Some(view.id), report)
             }
         };
+
         let members = peer.members().iter().map(member).collect();
         Survey::default().with_members(peer.position().membership, members)
     }
@@ -210,6 +217,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let Some(member) = &status.member else {
         return;
     };
+
     let own = PolledMember {
         method: QueryMethod::ElectionPort,
         report,
@@ -219,8 +227,10 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
     let members = member.members();
     let up = members.iter().filter_map(|view| Some((view, seen(view)?)));
     let first = up.clone().filter_map(|(_, seen)| seen.ahead).max();
+
     out["verdict"] = json!(poll.survey.verdict());
     let restarts = poll.survey.restarts();
+
     let shown = members.iter().map(|view| {
         let mut one = json!({
             "id": view.id,
@@ -228,6 +238,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             "voter": view.is_voter,
             "host": view.host,
         });
+
         let Some(seen @ PolledMember { report, ahead, .. }) = seen(view) else {
             let reports = up.clone().map(|(_, seen)| &seen.report);
             one["down_since"] =
@@ -239,6 +250,7 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
             one["state"] = json!("down");
             return one;
         };
+
         one["state"] = json!(seen.mode(view));
         // From the same reports as the verdict, so that a card does not contradict the verdict.
         let judged = poll.survey.member(view.id);
@@ -247,18 +259,22 @@ pub(super) fn show(status: &Status, report: Report, poll: &Poll, out: &mut Value
         let disk_lag = judged.and_then(Member::disk_lag);
         one["disk_lag_us"] = json!(disk_lag.map(|lag| lag.as_micros() as u64));
         one["restart"] = json!(restarts.of(view.id));
+
         one["drained"] = json!(report.process.is_drained);
         one["zxid"] = json!(report.zxid.map(|zxid| zxid.to_string()));
         one["behind"] = json!(first.zip(*ahead).map(|(first, ahead)| first - ahead));
         one["write_us"] = json!(report.process.write_us.first());
         one["fsync_us"] = json!(report.process.fsync_us.first());
         one["version"] = json!(named_version(report));
+
         let kinds = report.process.alarm_kinds();
         one["alarms"] = kinds
             .map(|kind| json!({ "name": kind, "severity": kind.severity() }))
             .collect();
         show_disk_space(report, &mut one);
-        if let Some(url) = report.process.dashboard.as_ref().filter(|_| !view.is_self) {
+        if !view.is_self
+            && let Some(url) = &report.process.dashboard
+        {
             one["dashboard"] = json!(link(&view.host, url));
         }
         one
@@ -287,10 +303,12 @@ fn link(host: &str, url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let scheme = if scheme == "https" { scheme } else { "http" };
     let at: SocketAddr = rest.strip_suffix('/')?.parse().ok()?;
+
     if at.ip().is_unspecified() {
         return Some(format!("{scheme}://{}:{}/", HostText(host), at.port()));
     }
-    (is_loopback(host) || !at.ip().is_loopback()).then(|| format!("{scheme}://{at}/"))
+    let is_reachable = is_loopback(host) || !at.ip().is_loopback();
+    is_reachable.then(|| format!("{scheme}://{at}/"))
 }
 
 #[cfg(test)]

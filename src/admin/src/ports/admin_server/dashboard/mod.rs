@@ -92,17 +92,20 @@ impl Dashboard {
         let Some(rest) = path.strip_prefix("/dashboard/api/") else {
             return assets::get(path);
         };
+
         if rest == "children" {
             return Some(match self.children(request).await {
                 Ok(list) => json(StatusCode::OK, &list),
                 Err(denied) => json(denied.status(), &error(denied.text())),
             });
         }
+
         let view = View::parse(rest)?;
         let asked = match ViewRequest::new(&self.status, request) {
             Ok(asked) => asked,
             Err(denied) => return Some(json(denied.status(), &error(denied.text()))),
         };
+
         let pools = &self.status.pools;
         let (pool, needs_poll) = match view {
             View::Events | View::Sessions | View::Session | View::Slow | View::Lock => {
@@ -117,6 +120,7 @@ impl Dashboard {
         } else {
             members::Poll::default()
         };
+
         let own = self.clone();
         let show = move || {
             let shown = own.render(view, &asked, &poll);
@@ -139,6 +143,7 @@ impl Dashboard {
         let mut inquiry = Inquiry::new(&members);
         let order = asked.argument("order");
         let offset = asked.argument("offset").parse().unwrap_or(0);
+
         let found = match view {
             View::Overview => return Ok(overview(asked, poll)),
             View::History => {
@@ -189,6 +194,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
             tree.session_count(),
         )
     };
+
     let mut out = json!({
         "version": summary.version,
         "implementation": format!("Ferrokeeper {}", report.version),
@@ -209,6 +215,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
         "digest_mismatches": status.metrics().digest_mismatches_count.get(),
         "auth_failed": status.context.stats.auth_failed.load(Ordering::Relaxed),
     });
+
     if let Some(checkpoint) = status.backup.checkpoints.last() {
         out["checkpoint_zxid"] = json!(checkpoint.zxid.to_string());
         out["checkpoint_unix_s"] = json!(checkpoint.time.as_secs());
@@ -238,6 +245,7 @@ fn hot(asked: &ViewRequest) -> Value {
     if !asked.may_operate() {
         return json!({ "shows_paths": false });
     }
+
     let paths = asked
         .status
         .context
@@ -247,6 +255,7 @@ fn hot(asked: &ViewRequest) -> Value {
     let shown = found.take(HOT_PATHS_MAX);
     let long = asked.status.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));
+
     json!({
         "shows_paths": true,
         "paths": shown.collect::<Vec<_>>(),
@@ -273,8 +282,10 @@ fn node(asked: &ViewRequest) -> Value {
     if !asked.may_read(&tree, node) {
         return json!({ "path": wanted, "denied": true });
     }
+
     let mut out = json!({ "path": wanted, "stat": stat_json(&tree.stat(node)) });
     out["subtree"] = children::subtree(&tree, id);
+
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {
         let id = without_hash(&entry.scheme, &entry.id);
@@ -283,6 +294,7 @@ fn node(asked: &ViewRequest) -> Value {
     });
     let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()));
     out["acl"] = json!(list.chain(more).collect::<Vec<_>>());
+
     match node.data().map(beginning).transpose() {
         Ok(text) => out["data"] = json!(text),
         Err(bytes) => out["base64"] = json!(BASE64_STANDARD.encode(bytes)),
@@ -335,6 +347,7 @@ fn transactions(asked: &ViewRequest) -> Value {
     let applied = status.context.tree.read().applied_zxid();
     let epoch_begin = Zxid::new(applied.epoch(), 1);
     let from = Zxid(applied.0 - TXNS_MAX + 1).max(epoch_begin);
+
     let mut all = Vec::new();
     let mut reader = status.log.read_from(from);
     while let Ok(Some((zxid, bytes))) = reader.next() {
@@ -345,6 +358,7 @@ fn transactions(asked: &ViewRequest) -> Value {
         if zxid > applied || all.len() as i64 >= TXNS_MAX {
             break;
         }
+
         let mut one = json!({
             "zxid": zxid.to_string(),
             "time": header.time,
@@ -361,6 +375,7 @@ fn transactions(asked: &ViewRequest) -> Value {
         }
         all.push(one);
     }
+
     all.reverse();
     json!({ "shows_paths": shows_paths, "transactions": all })
 }

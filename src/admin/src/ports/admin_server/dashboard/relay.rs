@@ -52,6 +52,8 @@ pub(super) fn ask_all<'a>(
         );
         runtime.spawn(tokio::time::timeout(TIMEOUT, response))
     };
+
+    // All tasks start before the first is awaited, so that the timeouts of silent members do not add up.
     let tasks = Vec::from_iter(members.iter().map(start));
     let responses = tasks.into_iter().map(|task| match runtime.block_on(task) {
         Ok(Ok(response)) => response,
@@ -68,10 +70,12 @@ async fn ask(
 ) -> Result<Value, AskError> {
     member.check_not_java()?;
     member.report?;
+
     if is_super(&viewer.ids) {
         // No ACL has the hash of the super user's password, so that hash stays here.
         viewer.ids.retain(|id| &*id.scheme == scheme::SUPER);
     }
+
     let other = member.id.filter(|id| *id != status.server_id());
     let response = match status.member.as_ref().zip(other) {
         Some((peer, id)) => {
@@ -88,6 +92,7 @@ pub(crate) fn serve(status: &Arc<Status>) {
     let Some(peer) = &status.member else {
         return;
     };
+
     let status = Arc::downgrade(status);
     let net = peer.election_net();
     net.execute_relayed_with(Arc::new(move |request| {
