@@ -38,6 +38,7 @@ pub(super) fn run(arguments: &DigestArgs) -> Result<()> {
             "name only the user: the password comes from stdin or a prompt",
         ));
     }
+
     let password = if io::stdin().is_terminal() {
         prompt()?
     } else {
@@ -46,6 +47,7 @@ pub(super) fn run(arguments: &DigestArgs) -> Result<()> {
     if password.is_empty() {
         bail!("the password is empty");
     }
+
     let credentials = format!("{}:{password}", arguments.user);
     let id = digest::id_of(arguments.algorithm, &credentials);
     let json = json!({ "digest": id });
@@ -58,6 +60,7 @@ fn prompt() -> Result<String> {
         write!(io::stderr(), "{question}")?;
         read_line()
     };
+
     let password = ask("Password: ")?;
     if password != ask("Again: ")? {
         bail!("the passwords differ");

@@ -84,16 +84,20 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     if let Err(e) = descriptors::raise_limit() {
         tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
+
     // Before the first thread. A tool that needs Kerberos reports a failure when it logs in.
     let _ = client::sasl::select_krb5_conf(client);
+
     // The load generator reads SIGINT from a descriptor, which a second thread would prevent.
     if !matches!(tool, Tool::Bench(_)) {
         progress::enable();
     }
+
     // `bench` and `dev` handle these signals themselves. If this call fails, a signal leaves the sessions to expire.
     if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
     }
+
     exit(dispatch(tool, &Environment { server, client }))
 }
 
@@ -102,6 +106,7 @@ pub fn exit(result: Result<()>) -> ExitCode {
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
+
     let text = error.to_string();
     let exit_code = error.exit_code();
     if exit_code != 0 && !text.is_empty() {

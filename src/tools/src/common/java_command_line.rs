@@ -51,6 +51,7 @@ impl CommandLine {
         // Words in which `@` is not special.
         let mut expanded = VecDeque::from(flags_in("JAVA_TOOL_OPTIONS"));
         let mut is_value = false;
+
         while line.main.is_empty() {
             let Some(word) = expanded.pop_front() else {
                 let Some(word) = given.next() else { break };
@@ -63,6 +64,7 @@ impl CommandLine {
                 }
                 continue;
             };
+
             if is_value || WITH_VALUE.contains(&word.as_str()) {
                 is_value = !is_value;
             } else if let Some(file) = word.strip_prefix("-XX:VMOptionsFile=") {
@@ -75,6 +77,7 @@ impl CommandLine {
                 line.main = word;
             }
         }
+
         line.flags.extend(flags_in("_JAVA_OPTIONS"));
         line.arguments = expanded.into_iter().chain(given).collect();
         Ok(line)
@@ -99,6 +102,7 @@ fn split_argument_file(text: &str) -> Vec<String> {
     let mut word = None::<String>;
     let mut quote = None;
     let mut rest = text.chars().chain(['\n']).peekable();
+
     while let Some(next) = rest.next() {
         match (quote, next) {
             (_, '\n' | '\r') | (None, ' ' | '\t' | '\x0c') => {
@@ -126,6 +130,7 @@ fn split_argument_file(text: &str) -> Vec<String> {
             _ => word.get_or_insert_default().push(next),
         }
     }
+
     words.extend(word);
     words
 }

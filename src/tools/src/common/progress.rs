@@ -40,6 +40,7 @@ pub fn enable() {
         bars: MultiProgress::with_draw_target(ProgressDrawTarget::hidden()),
         phases: Vec::new(),
     });
+
     let thread = std::thread::Builder::new().name("progress".to_owned());
     // The tool works without progress reports.
     let _ = thread.spawn(report);
@@ -128,10 +129,14 @@ impl Screen {
             // Stays hidden unless stderr is a terminal.
             self.bars.set_draw_target(ProgressDrawTarget::stderr());
         }
-        if let Some(phase) = self.phases.last().filter(|_| self.bars.is_hidden()) {
+
+        if self.bars.is_hidden()
+            && let Some(phase) = self.phases.last()
+        {
             print(&line(phase));
             return LINE_INTERVAL;
         }
+
         for phase in &self.phases {
             if phase.length().is_none() && phase.position() > 0 {
                 phase.set_style(style(COUNTING));

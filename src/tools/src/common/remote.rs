@@ -82,6 +82,7 @@ impl RemoteArgs {
         if Path::new(server).is_file() {
             return remote.at_file(&environment.load(Path::new(server))?);
         }
+
         let servers = connect_string(server)?;
         Ok(Remote { servers, ..remote })
     }
@@ -91,6 +92,7 @@ impl RemoteArgs {
         if let Some(remark) = &sasl.remark {
             let _ = writeln!(io::stderr(), "{remark}");
         }
+
         let auth = self.auth.iter().cloned().map(|it| (it.scheme, it.secret));
         Ok(Remote {
             login: sasl.login,
@@ -128,6 +130,7 @@ impl RemoteArgs {
         if !self.has_tls_options() {
             return Ok(properties);
         }
+
         let mut authorities = self.cacert.as_deref();
         if authorities.is_none() && !client.contains_key("ssl.trustStore.location") {
             let mut files = SYSTEM_AUTHORITIES.into_iter().map(Path::new);
@@ -135,6 +138,7 @@ impl RemoteArgs {
             let found = files.find(|file| file.is_file());
             authorities = Some(found.ok_or_else(|| Error::wrong(none))?);
         }
+
         let stores = [
             ("ssl.trustStore", authorities),
             ("ssl.keyStore", self.cert.as_deref()),
@@ -145,12 +149,14 @@ impl RemoteArgs {
                 properties.insert(format!("{store}.type"), "PEM".to_owned());
             }
         }
+
         if self.cert.is_some() {
             properties.remove("ssl.client.keyStore.location");
         }
         if let Some(key) = &self.key {
             properties.insert("ssl.keyStore.keyPath".to_owned(), key.display().to_string());
         }
+
         properties.insert("client.secure".to_owned(), "true".to_owned());
         Ok(properties)
     }
@@ -164,6 +170,7 @@ pub(crate) fn connect_string(server: &str) -> Result<ConnectString> {
     if is_path && !server.contains(':') {
         return Err(Error::wrong(format!("{server}: there is no such file")));
     }
+
     ConnectString::parse(server).map_err(Error::wrong)
 }
 
@@ -194,14 +201,16 @@ impl TypedValueParser for CredentialsParser {
         value: &OsStr,
     ) -> Result<Credentials, clap::Error> {
         // An empty variable, or the line after a final newline, stands for no credentials.
-        let text = value.to_str();
-        let parts =
-            text.and_then(|text| text.split_once(':').or(text.is_empty().then_some(("", ""))));
+        let parts = match value.to_str() {
+            Some("") => Some(("", "")),
+            text => text.and_then(|text| text.split_once(':')),
+        };
         let (scheme, secret) = parts.ok_or_else(|| {
             let text =
                 "--auth and FERROKEEPER_AUTH begin with the scheme, as in digest:super:PASSWORD";
             clap::Error::raw(ErrorKind::InvalidValue, text)
         })?;
+
         Ok(Credentials {
             scheme: scheme.to_owned(),
             secret: secret.to_owned(),
@@ -262,18 +271,21 @@ impl Remote {
         let fitting = listeners.iter().find(|at| at.is_secure == self.uses_tls());
         let listener = fitting.or(listeners.first());
         let listener = listener.ok_or_else(|| Error::wrong("the file has no client port"))?;
+
         let address = &listener.address;
         let host = address.host.clone().filter(|_| !address.is_wildcard());
         let server = (host.unwrap_or_else(|| "localhost".to_owned()), address.port);
         self.servers = ConnectString::of(vec![server]);
         self.membership = config.is_distributed().then(|| config.membership.clone());
+
         let needs_stores = listener.is_secure && !self.uses_tls();
-        if let Some(settings) = config.client_tls.as_ref().filter(|_| needs_stores) {
+        if needs_stores && let Some(settings) = &config.client_tls {
             let own = ClientTls::of_server(&settings.tls).map_err(Error::failed)?;
             let others = ClientTls::of_members(&settings.tls).map_err(Error::failed)?;
             self.given_tls = Some(own.into());
             self.members_tls = Some(others.into());
         }
+
         Ok(self)
     }
 
@@ -308,6 +320,7 @@ impl Remote {
         if addresses.is_empty() {
             bail!("no member serves clients: `ferrokeeper ensemble` shows why");
         }
+
         let pair = |address: &Address| (address.host.clone(), address.port);
         let servers = ConnectString::of(addresses.iter().map(pair).collect());
         self.connect(servers, addresses, Arc::new(drop))
@@ -337,10 +350,12 @@ impl Remote {
         for (scheme, secret) in &self.auth {
             client.add_auth(scheme, secret.as_bytes());
         }
+
         let names: Vec<String> = addresses.iter().map(Address::to_string).collect();
         let names = escaped(&names.join(","));
         let waiting = || Progress::new(format!("waiting for {names}"), 0);
         let _progress = io::stderr().is_terminal().then(waiting);
+
         // A read is the first request, because not every request can be repeated after a lost connection.
         let began = Instant::now();
         let why = loop {
@@ -365,6 +380,7 @@ impl Remote {
                 _ => break client.last_failure().unwrap_or_else(|| code.to_string()),
             }
         };
+
         // `why` is about the last member only.
         let hint = if addresses.len() > 1 && client.state() == ClientState::Connecting {
             ". `ferrokeeper ensemble` shows the other members, and whether they have a quorum"
@@ -392,6 +408,7 @@ impl Remote {
         } else {
             (Duration::ZERO, limit)
         };
+
         let address = address.clone();
         let (sender, receiver) = mpsc::channel();
         // Detached, because a lookup cannot be cancelled. The socket's own timeouts end the thread.
@@ -407,6 +424,7 @@ impl Remote {
             let explained = |e| io::Error::other(explain(&e, address, tls.is_some()));
             let _ = sender.send(response.map_err(explained));
         })?;
+
         receiver.recv_timeout(limit).unwrap_or_else(|_| {
             let total = waited + limit;
             let text = format!("no response within {total:?}: down, frozen, overloaded or cut off");
@@ -434,10 +452,14 @@ fn explain(error: &io::Error, address: (&str, u16), by_tls: bool) -> String {
     if error.kind() == io::ErrorKind::ConnectionRefused {
         return format!("{error}: the server is not running, or is still loading its data");
     }
+
     let remedy = four_letter::remedy(error).map(str::to_owned);
     let diagnosis = || {
-        let is_reached = four_letter::reached_server(error);
-        is_reached.then(|| four_letter::diagnose(address, by_tls))?
+        if four_letter::reached_server(error) {
+            four_letter::diagnose(address, by_tls)
+        } else {
+            None
+        }
     };
     let advice = remedy.or_else(diagnosis);
     advice.unwrap_or_else(|| error.to_string())

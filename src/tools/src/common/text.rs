@@ -66,17 +66,16 @@ impl Table {
             };
             *widest -= 1;
         }
-        for (cell, &width) in self
-            .rows
-            .iter_mut()
-            .flat_map(|row| row.iter_mut().zip(&widths))
-        {
+
+        let rows = self.rows.iter_mut();
+        for (cell, &width) in rows.flat_map(|row| row.iter_mut().zip(&widths)) {
             let mut characters = Vec::from_iter(cell.chars());
             if let excess @ 1.. = characters.len().saturating_sub(width) {
                 characters.splice(width / 2..=width / 2 + excess, ['…']);
                 *cell = String::from_iter(characters);
             }
         }
+
         self
     }
 

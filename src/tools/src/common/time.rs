@@ -40,6 +40,7 @@ fn parse_at(text: &str, now: WallTime) -> Option<WallTime> {
     if let Ok(ms) = text.parse::<i64>() {
         return (ms > 9999).then_some(WallTime::from_millis(ms));
     }
+
     match duration(text) {
         Ok(ago) => Some(now - ago),
         Err(_) => date(text).or_else(|| time_of_day(text, now)),
@@ -60,6 +61,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         "w" => Some(7 * 86_400_000),
         _ => None,
     };
+
     // The range of the count keeps the sum with any time from overflowing.
     let ms = count.parse::<u32>().ok().zip(unit_ms);
     ms.map(|(count, unit_ms)| Duration::from_millis(u64::from(count) * unit_ms))
@@ -68,13 +70,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 /// The last time that the local clock showed `text`: today or yesterday.
 fn time_of_day(text: &str, now: WallTime) -> Option<WallTime> {
+    if !text.contains(':') {
+        return None;
+    }
+
     let on_day_of = |day: WallTime| date(&format!("{}T{text}", day.local("%F")));
-    let candidates = [now, now - Duration::from_secs(86_400)]
-        .into_iter()
-        .filter_map(on_day_of);
-    candidates
-        .filter(|_| text.contains(':'))
-        .find(|time| *time <= now)
+    let days = [now, now - Duration::from_secs(86_400)];
+    let mut candidates = days.into_iter().filter_map(on_day_of);
+    candidates.find(|time| *time <= now)
 }
 
 fn date(text: &str) -> Option<WallTime> {
@@ -87,6 +90,7 @@ fn date(text: &str) -> Option<WallTime> {
             .ok()?
             .unwrap_or_else(timestamp::local_zone),
     };
+
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let unix_ms = zone.to_timestamp(time).ok()?.as_millisecond();
     (time.year() >= 1970).then_some(WallTime::from_millis(unix_ms))

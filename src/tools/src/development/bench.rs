@@ -22,6 +22,7 @@ pub(crate) fn run(arguments: &BenchArgs, environment: &Environment) -> Result<()
     if let Some(chroot) = &remote.servers.chroot {
         load.move_below(chroot).map_err(Error::wrong)?;
     }
+
     let mut servers = Vec::new();
     for address in remote.addresses() {
         let mut server = Server::new(&address.to_string(), &remote.auth).map_err(Error::failed)?;
@@ -30,6 +31,7 @@ pub(crate) fn run(arguments: &BenchArgs, environment: &Environment) -> Result<()
         }
         servers.push(server);
     }
+
     let done = ferrokeeper_bench::run(&load, &servers, remote.output.is_json());
     done.map_err(|error| Error::failed(format!("{error:#}")))
 }

@@ -68,10 +68,12 @@ impl HistoryArgs {
         let Filter { path, below, .. } = &self.filter;
         let source = self.source.as_ref()?;
         let is_missing = matches!(source.try_exists(), Ok(false));
-        let text = source
-            .to_str()
-            .filter(|_| is_missing && path.is_none() && below.is_none())?;
-        arguments::path(text).ok()
+        let has_path_filter = path.is_some() || below.is_some();
+        if !is_missing || has_path_filter {
+            return None;
+        }
+
+        arguments::path(source.to_str()?).ok()
     }
 }
 
@@ -83,9 +85,11 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
         let files = find(arguments.source.as_deref())?;
         return print_changes(files, &arguments.filter, json).map(drop);
     };
+
     // The argument may be a mistyped file name, which must not pass for an empty history.
     let neither = |why: &dyn Display| Error::wrong(format!("{znode} is not a file, and {why}"));
     let files = find(None).map_err(|error| neither(&error))?;
+
     let wanted = Filter {
         below: Some(znode.clone()),
         ..arguments.filter.clone()
@@ -113,10 +117,12 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
             (config.data_log_dir.clone(), Some(config))
         }
     };
+
     // Clients are unknown when reading another server's files.
     let clients = config.as_ref().map(|own| read_clients(&own.data_dir));
     let clients = clients.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
+
     let mut out = io::BufWriter::new(io::stdout().lock());
     let mut count = 0;
     let mut print = |header: &TxnHeader, change: &_| {
@@ -132,6 +138,7 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         };
         writeln!(out, "{}", line(header, change, who, json))
     };
+
     let after = match (of_files(&dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
@@ -143,7 +150,9 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         (after, _) => after?,
     };
     out.flush()?;
-    if !json && after > Zxid::ZERO && wanted.zxids().0 <= after {
+
+    let wants_earlier = after > Zxid::ZERO && wanted.zxids().0 <= after;
+    if !json && wants_earlier {
         note(format!(
             "the log begins after zxid {after}: earlier transactions are not retained"
         ));
@@ -163,9 +172,8 @@ struct KnownClient {
 fn read_clients(data_dir: &Path) -> HashMap<SessionId, KnownClient> {
     let mut clients = HashMap::<SessionId, KnownClient>::new();
     for entry in client_log::read(data_dir) {
-        if let Some(address) = entry
-            .address
-            .filter(|_| entry.event != ClientEvent::Refused)
+        if entry.event != ClientEvent::Refused
+            && let Some(address) = entry.address
         {
             let client = clients.entry(entry.session).or_default();
             client.address = address.to_string();
@@ -197,6 +205,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
     } else {
         change.op
     };
+
     if json {
         let (address, users, server) = match who {
             SessionOrigin::Known(KnownClient { address, users, .. }) => {
@@ -219,6 +228,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         })
         .to_string();
     }
+
     let mut text = format!(
         "{time} session {} cxid 0x{:x} zxid {} {}",
         header.client_id, header.cxid, header.zxid, op
@@ -229,6 +239,7 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
     if !change.detail.is_empty() {
         text += &format!(" ({})", change.detail);
     }
+
     let by = if is_expiry { "of" } else { "by" };
     text += &match who {
         SessionOrigin::Known(who) if who.users.is_empty() => format!(" {by} {}", who.address),
@@ -302,6 +313,7 @@ pub(crate) fn sequence_numbers(
         }
         Ok(())
     };
+
     match of_files(dir, &wanted, &mut tell) {
         Ok(_) | Err(Error::Java(JavaError::Nothing { .. })) => Ok(()),
         Err(error) => Err(error),
@@ -318,6 +330,7 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
             }
         }
     };
+
     let mut search = MomentSearch::new(time);
     let mut last = Zxid::ZERO;
     read_logs(&config.data_log_dir, |entry| {
@@ -332,6 +345,7 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
         }
         Ok(())
     })?;
+
     add_snapshots(&mut search, last.next()..=Zxid::MAX);
     search.finish()
 }
@@ -351,6 +365,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
     let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
     let mut resumed = first;
     visit(Logged::Start { after: first })?;
+
     loop {
         let error = match log.next() {
             Ok(Some((_, txn))) => {
@@ -360,6 +375,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
             Ok(None) => return Ok(first),
             Err(error) => error,
         };
+
         let next = match &error {
             // The server purged the log between two backups, or got a snapshot from the leader.
             JavaError::Gap { next, .. } => Some(*next),
@@ -368,6 +384,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
         };
         tracing::warn!("{error}");
         visit(Logged::Gap)?;
+
         let Some(next) = next.filter(|next| next.previous() > resumed) else {
             return Ok(first);
         };
@@ -395,6 +412,7 @@ fn tell_of(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
     if !wanted.has(&header) {
         return Ok(());
     }
+
     let changes = changes(header.op, body)
         .map_err(|e| format!("transaction {} cannot be read: {e}", header.zxid))?;
     for change in changes.iter().filter(|change| wanted.has_change(change)) {
@@ -409,6 +427,7 @@ fn changes(op: OpCode, body: &[u8]) -> Result<Vec<Change>, jute::Error> {
         let of_part = |part: &Txn<'_>| change(part.op, part.data.or_empty());
         return multi.txns.iter().map(of_part).collect();
     }
+
     if op == OpCode::CLOSE_SESSION {
         // Logs before 3.6 do not list the deleted nodes.
         let closed = from_slice::<CloseSessionTxn<'_>>(body);
@@ -419,6 +438,7 @@ fn changes(op: OpCode, body: &[u8]) -> Result<Vec<Change>, jute::Error> {
         all.extend(paths.iter().map(gone));
         return Ok(all);
     }
+
     Ok(vec![change(op, body)?])
 }
 
@@ -437,6 +457,7 @@ fn change(op: OpCode, mut body: &[u8]) -> Result<Change, jute::Error> {
         plain(op, Some(path.or_empty()), detail)
     };
     let told = |op, path: Text<'_>, detail| plain(op, Some(path.or_empty()), detail);
+
     Ok(match op {
         _ if op.is_create() => {
             let txn = ops::create::read(op, SessionId::NONE, &mut body)?;

@@ -55,6 +55,7 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let source = arguments.quarantine.redirect(config);
     let (view, locks) = data::open_stopped(&source)?;
     data::check_and_warn(&source, &view)?;
+
     let last = view.log.last_zxid();
     if view.rolled_back_from.is_some() {
         return print_line(
@@ -67,6 +68,7 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
             "the data is intact, up to zxid {last}: nothing was changed"
         ));
     }
+
     let mut offer = format!("The server will continue from zxid {last}. All sessions end.");
     if arguments.quarantine.name.is_none() {
         if java::files(&config.data_dir).is_empty() {
@@ -82,6 +84,7 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     if !arguments.accepts(&offer)? {
         return Ok(());
     }
+
     drop(locks);
     let mut store = install::salvaged(config, &view)?;
     install::accept_unseen_epoch(config, &mut store.epochs, last)?;
@@ -92,6 +95,7 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let storage = storage_config(config);
     let _locks = data::lock(config)?;
     as_root(|| check_ports_are_free(config))?;
+
     let progress = Progress::new("checking the files", 0);
     let found = match View::salvage(&storage) {
         _ if !storage::is_any_there(&storage) => "There is no data.".to_owned(),
@@ -103,11 +107,13 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
         Err(error) => format!("The data cannot be read: {error}"),
     };
     drop(progress);
+
     if !arguments.accepts(&format!(
         "{found}\nFerrokeeper or Java will start here without data."
     ))? {
         return Ok(());
     }
+
     let copy = quarantine::move_all(&storage, "the operator has reset the server")
         .map_err(Error::failed)?;
     let copy = copy.display();
@@ -138,6 +144,7 @@ impl RecoverArgs {
             "{offer}\nThe present files will be kept in the quarantine."
         ))
         .map_err(Error::failed)?;
+
         if self.dry_run {
             print_line("nothing was changed")?;
         } else if !self.yes {

@@ -46,9 +46,11 @@ pub struct RestoreArgs {
 }
 
 pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<()> {
-    let Some(file) = arguments.file.as_ref().filter(|_| !arguments.verify) else {
-        return print_line(verify(&arguments.from)?.join("\n"));
+    let file = match &arguments.file {
+        Some(file) if !arguments.verify => file,
+        _ => return print_line(verify(&arguments.from)?.join("\n")),
     };
+
     let target = Target::of(arguments.zxid, arguments.time);
     let config = become_writer(environment.load(file)?)?;
     let stopped = data::lock(&config).map(drop);
@@ -95,6 +97,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let bases = manifest.bases.iter().filter(fits);
     let base = bases.max_by_key(|base| base.zxid);
     let base = base.ok_or_else(|| outside(manifest, target))?;
+
     let up_to = match target {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
@@ -105,12 +108,14 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
         Target::Time(_) => manifest.reached(base.zxid).0,
         Target::End => last,
     };
+
     let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
         format!(
             "transactions are missing in the backup between the snapshot at {} and {up_to}",
             base.zxid
         )
     })?;
+
     Ok(Plan {
         base,
         segments,
@@ -124,6 +129,7 @@ fn outside(manifest: &Manifest, target: Target) -> String {
         let times = times(manifest);
         return format!("{time} is not in the backup: it has {times}");
     }
+
     let first = manifest.bases.iter().map(|base| base.zxid).min();
     let first = first.unwrap_or_default();
     let last = manifest.last_zxid();
@@ -136,6 +142,7 @@ fn outside(manifest: &Manifest, target: Target) -> String {
 fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
     let mut bases: Vec<&Base> = manifest.bases.iter().collect();
     bases.sort_by_key(|base| base.zxid);
+
     let mut spans: Vec<RangeInclusive<WallTime>> = Vec::new();
     let mut reached = None;
     for base in bases {
@@ -149,6 +156,7 @@ fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
         }
         reached = reached.max(Some(zxid));
     }
+
     if let Some(last) = spans.last_mut() {
         *last = *last.start()..=manifest.reached_at();
     }
@@ -161,6 +169,7 @@ fn times(manifest: &Manifest) -> String {
     let told = spans.iter().filter(|span| !span.is_empty());
     let told = told.map(|span| format!("from {} to {}", span.start(), span.end()));
     let told: Vec<String> = told.collect();
+
     if !told.is_empty() {
         format!("any time {}", told.join(", and "))
     } else {
@@ -177,11 +186,13 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = as_root(|| read(dir))?;
     let plan = as_root(|| exact_plan(dir, &manifest, target))?;
     let store = open_empty(config)?;
+
     let mut bare = Tree::bare(config.extended_types_enabled);
     if !config.tree_digest_enabled {
         bare = bare.without_digest();
     }
     let (tree, summary) = as_root(|| plan.load(dir, target, storage_config(config).limits, bare))?;
+
     install::restored(config, store, tree, manifest.last_zxid())?;
     Ok(summary)
 }
@@ -199,6 +210,7 @@ fn open_empty(config: &Config) -> Result<Storage> {
         }
         Err(error) => error.damage().ok_or(error)?,
     };
+
     bail!(
         "{} already holds this server's data ({found}). To replace that data, first run `ferrokeeper recover zoo.cfg \
          --empty`, which keeps the old files",
@@ -215,6 +227,7 @@ pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> 
              instead, or for a server without one, run the command in its working directory"
         );
     }
+
     let manifest = read(dir)?;
     Ok(exact_plan(dir, &manifest, target)?
         .load(dir, target, FOREIGN_LIMITS, bare)?
@@ -233,11 +246,13 @@ impl Plan<'_> {
         let _progress = Progress::new("reading the backup", 0);
         let logs = self.segments.iter().map(|segment| &segment.file);
         let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
+
         let zxid = self.base.zxid;
         let log = LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
         let up_to = self.up_to;
         let snapshot = java::read_snapshot(&paths[0], zxid, limits, bare)?;
         let (tree, summary) = replay(snapshot, log, up_to)?;
+
         let exact = tree.exact_from();
         if up_to < exact {
             if target != Target::End {
@@ -249,6 +264,7 @@ impl Plan<'_> {
                 "the snapshot shows changes up to zxid {exact}, but the log ends at {up_to}: some may be missing"
             );
         }
+
         Ok((tree, summary))
     }
 }
@@ -265,6 +281,7 @@ fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<
     let Target::Time(time) = target else {
         return Ok(rough);
     };
+
     let up_to = zxid_at(dir, manifest, &rough, time)?;
     if up_to < rough.base.zxid {
         return Ok(plan(manifest, Target::Zxid(up_to))?);
@@ -283,29 +300,23 @@ fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> 
         }
         Ok(())
     };
+
     let base = plan.base;
     let mut search = MomentSearch::new(time);
     let mut reached = Zxid::ZERO;
-    for segment in manifest
-        .segments
-        .iter()
-        .filter(|segment| segment.after < base.zxid)
-    {
+    let segments = manifest.segments.iter();
+    for segment in segments.filter(|segment| segment.after < base.zxid) {
         if segment.after > reached {
             search.gap();
         }
+
         // The restore does not need these files, so they may be damaged or archived.
-        if scan(
-            &mut search,
-            &[segment],
-            segment.after.max(reached),
-            base.zxid,
-        )
-        .is_ok()
-        {
+        let after = segment.after.max(reached);
+        if scan(&mut search, &[segment], after, base.zxid).is_ok() {
             reached = reached.max(segment.last);
         }
     }
+
     search.snapshot(base.zxid, base.taken_at);
     scan(&mut search, &plan.segments, base.zxid, plan.up_to)?;
     search.finish()
@@ -325,6 +336,7 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
     let manifest = read(dir)?;
     let files = verify_files(dir, manifest.files().collect())?.len();
     let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
+
     let mut lines = vec![format!(
         "{files} files, {bytes} bytes: all as they were written"
     )];

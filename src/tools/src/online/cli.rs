@@ -22,6 +22,7 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
         .and_then(|found| RemoteArgs::from_arg_matches(&found))
         .map_err(Error::wrong)?;
     arguments.is_json = options.output.is_json();
+
     // The shell parses a connect string itself, by zkCli's rules: `zk1/app.conf` is not a missing file.
     let server = options.server();
     let (server, remote) = if !as_java && Path::new(server).is_file() {
@@ -35,6 +36,7 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
         login: remote.login,
         auth: remote.auth,
     };
+
     if !as_java {
         // If this call fails, Ctrl-C leaves the session to expire.
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT]);

@@ -19,6 +19,7 @@ pub(super) fn diagnose(
     let members = |query: &Query| ask_all(remote, &survey, query);
     let mut inquiry = Inquiry::new(&members);
     let (text, json) = gather(&mut inquiry)?;
+
     print_warnings(&inquiry);
     remote.output.print(text, inquiry.finish(json))
 }

@@ -40,6 +40,7 @@ fn render(events: &[Line]) -> String {
             line.text.clone(),
         ]);
     }
+
     match longest_pause(events) {
         Some(pause) => format!("{table}\n{pause}"),
         None if events.is_empty() => "No event is on record for this period.".to_owned(),

@@ -33,6 +33,7 @@ pub struct LockArgs {
 pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()> {
     let remote = arguments.remote.open(environment)?;
     let path = &arguments.path;
+
     let mut exists = false;
     diagnose(&remote, |inquiry| {
         let mut lock = admin::diagnoses::lock::gather(inquiry, &remote.servers.absolute(path))?;
@@ -41,9 +42,11 @@ pub(crate) fn run(arguments: &LockArgs, environment: &Environment) -> Result<()>
         if !exists && lock.participants.is_empty() {
             bail!("{path}: no such znode");
         }
+
         strip_chroot(&mut lock, &remote.servers);
         Ok((render(&lock), json!(lock)))
     })?;
+
     if !exists {
         bail!("{path}: no such znode");
     }
@@ -92,6 +95,7 @@ fn render(lock: &Lock) -> String {
         }
         text += &format!("{}\n", table.fit(WIDTH));
     }
+
     if !lock.locks_below.is_empty() {
         let mut table = Table::new(&["LOCK", ">WAITING", ">QUEUED", "HOLDER", "~CLIENT", "~DATA"]);
         for below in &lock.locks_below {
@@ -105,6 +109,7 @@ fn render(lock: &Lock) -> String {
                 cell(holder.data.as_ref()),
             ]);
         }
+
         // People paste these paths, so a long one widens the table.
         let widths = lock
             .locks_below
@@ -112,6 +117,7 @@ fn render(lock: &Lock) -> String {
             .map(|below| below.path.len() + HOLDER_WIDTH);
         text += &format!("{}\n", table.fit(widths.fold(WIDTH, usize::max)));
     }
+
     text + &lock.summary
 }
 

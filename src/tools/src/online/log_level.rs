@@ -74,14 +74,17 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
             duration,
         }) => (target, level.as_str(), *duration),
     };
+
     let remote = target.remote.open(environment)?;
     let survey = Survey::take(&remote);
     let members = select(&survey, target.member.map(ServerId))?;
+
     let request = LogLevelRequest {
         level: level.to_owned(),
         for_ms: duration.millis_i64(),
     };
     let results = in_parallel(members, |member| (member, ask(&remote, member, &request)));
+
     let mut text = String::new();
     let mut failures = Vec::new();
     let mut members = Vec::new();
@@ -107,6 +110,8 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
             }
         }
     }
+
+    // A member's failure goes before an error of the output, because a closed pipe would end with exit code 0.
     let written = remote.output.print(text, json!({ "members": members }));
     if !failures.is_empty() {
         return Err(Error::failed(failures.join("\n")));
@@ -117,9 +122,12 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
 fn select(survey: &Survey, id: Option<ServerId>) -> Result<Vec<&Member>> {
     let all = Vec::from_iter(&survey.members);
     // If nobody responds, the reasons say more than that the id is unknown.
-    let Some(id) = id.filter(|_| all.iter().any(|member| member.report.is_ok())) else {
-        return Ok(all);
+    let has_report = all.iter().any(|member| member.report.is_ok());
+    let id = match id {
+        Some(id) if has_report => id,
+        _ => return Ok(all),
     };
+
     let unknown = format!(
         "there is no server {}: `ferrokeeper ensemble` lists the members",
         id.0
@@ -144,6 +152,7 @@ fn describe(state: &LogLevelResponse, seconds_left: u64) -> String {
     if seconds_left == 0 || level == configured {
         return level.clone();
     }
+
     let left = match seconds_left {
         seconds @ ..120 => format!("{seconds} s"),
         seconds => format!("{} min", seconds.div_ceil(60)),

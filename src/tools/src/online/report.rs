@@ -45,6 +45,7 @@ pub(crate) fn run(arguments: &ReportArgs, environment: &Environment) -> Result<(
     if survey.reports().next().is_none() {
         bail!("{}", table.trim_end());
     }
+
     let members = in_parallel(&survey.members, |member| describe(remote, member));
     let ask = |query: &Query| ask_all(remote, survey, query);
     let inquiry = &mut Inquiry::new(&ask);
@@ -65,6 +66,7 @@ pub(crate) fn run(arguments: &ReportArgs, environment: &Environment) -> Result<(
         ),
     ];
     print_warnings(inquiry);
+
     write_archive(&arguments.file, &files).map_err(in_file(&arguments.file))?;
     let file = arguments.file.to_string_lossy();
     let text = format!(
@@ -101,6 +103,7 @@ fn write_archive(path: &Path, files: &[(&str, String)]) -> io::Result<()> {
         .open(path)?;
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+
     for (name, text) in files {
         let mut header = tar::Header::new_ustar();
         header.set_mode(0o600);
@@ -114,5 +117,6 @@ fn write_archive(path: &Path, files: &[(&str, String)]) -> io::Result<()> {
             text.as_bytes(),
         )?;
     }
+
     archive.into_inner()?.finish().map(drop)
 }

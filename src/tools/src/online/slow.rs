@@ -45,6 +45,7 @@ pub(crate) fn run(arguments: &SlowArgs, environment: &Environment) -> Result<()>
 fn render(slow: &SlowRequests) -> String {
     let mut rows = Vec::from_iter(slow.requests.iter().take(ROWS_MAX));
     rows.sort_by_key(|row| row.record.time);
+
     let mut table = Table::new(&[
         "TIME", "SERVER", ">WAITED", "FOR", "CLIENT", "USER", "SESSION", "REQUEST", ">SIZE", "PATH",
     ]);
@@ -63,5 +64,6 @@ fn render(slow: &SlowRequests) -> String {
             cell(request.path.as_ref()),
         ]);
     }
+
     format!("{table}\n{}", slow.summary)
 }

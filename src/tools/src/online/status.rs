@@ -30,10 +30,12 @@ pub(crate) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<(
     if target.is_some() && options.has_server_option() {
         return Err(Error::wrong("name either SERVER or --server, not both"));
     }
+
     let remote = open(target.unwrap_or(options.server()), options, environment)?;
     let addresses = remote.addresses();
     let json = options.output.is_json();
     let tls = remote.given_tls;
+
     let mut down = Vec::new();
     for Address { host, port } in &addresses {
         match show(host, *port, tls.as_deref(), json).map_err(Error::failed)? {
@@ -41,6 +43,7 @@ pub(crate) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<(
             why => down.extend(why),
         }
     }
+
     if down.is_empty() {
         return Ok(());
     }
@@ -55,11 +58,13 @@ fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result
     if !Path::new(server).is_file() {
         return Ok(Remote::of_servers(remote::connect_string(server)?, tls()?));
     }
+
     let config = environment.load(Path::new(server))?;
     let listeners = config.client_listeners();
     let Some(is_secure) = listeners.first().map(|at| at.is_secure) else {
         bail!("Unable to find either secure or unsecure client port in any configs. Terminating.");
     };
+
     // Like zkServer.sh, prefer the plain port whatever Java's properties say.
     let has_secure_port = listeners.iter().any(|at| at.is_secure);
     let uses_tls = is_secure || (has_secure_port && options.has_tls_options());
@@ -77,6 +82,7 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
             "Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."
         )?;
     }
+
     let ask = |command| four_letter::ask((host, port), tls, command);
     let srvr = ask(Command::Srvr);
     let report = srvr.as_deref().ok().and_then(Report::from_srvr);
@@ -84,9 +90,11 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
         Some(report) if !report.is_java => ask(command).unwrap_or_default(),
         _ => String::new(),
     };
+
     let full = Report::from_json(&ask_ours(Command::Rprt));
     let alarms = full.unwrap_or_default().process.alarms;
     let alarm_lines = String::from_iter(alarms.iter().map(|alarm| format!("\n{alarm}")));
+
     let Some(summary) = report.as_ref().and_then(|report| report.summary.as_ref()) else {
         let why = match &report {
             Some(_) => format!(
@@ -100,6 +108,7 @@ fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Resul
         }
         return Ok(Some(why + &alarm_lines));
     };
+
     let long_nodes = (summary.long_nodes > 0).then(|| summary.long_nodes.to_string());
     if json {
         let line = json!({
@@ -144,6 +153,7 @@ fn explain(srvr: io::Result<String>, address: (&str, u16), by_tls: bool) -> Stri
             None => e.to_string(),
         },
     };
+
     let diagnosis = four_letter::diagnose(address, by_tls);
     let why = diagnosis.unwrap_or_else(|| format!("{finding} ({why})"));
     format!("Error contacting service: {why}.")

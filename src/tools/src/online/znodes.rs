@@ -132,6 +132,7 @@ pub(crate) fn run(tool: &ZnodeTool, environment: &Environment) -> Result<()> {
     | ZnodeTool::Stat(znode)
     | ZnodeTool::Watch { znode, .. }) = tool;
     let session = Session::open(&znode.remote.open(environment)?)?;
+
     let path = &znode.path;
     let version = |condition: &Condition| condition.if_version.unwrap_or(ANY_VERSION);
     match tool {
@@ -178,6 +179,7 @@ impl Session {
         let client = remote.session_with(Arc::new(move |event| {
             has_dropped.fetch_or(sender.try_send(event).is_err(), Ordering::Relaxed);
         }))?;
+
         // The script's previous command may have written at another member.
         crate::online::tree::sync(&client)?;
         Ok(Session {
@@ -213,6 +215,7 @@ impl Session {
             stdout.write_all(bytes)?;
             return Ok(stdout.flush()?);
         }
+
         let mut json = json!({ "path": path });
         print::add_data(&mut json, value.as_deref());
         json["stat"] = print::stat_json(&stat);
@@ -234,6 +237,7 @@ impl Session {
             sequential: arguments.sequential,
             ..CreateKind::default()
         };
+
         let create = || self.client.create(path, Some(&value), &arguments.acl, kind);
         let created = match create() {
             Err(error) if error.code() != ErrorCode::NO_NODE => return Err(error.into()),
@@ -247,6 +251,7 @@ impl Session {
             }
             Ok(created) => created,
         };
+
         self.output.print(&created, json!({ "created": created }))?;
         if kind.ephemeral {
             note(format!("holding {created} until Ctrl-C"));
@@ -265,6 +270,7 @@ impl Session {
         if path == "/" {
             return Err(Error::wrong("the root cannot be deleted: name a subtree"));
         }
+
         let progress = Progress::new("deleting znodes", 0);
         let Some(count) = self.client.delete_all(path, None)? else {
             bail!(
@@ -288,6 +294,7 @@ impl Session {
             Err(error) if error.code() != ErrorCode::NO_NODE => return Err(error.into()),
             _ => self.client.add_watch(path, kind)?,
         }
+
         note(format!("watching {path}"));
         loop {
             self.print_change(&self.next_change()?)?;
@@ -301,17 +308,19 @@ impl Session {
         let path = event.path.as_deref().unwrap_or_default();
         let mut text = format!("{} {path}", print::java_name(event.kind.name()));
         let mut json = print::event_json(event);
+
         // An event carries no value, and the znode may be gone by now.
-        if matches!(
+        let has_new_value = matches!(
             event.kind,
             EventType::NODE_CREATED | EventType::NODE_DATA_CHANGED
-        ) && let Ok((value, _)) = self.client.get_data(path, false)
-        {
+        );
+        if has_new_value && let Ok((value, _)) = self.client.get_data(path, false) {
             print::add_data(&mut json, value.as_deref());
             if let Some(value) = value.filter(|value| !value.is_empty()) {
                 text += &format!(" {}", escaped(&String::from_utf8_lossy(&value)));
             }
         }
+
         self.output.print(text, json)
     }
 
@@ -322,6 +331,7 @@ impl Session {
             if self.has_dropped_events.load(Ordering::Relaxed) {
                 bail!("changes come faster than they can be printed: watch a smaller subtree");
             }
+
             match event.state {
                 _ if event.kind != EventType::NONE => return Ok(event),
                 KeeperState::DISCONNECTED if is_connected => {
@@ -338,6 +348,7 @@ impl Session {
                 _ => {}
             }
         }
+
         let id = self.client.session_id();
         bail!("the session has ended: `ferrokeeper session {id}` shows why")
     }
@@ -357,6 +368,7 @@ impl From<CallError> for Error {
             CallError::Path(why) => return Error::wrong(escaped(&why.to_string())),
             CallError::Server(code, path) => (code, path.unwrap_or_default()),
         };
+
         let (exit_code, why) = match code {
             ErrorCode::NO_NODE => (NOT_FOUND, "no such znode"),
             ErrorCode::NODE_EXISTS => (CONFLICT, "the znode exists: `set` changes its value"),

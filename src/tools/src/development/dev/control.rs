@@ -57,6 +57,7 @@ impl Site for Control {
             if head.method != Method::POST {
                 return Response::not_allowed("POST");
             }
+
             let Ok(Some(line)) = body.whole(BODY_BYTES_MAX).await else {
                 return Response::of_status(StatusCode::PAYLOAD_TOO_LARGE);
             };
@@ -69,12 +70,14 @@ impl Site for Control {
                     "the body is no action: see `ferrokeeper dev --help`",
                 );
             };
+
             let outcome = self.supervisor.execute(action, argument).await;
             match &outcome {
                 Ok(_) if action == Action::Status => {}
                 Ok((text, _)) => narrate(text.lines().next().unwrap_or_default()),
                 Err(error) => narrate(format!("`{}` failed: {error}", line.trim_end())),
             }
+
             match outcome {
                 Ok((text, _)) if head.header("accept") == Some(TEXT) => {
                     plain(StatusCode::OK, &text)
@@ -100,6 +103,7 @@ pub(super) fn send(url: &str, action: Action, argument: &str, output: Output) ->
     let parts = url.trim_start_matches("http://").split_once('/');
     let expected = "--control and FERROKEEPER_DEV take the URL that `ferrokeeper dev` printed";
     let (address, secret) = parts.ok_or_else(|| Error::wrong(expected))?;
+
     let accept = if output.is_json() { "*/*" } else { TEXT };
     let action = action.to_possible_value().unwrap_or_default();
     let line = format!("{} {argument}", action.get_name());
@@ -107,6 +111,7 @@ pub(super) fn send(url: &str, action: Action, argument: &str, output: Output) ->
         "POST /{secret} HTTP/1.0\r\nAccept: {accept}\r\nContent-Length: {}\r\n\r\n{line}",
         line.len()
     );
+
     let response = exchange(address, &request)
         .map_err(|e| format!("no `dev` responds at {address}: {e}. {expected}"))?;
     match response.trim_end().split_once("\r\n\r\n") {

@@ -18,10 +18,12 @@ pub(super) fn start_in_background() -> Result<()> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()?;
+
     let printed = io::read_to_string(child.stdout.take().expect("stdout is piped"))?;
     if !printed.is_empty() {
         return print_line(printed.trim_end());
     }
+
     match child.wait()?.code().and_then(|code| code.try_into().ok()) {
         Some(code @ FAILED..) => Err(Error::exit(code, "")),
         _ => Err(Error::failed("a signal ended `dev` during its start")),

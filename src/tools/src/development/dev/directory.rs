@@ -43,10 +43,12 @@ impl Directory {
             .stdout(writer)
             .stderr(errors)
             .spawn()?;
+
         let Some(line) = BufReader::new(reader).lines().next() else {
             bail!("cannot create a temporary directory: set TMPDIR to a writable one");
         };
         let temporary = PathBuf::from(line?);
+
         Ok(Directory {
             path: temporary.clone(),
             temporary,
@@ -59,12 +61,14 @@ impl Directory {
     pub(super) fn keep_data_in(&mut self, path: &Path, members: u16) -> Result<()> {
         fs::create_dir_all(path).map_err(in_file(path))?;
         self.path = path::absolute(path)?;
+
         let name = path.display();
         let lock = File::open(path).map_err(in_file(path))?;
         if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
             bail!("another `dev` uses {name}: run `ferrokeeper dev stop`, or change --data-dir");
         }
         self.locks.push(lock);
+
         // Other members could form a quorum that lacks acknowledged writes.
         let earlier = (1..).take_while(|id| self.home(*id).join("myid").exists());
         match earlier.last() {
@@ -120,8 +124,10 @@ pub(super) fn run_janitor() -> Result<()> {
         // SAFETY: no handler is installed.
         unsafe { signal(ignored, SigHandler::SigIgn) }.map_err(io::Error::from)?;
     }
+
     let template = path::absolute(env::temp_dir().join(format!("{PREFIX}XXXXXX")))?;
     let path = mkdtemp(&template).map_err(in_file(&template))?;
+
     // An error means that `dev` has ended already.
     let _ = print_line(path.display());
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
@@ -145,7 +151,9 @@ fn control_url(entry: fs::DirEntry) -> Option<String> {
     if !is_dev || entry.metadata().ok()?.uid() != geteuid().as_raw() {
         return None;
     }
+
     let file = File::open(entry.path().join(CONTROL_FILE)).ok()?;
     let is_running = file.try_lock_shared().is_err();
-    io::read_to_string(file).ok().filter(|_| is_running)
+    let url = io::read_to_string(file).ok()?;
+    is_running.then_some(url)
 }

@@ -77,6 +77,7 @@ impl Ensemble {
                  admin.serverPort={admin}\n4lw.commands.whitelist=*\nstandaloneEnabled=false\n{servers}",
                 home.display()
             );
+
             fs::write(home.join("myid"), member.id.to_string()).map_err(in_file(home))?;
             fs::write(home.join("zoo.cfg"), config).map_err(in_file(home))?;
         }
@@ -138,6 +139,7 @@ impl Ensemble {
     /// The sessions that any running member lists, or whose ephemeral znodes that member still has.
     pub(super) async fn sessions(&mut self) -> Result<BTreeSet<SessionId>> {
         self.reap().await?;
+
         let mut dumps = String::new();
         // An election may begin at any time, and a member without a leader lists nothing.
         while !dumps.contains("SessionTracker dump:") {
@@ -146,6 +148,7 @@ impl Ensemble {
                 dumps.extend(member.ask(Command::Dump).await);
             }
         }
+
         let words = dumps.split([' ', '\t', '\n', ':']);
         let ids = words.filter_map(|word| parse_hex(word.strip_prefix("0x")?));
         Ok(ids.map(SessionId).collect())
@@ -180,6 +183,7 @@ impl Ensemble {
         if !self.has_majority() {
             return Ok(None);
         }
+
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIMEOUT {
             for member in self.members.iter_mut().filter(|m| m.is_running()) {
@@ -187,11 +191,13 @@ impl Ensemble {
                     bail!("member {} has exited:\n{}", member.id, member.log_tail());
                 }
             }
+
             if let Some(term) = self.poll().await {
                 return Ok(Some(term));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         bail!("not all running members serve after {SETTLE_TIMEOUT:?}: see `ferrokeeper ensemble`")
     }
 
@@ -200,6 +206,7 @@ impl Ensemble {
         if !self.has_majority() {
             return None;
         }
+
         let mut leader = None;
         let mut membership = None;
         let mut epochs = BTreeSet::new();
@@ -211,14 +218,19 @@ impl Ensemble {
                 membership = report.member.membership;
             }
         }
+
         if let Some(membership) = membership {
             for member in &mut self.members {
                 member.is_voter = membership.is_voter(ServerId(member.id.into()));
             }
         }
+
+        if epochs.len() > 1 {
+            return None;
+        }
         Some(Term {
             leader: leader?,
-            epoch: epochs.pop_first().filter(|_| epochs.is_empty())?,
+            epoch: epochs.pop_first()?,
         })
     }
 }

@@ -48,15 +48,18 @@ impl Member {
         let reservations = [port, Port::free()?, Port::free()?, Port::free()?];
         let home = directory.home(id);
         fs::create_dir_all(&home).map_err(in_file(&home))?;
+
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("server").arg(home.join("zoo.cfg")).args(flags);
         // A shell's `fg` must not thaw the member.
         command.process_group(0);
         command.stdout(directory.pin()?);
         command.stderr(open_log(&home.join(LOG_FILE))?);
+
         let supervisor = process::id();
         // SAFETY: the closure only makes system calls, and does not allocate.
         unsafe { command.pre_exec(move || die_with(supervisor)) };
+
         Ok(Member {
             id,
             home,
@@ -102,9 +105,11 @@ impl Member {
         let Some((child, _)) = &self.process else {
             return Ok(());
         };
+
         let pid = Pid::from_raw(child.id().cast_signed());
         kill(pid, signal)?;
         self.is_frozen = signal == Signal::SIGSTOP;
+
         if self.is_frozen {
             let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
             waitid(Id::Pid(pid), flags)?;
@@ -134,7 +139,11 @@ impl Member {
 
     /// The response to a four-letter command, if the member gives one.
     pub(super) async fn ask(&self, command: FourLetter) -> Option<String> {
-        let port = self.is_running().then_some(self.ports[0])?;
+        if !self.is_running() {
+            return None;
+        }
+
+        let port = self.ports[0];
         let ask = move || four_letter::ask((MEMBER_IP, port), None, command);
         spawn_blocking(ask).await.ok()?.ok()
     }

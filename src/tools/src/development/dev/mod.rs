@@ -106,6 +106,7 @@ fn setting(line: &str) -> Result<String, String> {
             "`dev` sets {key} itself: see --port and --data-dir"
         ));
     }
+
     config::check_key(key).map_err(|e| e.to_string())?;
     Ok(line.to_owned())
 }
@@ -114,22 +115,26 @@ pub(crate) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
     if arguments.janitor {
         return directory::run_janitor();
     }
+
     if let Some(action) = arguments.action {
         let given = arguments.control.clone().filter(|url| !url.is_empty());
         let url = given.map_or_else(directory::find_control_url, Ok)?;
         let argument = arguments.operands.join(" ");
         return control::send(&url, action, &argument, arguments.output);
     }
+
     if arguments.in_background {
         setsid().map_err(std::io::Error::from)?;
     } else if arguments.detach {
         return detach::start_in_background();
     }
+
     let parent = parent_id();
     // One thread, because the kernel kills a member when the thread that started the member ends.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     let flag = |(key, value)| format!("-D{key}={value}");
     let flags = Vec::from_iter(environment.server.iter().map(flag));
     let result = runtime.block_on(async {
@@ -142,6 +147,7 @@ pub(crate) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
             _ = interrupt.recv() => Ok(()),
         }
     });
+
     // Drops all tasks, and with them the members and the directory.
     runtime.shutdown_background();
     result
@@ -161,12 +167,14 @@ async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
     let connect = Vec::from_iter(ensemble.members.iter().map(Member::address)).join(",");
     let dashboard = ensemble.members[0].dashboard();
     let directory = ensemble.directory.path.clone();
+
     let supervisor = Arc::new(Supervisor::new(ensemble, &credentials));
     let (port, control) = control::bind(supervisor.clone())?;
     // Before the members serve, so that an action that comes early waits instead of failing.
     let mut ensemble = supervisor.ensemble.lock().await;
     ensemble.directory.publish_control_url(&control)?;
     drop(ensemble);
+
     supervisor.execute(Action::Heal, "").await?;
     // So that the first leader is narrated too.
     supervisor.ensemble.lock().await.term = None;
@@ -192,6 +200,7 @@ async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
          export FERROKEEPER_DEV={control}\n\n\
          Try `ferrokeeper dev kill leader`. {stop} stops the members, and {fate} their data."
     );
+
     let json = json!({
         "connect": connect,
         "dashboard": dashboard,
@@ -203,6 +212,7 @@ async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
     if arguments.detach {
         detach::continue_in(&open_log(&directory.join(LOG_FILE))?)?;
     }
+
     tokio::select! {
         () = port.run() => Ok(()),
         () = supervisor.stopped.notified() => Ok(()),
@@ -213,6 +223,7 @@ async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
 /// Takes the ports and the directory, and writes the members' files.
 fn prepare(arguments: &DevArgs, flags: &[String], credentials: &str) -> Result<Ensemble> {
     let ports = Port::for_clients(arguments.port, arguments.members.into())?;
+
     // The janitor of a detached `dev` must not keep the caller's stderr open.
     let errors = if arguments.detach {
         Stdio::null()
@@ -223,11 +234,13 @@ fn prepare(arguments: &DevArgs, flags: &[String], credentials: &str) -> Result<E
     if let Some(path) = &arguments.data_dir {
         ensemble.directory.keep_data_in(path, arguments.members)?;
     }
+
     if arguments.port.is_none() && ports[0].number != DEFAULT_PORT {
         progress::note(format!(
             "Port {DEFAULT_PORT} is in use: other commands need --server or FERROKEEPER_SERVER to reach this ensemble."
         ));
     }
+
     for (id, port) in (1..).zip(ports) {
         let member = Member::new(id, port, flags, &ensemble.directory)?;
         ensemble.members.push(member);

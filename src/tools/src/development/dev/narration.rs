@@ -42,6 +42,7 @@ impl Baseline {
             members.iter().any(runs) && proxy.state().connections.contains_key(key)
         };
         let kept = self.connections.iter().filter(is_kept).count();
+
         let all = count(self.connections.len() as u64, "connection");
         match self.connections.len() {
             0 => None,

@@ -45,6 +45,7 @@ impl Port {
         socket.set_reuseaddr(true)?;
         let address = (Ipv4Addr::UNSPECIFIED, wanted).into();
         socket.bind(address).map_err(port_error(wanted))?;
+
         let number = socket.local_addr()?.port();
         let name = SocketAddr::from_abstract_name(format!("ferrokeeper-dev-{number}"))?;
         Ok(Port {

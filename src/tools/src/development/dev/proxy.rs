@@ -71,6 +71,7 @@ impl Proxy {
     pub(super) fn cut(&self, ids: BTreeSet<SessionId>, duration: Duration) {
         let end = Instant::now() + duration;
         self.update(|state| state.cut_until.extend(ids.iter().map(|id| (*id, end))));
+
         let proxy = self.clone();
         tokio::spawn(async move {
             sleep_until(end).await;
@@ -111,6 +112,7 @@ impl Proxy {
                 Ok(0) | Err(_) = client.peek(&mut next) => return Ok(()),
             }
         }
+
         let mut member = TcpStream::connect((MEMBER_IP, client.local_addr()?.port())).await?;
         member.set_nodelay(true)?;
         member.write_all(&request).await?;
@@ -118,6 +120,7 @@ impl Proxy {
             tokio::io::copy_bidirectional(&mut client, &mut member).await?;
             return Ok(());
         }
+
         let response = read_frame(&mut member).await?;
         let granted = jute::from_slice::<ConnectResponse<'_>>(&response[HEADER_LEN..]);
         let session = granted.map_err(io::Error::other)?.session_id;
@@ -126,6 +129,7 @@ impl Proxy {
         let (registration, disconnected) = oneshot::channel();
         self.update(|state| state.connections.insert(key, (session, registration)));
         self.update(|state| state.seen.insert(session));
+
         let relay = Relay {
             proxy: &self,
             session,
@@ -139,6 +143,7 @@ impl Proxy {
             result = relay.responses(from_member, to_client) => result,
             result = relay.requests(from_client, to_member) => result,
         };
+
         self.update(|state| state.connections.remove(&key));
         // Passes a client's reset on, because members record how a connection ended.
         result.or_else(|_| member.set_zero_linger())
@@ -168,6 +173,7 @@ impl Relay<'_> {
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => break,
                 frame => frame?,
             };
+
             if let Some(Loss::Request) = self.take_loss(&frame[HEADER_LEN..]) {
                 return Ok(());
             }
@@ -175,6 +181,7 @@ impl Relay<'_> {
                 break;
             }
         }
+
         // The connection ends after the member's last response.
         let _ = member.shutdown().await;
         std::future::pending().await
@@ -194,6 +201,7 @@ impl Relay<'_> {
             }
             io::Result::Ok(())
         };
+
         let send = async {
             while let Some((due, frame)) = queued.recv().await {
                 // A timer would round up to the next millisecond.
@@ -205,6 +213,7 @@ impl Relay<'_> {
             }
             Ok(())
         };
+
         tokio::try_join!(receive, send).map(drop)
     }
 
@@ -212,6 +221,7 @@ impl Relay<'_> {
     fn take_loss(&self, mut request: &[u8]) -> Option<Loss> {
         let header: RequestHeader = jute::read(&mut request).ok()?;
         let write = Write::of(header.op)?;
+
         let applies = |(_, top): &(Loss, String)| {
             let is_below = |path: &str| !path.is_empty() && client::path::is_within(path, top);
             match write {
@@ -221,6 +231,7 @@ impl Relay<'_> {
         };
         let index = self.proxy.state().losses.iter().position(applies)?;
         let loss = self.proxy.state().losses[index].0;
+
         self.lost_xid.set(header.xid).ok()?;
         self.proxy.update(|state| state.losses.remove(index));
         Some(loss)

@@ -76,6 +76,7 @@ impl Supervisor {
         let servers = ConnectString::of(ensemble.members.iter().map(address).collect());
         let mut administrator = Remote::of_servers(servers, None);
         administrator.auth = vec![("digest".to_owned(), credentials.to_owned())];
+
         Supervisor {
             administrator: Arc::new(administrator),
             ensemble: ensemble.into(),
@@ -91,7 +92,9 @@ impl Supervisor {
             let mut ensemble = self.ensemble.lock().await;
             ensemble.reap().await?;
             ensemble.observe(&self.proxy).await;
-            let interval = if ensemble.freeze.is_some() && ensemble.has_majority() {
+
+            let awaits_successor = ensemble.freeze.is_some() && ensemble.has_majority();
+            let interval = if awaits_successor {
                 POLL_INTERVAL
             } else {
                 WATCH_INTERVAL
@@ -143,6 +146,7 @@ impl Supervisor {
     async fn change_members(&self, action: Action, target: &str) -> Result<Outcome> {
         let ensemble = &mut *self.ensemble.lock().await;
         ensemble.reap().await?;
+
         let group = Group::parse(target);
         let ids = match (action, group) {
             (Action::Thaw, Some(Group::Leader)) => std::mem::take(&mut ensemble.frozen_leaders),
@@ -151,9 +155,11 @@ impl Supervisor {
         if ids.is_empty() {
             bail!("`thaw leader` undoes `freeze leader`: name a member's id, or `all`");
         }
+
         if action == Action::Freeze && group == Some(Group::Leader) {
             ensemble.frozen_leaders.extend(&ids);
         }
+
         let (signal, verb) = match action {
             Action::Kill => (Signal::SIGKILL, "killed"),
             Action::Freeze => (Signal::SIGSTOP, "frozen"),
@@ -161,8 +167,10 @@ impl Supervisor {
             Action::Thaw => (Signal::SIGCONT, "thawed"),
             _ => (Signal::SIGCONT, "healed"),
         };
+
         let before = ensemble.observe(&self.proxy).await;
         let baseline = Baseline::now(&self.proxy);
+
         let mut names = Vec::new();
         for member in ensemble.members.iter_mut().filter(|m| ids.contains(&m.id)) {
             names.push(name(member, before));
@@ -174,6 +182,7 @@ impl Supervisor {
         if group == Some(Group::All) {
             names = vec!["all members".to_owned()];
         }
+
         let mut clauses = vec![format!("{} {verb}", names.join(", "))];
         if action != Action::Freeze {
             ensemble.freeze = None;
@@ -193,6 +202,7 @@ impl Supervisor {
             ensemble.freeze = Some(baseline);
             self.leader_frozen.notify_one();
         }
+
         Ok((clauses.join("; "), json!({ "members": ids })))
     }
 
@@ -201,6 +211,7 @@ impl Supervisor {
         let (target, time) = argument.split_once(' ').ok_or_else(usage)?;
         let duration = time::duration(time).map_err(Error::wrong)?;
         let sessions = choose_sessions(self.proxy.connected(), target)?;
+
         let outcome = of_sessions(&format!("cut off for {time}"), &sessions);
         self.proxy.cut(sessions, duration);
         Ok(outcome)
@@ -217,11 +228,13 @@ impl Supervisor {
     async fn expire(&self, target: &str) -> Result<Outcome> {
         let living = self.ensemble.lock().await.sessions().await?;
         let sessions = choose_sessions(&living & &self.proxy.state().seen, target)?;
+
         for session in sessions.clone() {
             let administrator = self.administrator.clone();
             let killed = spawn_blocking(move || kill(&administrator, session)).await;
             killed.map_err(Error::failed)??;
         }
+
         // A cut or a delay would hide the members' disconnect from the client.
         self.proxy.disconnect(&sessions);
         Ok(of_sessions("expired", &sessions))
@@ -231,6 +244,7 @@ impl Supervisor {
         let mut text = String::new();
         let mut members = Vec::new();
         let mut sessions = Vec::new();
+
         let mut ensemble = self.ensemble.lock().await;
         ensemble.reap().await?;
         for member in &ensemble.members {
@@ -245,6 +259,7 @@ impl Supervisor {
             text += &format!("Member {id}  {address}  {url}  {state}\n");
             members.push(json!({ "id": id, "address": address, "dashboard": url, "state": state }));
         }
+
         let state = self.proxy.state();
         for ((member, client), (id, _)) in &state.connections {
             text += &format!("Session {id} from {client} at member {member}\n");
@@ -253,6 +268,7 @@ impl Supervisor {
         for (loss, path) in &state.losses {
             text += &format!("{loss:?} to be lost at or below {path}\n");
         }
+
         let json = json!({ "members": members, "sessions": sessions, "losses": state.losses });
         Ok((text, json))
     }

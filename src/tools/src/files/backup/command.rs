@@ -72,6 +72,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             "name either a configuration file or --server, not both",
         ));
     }
+
     let (backup_owner, [dir]) = &Owner::of([dir.clone()])?;
     let retention = || {
         arguments.keep.map(|period| Retention {
@@ -88,6 +89,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         may_rotate: arguments.rotate,
         on_gap: OnGap::Snapshot,
     };
+
     let summary = match file {
         Some(file) => {
             let (data_owner, config) = Owner::of_server(environment.load(file)?)?;
@@ -107,8 +109,10 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
             super::members::take_from_any(first, others, dir, options)?
         }
     };
+
     let deleted = retention().map(|keep| keep.prune(dir)).transpose()?;
     let deleted = deleted.unwrap_or_default();
+
     let mut text = format!("backed up: {summary}");
     if deleted.files > 0 {
         let files = deleted.files;

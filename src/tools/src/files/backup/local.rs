@@ -45,15 +45,20 @@ impl LocalServer<'_> {
         // Query the server before opening the stores, so that the view includes everything applied by now.
         let asked_at = WallTime::now();
         let served = served(config, tls);
+
         let view =
             owner.run(|| open_view(config, served.as_ref().and_then(|report| report.zxid)))?;
         check_and_warn(config, &view)?;
-        if view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy() {
+
+        let may_lack_txns =
+            view.salvaged.is_none() && config.is_distributed() && view.epochs.is_fuzzy();
+        if may_lack_txns {
             bail!(
                 "this member received a snapshot from its leader and may still lack the transactions that complete \
                  it. Back up again once the member is serving, or back up another member"
             );
         }
+
         Ok(LocalServer {
             config,
             owner,
@@ -89,6 +94,7 @@ fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     };
     // The start of an epoch is no entry of the log.
     let awaited = applied.filter(|zxid| config.is_distributed() && zxid.counter() != 0);
+
     let deadline = Instant::now() + config.sync_limit();
     loop {
         let view = View::open_or_salvage(&storage)?;
@@ -124,6 +130,7 @@ impl Source for LocalServer<'_> {
             Some(applied) => (applied, None),
             None => (Zxid::ZERO, None),
         };
+
         Ok(Extent {
             purged: self.view.log.purged_zxid(),
             logged,
@@ -144,6 +151,7 @@ impl Source for LocalServer<'_> {
         let Some(mut reader) = self.view.log.read_after(after) else {
             return Ok(false);
         };
+
         let mut last = after;
         while last < up_to {
             let mut batch = Vec::new();
@@ -154,6 +162,7 @@ impl Source for LocalServer<'_> {
                 each(zxid, &txn)?;
                 last = zxid;
             }
+
             match has_more {
                 Ok(true) => {}
                 Ok(false) => break,
@@ -178,6 +187,7 @@ impl Source for LocalServer<'_> {
         if !self.config.tree_digest_enabled {
             tree = tree.without_digest();
         }
+
         let zxid = tree.last_zxid();
         if !has(zxid) {
             let _progress = Progress::new("writing the snapshot", 0);
@@ -185,6 +195,7 @@ impl Source for LocalServer<'_> {
             self.check_space(&dir, tree.stored_bytes(), "another tree")?;
             java::write_snapshot(to, &tree)?;
         }
+
         let last_time = self.owner.run(|| logged_at(&self.view.log, zxid))?;
         Ok(Snapshot {
             zxid,
@@ -235,10 +246,12 @@ fn served(config: &Config, tls: Option<&ClientTls>) -> Option<Report> {
             ));
         }
     };
+
     let remote = Remote::for_status(config, tls)
         .inspect_err(|e| warn(e))
         .ok()?;
     let Address { host, port } = remote.addresses().pop()?;
+
     match four_letter::ask((&host, port), remote.given_tls.as_deref(), Command::Srvr) {
         Ok(response) => return Report::from_srvr(&response),
         Err(e) if four_letter::reached_server(&e) => warn(&e),

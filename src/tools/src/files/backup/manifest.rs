@@ -79,9 +79,11 @@ impl Manifest {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(&failed)?,
         };
+
         let mut content = Vec::new();
         let read = file.take(BYTES_MAX).read_to_end(&mut content);
         read.map_err(failed)?;
+
         let text = String::from_utf8_lossy(&content);
         let parsed = parse(&text).map_err(|why| format!("{} is damaged: {why}", path.display()))?;
         Ok(Some(parsed))
@@ -104,6 +106,7 @@ impl Manifest {
             let ms = base.taken_at.as_millis();
             text += &format!("snapshot {zxid:x} {ms} {}\n", base.file.text());
         }
+
         for log in &self.segments {
             let after = log.after;
             let last = log.last;
@@ -112,6 +115,7 @@ impl Manifest {
             let file = log.file.text();
             text += &format!("log {after:x} {last:x} {ms} {crc:08x} {file}\n");
         }
+
         if self.until > WallTime::ZERO {
             text += &format!("until {}\n", self.until.as_millis());
         }
@@ -145,6 +149,7 @@ impl Manifest {
     pub(crate) fn reached(&self, zxid: Zxid) -> (Zxid, WallTime) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);
+
         let mut reached = (zxid, WallTime::ZERO);
         for segment in segments {
             if segment.after <= reached.0 && segment.last >= reached.0 {
@@ -158,6 +163,7 @@ impl Manifest {
     pub(crate) fn chain(&self, zxid: Zxid, up_to: Zxid) -> Option<Vec<&Segment>> {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| (segment.after, std::cmp::Reverse(segment.last)));
+
         let mut chain = Vec::new();
         let mut at = zxid;
         for segment in segments {
@@ -189,6 +195,7 @@ impl SealedFile {
         let path = dir.join(&self.name);
         let shown = path.display();
         let (bytes, sha256) = sum(&path).map_err(in_file(&path))?;
+
         if bytes != self.bytes {
             bail!("{shown} has {bytes} bytes instead of {}", self.bytes);
         }
@@ -208,6 +215,7 @@ fn sum(path: &Path) -> io::Result<(u64, String)> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; 1 << 20];
     let mut bytes = 0;
+
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok((bytes, hex(&hash.finalize()))),
@@ -236,6 +244,7 @@ fn parse(text: &str) -> Result<Manifest, String> {
     if end.trim_end() != last_line(body) {
         bail!("the checksum in its last line is wrong");
     }
+
     let mut manifest = Manifest::default();
     for line in body.lines().skip(1) {
         add_line(&mut manifest, line).ok_or_else(|| format!("this line cannot be read: {line}"))?;
@@ -267,7 +276,10 @@ fn add_line(manifest: &mut Manifest, line: &str) -> Option<()> {
 fn file(bytes: &str, sha256: &str, name: &str) -> Option<SealedFile> {
     // Reject paths that escape the backup directory. This program never writes such paths.
     let is_inside = !name.starts_with('/') && !name.split('/').any(|part| part == "..");
-    is_inside.then_some(())?;
+    if !is_inside {
+        return None;
+    }
+
     Some(SealedFile {
         name: name.to_owned(),
         bytes: bytes.parse().ok()?,

@@ -21,6 +21,7 @@ pub(super) fn take_from_any<S: Source>(
 ) -> Result<BackupSummary> {
     let identity = first.extent()?.identity;
     let others = others.filter_map(|member| of_ensemble(member, identity).inspect_err(warn).ok());
+
     let mut failure = LastFailure(None);
     let mut lacking = Vec::new();
     for (index, member) in std::iter::once(first).chain(others).enumerate() {
@@ -30,6 +31,7 @@ pub(super) fn take_from_any<S: Source>(
             on_gap: OnGap::Fail,
             ..options
         };
+
         failure.pass_over();
         match take_from(&member, dir, without_gap) {
             Ok(summary) => return Ok(summary),
@@ -38,6 +40,8 @@ pub(super) fn take_from_any<S: Source>(
             Err(error) => failure.0 = Some(error),
         }
     }
+
+    // No member continues the backup without a gap, so accept a gap now.
     for member in lacking {
         failure.pass_over();
         match take_from(&member, dir, options) {
@@ -45,6 +49,7 @@ pub(super) fn take_from_any<S: Source>(
             Err(error) => failure.0 = Some(error),
         }
     }
+
     Err(failure.0.unwrap_or(Error::LogPurged))
 }
 

@@ -73,6 +73,7 @@ impl std::fmt::Display for BackupSummary {
         if let Some((zxid, nodes)) = self.base {
             write!(f, "{nodes} nodes at zxid {zxid}, and ")?;
         }
+
         write!(f, "{} up to {}", count(self.txns, "transaction"), self.last)?;
         if self.left_out > 0 {
             write!(
@@ -127,12 +128,14 @@ enum OnGap {
 
 fn take_from(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
     check_place(dir)?;
+
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir.join(FILES))
         .map_err(in_file(dir))?;
+
     let _lock = lock_directory(dir)?;
     match extend(source, dir, options) {
         Err(Error::OtherHistory(why)) if options.may_rotate => {
@@ -154,6 +157,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         manifest,
         txns: 0,
     };
+
     let had = (!run.manifest.bases.is_empty()).then(|| run.manifest.last_zxid());
     let extent = source.extent()?;
     if let Some(had) = had {
@@ -163,6 +167,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         }
         check_same_history(source, extent, dir, &run.manifest, had)?;
     }
+
     if let Some(identity) = extent.identity {
         // A standalone server's identity changes without a recovery.
         if extent.is_member && read_identity(dir)?.is_some_and(|earlier| earlier != identity) {
@@ -174,6 +179,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         let written = atomic_file::replace(&dir.join(IDENTITY), format!("{identity}\n").as_bytes());
         written.map_err(in_file(dir))?;
     }
+
     let mut gap = false;
     if let Some(had) = had {
         // The log comes first: the server may purge its log while the snapshot is copied.
@@ -182,6 +188,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
     if gap && on_gap == OnGap::Fail {
         return Err(Error::LogPurged);
     }
+
     let mut base = None;
     if whole || gap || had.is_none() {
         let staging = Staging::begin(dir)?;
@@ -189,6 +196,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         let (zxid, nodes) = run.stage_snapshot(&staging)?;
         base = Some((zxid, nodes));
         gap |= had.is_some() && !source.has_log_after(last)?;
+
         let after = if had.is_some() && !gap {
             last
         } else if source.extent()?.purged < zxid {
@@ -200,6 +208,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         // Even without the rest of the log, the snapshot has all that was committed when this run began.
         gap |= !run.add_log(staging, after)? && had.is_some();
     }
+
     Ok(BackupSummary {
         base,
         txns: run.txns,
@@ -217,6 +226,7 @@ fn rotate(dir: &Path, why: &str) -> Result<()> {
             dir.display()
         )
     })?;
+
     note(format!(
         "warning: this server has another history, because {why}. The old backup is now {old}, and a new one begins. \
          Unless you have just restored or recovered the ensemble, it may have lost its data: compare its tree with \
@@ -239,6 +249,7 @@ fn rename_to_next_number(dir: &Path) -> io::Result<PathBuf> {
             highest = highest.max(number.map_or(0, u64::from));
         }
     }
+
     let renamed = dir.with_added_extension((highest + 1).to_string());
     fs::rename(&dir, &renamed)?;
     fs::DirBuilder::new().mode(0o700).create(&dir)?;
@@ -263,6 +274,7 @@ impl Run<'_> {
             had.is_some_and(|base| base.file.verify(self.dir).is_ok())
         };
         let snapshot = self.source.write_snapshot(staging.dir(), &has)?;
+
         let name = snapshot_name(snapshot.zxid);
         if files(staging.dir()).join(&name).exists() {
             self.manifest.put_base(Base {
@@ -280,12 +292,15 @@ impl Run<'_> {
         let extent = self.source.extent()?;
         let is_complete = self.stage_segment(&staging, after, extent.committed)?;
         staging.move_to(self.dir)?;
+
+        // The files are in place before the manifest lists them, so a crash leaves a valid backup.
         let manifest = &mut self.manifest;
         let last_time = manifest.segments.last().map(|last| last.last_time);
         let until = extent.until.filter(|_| is_complete);
         // The clock may have been ahead during the last run.
         let before = manifest.until.min(extent.asked_at);
         manifest.until = before.max(until.max(last_time).unwrap_or_default());
+
         let written = manifest.write(self.dir);
         written.map_err(in_file(self.dir))?;
         Ok(is_complete)
@@ -296,6 +311,7 @@ impl Run<'_> {
         let is_one_epoch = after.epoch() == end.epoch();
         let total = if is_one_epoch { end.0 - after.0 } else { 0 };
         let progress = Progress::new("copying transactions", total.max(0) as u64);
+
         let mut writer = None;
         let mut allowed = 0;
         let mut last = after;
@@ -307,12 +323,14 @@ impl Run<'_> {
                 Some(writer) => writer,
                 None => writer.insert((zxid, LogWriter::create(staging.dir(), zxid)?)),
             };
+
             let bytes = txn.len() as u64;
             if bytes > allowed {
                 allowed = bytes.max(LOOK_BYTES);
                 source.check_space(self.dir, allowed, "a copy of the log")?;
             }
             allowed -= bytes;
+
             writer.append(txn)?;
             let header: TxnHeader = jute::from_slice(txn)?;
             last = zxid;
@@ -322,6 +340,7 @@ impl Run<'_> {
             progress.add(1);
             Ok(())
         })?;
+
         if let Some((first, writer)) = writer {
             writer.finish()?;
             self.manifest.segments.push(Segment {
@@ -377,6 +396,7 @@ fn lock_directory(dir: &Path) -> Result<BackupLock> {
         .custom_flags(libc::O_NOFOLLOW)
         .open(&path)
         .map_err(in_file(&path))?;
+
     match lock.try_lock() {
         Err(TryLockError::WouldBlock) => bail!("another backup is writing to {}", dir.display()),
         // Some network file systems do not support locks. In that case, continue unlocked.
@@ -405,14 +425,16 @@ fn check_same_history(
         }
         return Err(Error::OtherHistory(why));
     }
+
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
     // instead.
-    if had > Zxid::ZERO && had == extent.purged && leads_to_another_tree(source, extent, dir, had)?
-    {
+    let log_starts_at_backup_end = had > Zxid::ZERO && had == extent.purged;
+    if log_starts_at_backup_end && leads_to_another_tree(source, extent, dir, had)? {
         return Err(Error::OtherHistory(format!(
             "the tree at zxid {had} is not the one in the backup"
         )));
     }
+
     // For when only the identity is left to compare. A history may continue under a new identity.
     let check_identity = || match read_identity(dir)?.zip(extent.identity) {
         Some((ours, theirs)) if ours != theirs => Err(Error::OtherHistory(format!(
@@ -426,6 +448,7 @@ fn check_same_history(
     if had == extent.purged {
         return Ok(());
     }
+
     // If the backup ends with a snapshot, only the zxid can be compared.
     let last = manifest.segments.iter().find(|segment| segment.last == had);
     let mut is_same = false;
@@ -438,6 +461,7 @@ fn check_same_history(
         is_same |= zxid == had.next() && had.counter() == 0 && last.is_none();
         Ok(())
     })?;
+
     if !is_readable && !is_compared {
         return check_identity();
     }
@@ -467,11 +491,13 @@ fn leads_to_another_tree(
     let Some((at, sum)) = source.digest()? else {
         return Ok(false);
     };
+
     // Old files may have been moved to an archive.
     let bare = Tree::bare(extent.extended_types);
     let Ok(mut tree) = restore::in_memory(dir, Target::Zxid(had), bare) else {
         return Ok(false);
     };
+
     let is_complete = source.read_log(had, at, &mut |zxid, txn| apply(&mut tree, zxid, txn))?;
     Ok(is_complete && tree.digest_sum() != Some(sum))
 }

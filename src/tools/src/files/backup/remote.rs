@@ -46,6 +46,7 @@ impl RemoteServer {
                 "a backup has the whole tree: `ferrokeeper tree dump` saves only {chroot}"
             ));
         }
+
         let mut failures = Vec::new();
         let mut servers = remote
             .addresses()
@@ -56,6 +57,7 @@ impl RemoteServer {
                 .map_err(|error| failures.push(error.to_string()))
                 .ok()
         });
+
         let first = first.ok_or_else(|| Error::failed(failures.join("\n")))?;
         Ok((first, servers))
     }
@@ -124,6 +126,7 @@ impl RemoteServer {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
+
         Err(self.failed(
             "timed out waiting for a snapshot: see the server's log, or back up another member",
         ))
@@ -133,6 +136,7 @@ impl RemoteServer {
         let failed = &in_file(path);
         let mut file = File::create(path).map_err(failed)?;
         let progress = Progress::bytes("copying the snapshot", total_bytes);
+
         let mut offset = 0;
         while offset < total_bytes {
             let response = self.ask(Part::SNAPSHOT, offset as i64, 0)?;
@@ -141,10 +145,12 @@ impl RemoteServer {
             if bytes.is_empty() {
                 return Err(self.malformed());
             }
+
             file.write_all(bytes).map_err(failed)?;
             offset += bytes.len() as u64;
             progress.at(offset);
         }
+
         file.sync_all().map_err(failed)
     }
 }
@@ -156,6 +162,7 @@ impl Source for RemoteServer {
         if let Err(error) = self.client.sync("/") {
             return Err(self.explain(AdminError::Code(error.code())));
         }
+
         let position = self.position()?;
         Ok(Extent {
             purged: position.purged,
@@ -187,6 +194,7 @@ impl Source for RemoteServer {
                 Some([]) => break,
                 Some(group) => Txns::new(group),
             };
+
             while let Some((zxid, txn)) = txns.next().map_err(|_| self.malformed())? {
                 if !zxid.follows(last) {
                     return Err(self.failed(format!(
@@ -208,16 +216,19 @@ impl Source for RemoteServer {
 
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
+
         // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
         let mut taken_at = WallTime::now();
         self.read_log(zxid.previous(), zxid, &mut |_, txn| {
             taken_at = taken_at.max(TxnHeader::time_of(txn).unwrap_or_default());
             Ok(())
         })?;
+
         if !has(zxid) {
             let dir = java::version_dir(to)?;
             self.download(&dir.join(super::snapshot_name(zxid)), total_bytes)?;
         }
+
         Ok(Snapshot {
             zxid,
             nodes,

@@ -33,6 +33,7 @@ impl fmt::Display for Summary {
             crate::common::text::count(self.txns, "transaction"),
             self.last
         )?;
+
         if self.mismatches > 0 {
             write!(
                 f,
@@ -73,6 +74,7 @@ pub(crate) fn replay(
             is_there && tree.digest_sum().is_some_and(|own| own != sum)
         })
     };
+
     let mut summary = Summary::of(&tree);
     let mut differs = differs_from_snapshot(&tree);
     let progress = Progress::new("replaying transactions", 0);
@@ -85,10 +87,12 @@ pub(crate) fn replay(
         summary.txns += 1;
         progress.add(1);
     }
+
     let last = summary.last;
     if last != up_to {
         bail!("there is no transaction {up_to}: the last one before it is {last}");
     }
+
     // If the snapshot contains parts of the next transaction, the snapshot's digest may not cover them. In that case
     // the next transaction's digest decides.
     summary.mismatches = u64::from(differs && !tree.is_digest_confirmed())

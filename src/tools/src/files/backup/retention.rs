@@ -55,8 +55,11 @@ impl Retention {
         let _lock = lock_directory(dir)?;
         let _progress = Progress::new("deleting old files", 0);
         let manifest = Manifest::read(dir)?.unwrap_or_default();
+
+        // Finish the deletion of an interrupted run first, because this run may replace the previous manifest.
         let mut deleted = Deleted::default();
         delete_unlisted(dir, &manifest, &mut deleted)?;
+
         let Some(oldest) = self.oldest_needed(&manifest) else {
             return Ok(deleted);
         };
@@ -66,11 +69,13 @@ impl Retention {
             if let Err(why) = oldest.file.verify(dir) {
                 bail!("the backup is written, but --keep has deleted nothing: {why}");
             }
+
             atomic_file::replace(&dir.join(PREVIOUS), manifest.text().as_bytes())
                 .and_then(|()| kept.write(dir))
                 .map_err(in_file(dir))?;
             delete_unlisted(dir, &kept, &mut deleted)?;
         }
+
         Ok(deleted)
     }
 }
@@ -90,6 +95,7 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
     let Some(previous) = Manifest::read_file(&previous_path)? else {
         return Ok(());
     };
+
     let listed: BTreeSet<&str> = current.files().map(|file| &*file.name).collect();
     let files = previous.files();
     for file in files.filter(|file| !listed.contains(&*file.name)) {
@@ -103,6 +109,7 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
             Err(e) => bail!("cannot delete {}: {e}", path.display()),
         }
     }
+
     atomic_file::sync_directory(&super::files(dir))
         .and_then(|()| atomic_file::remove(&previous_path))
         .map_err(in_file(dir))

@@ -9,6 +9,7 @@ pub(crate) fn confirm() -> Result<()> {
     let mut out = io::stdout();
     write!(out, "Type yes to go on: ").map_err(Error::failed)?;
     out.flush().map_err(Error::failed)?;
+
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     if answer.trim() != "yes" {

@@ -54,6 +54,7 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
     if !storage::is_any_there(&storage) {
         return Err(no_data(&config.data_dir));
     }
+
     let locks = lock(config)?;
     Ok((View::salvage(&storage)?, locks))
 }
@@ -64,6 +65,7 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
     if base::hooks::shares_process() {
         return Ok(locks);
     }
+
     for dir in [&config.data_log_dir, &config.data_dir] {
         // Only root sees the descriptors of a process with another user or group.
         if let Some(pid) = as_root(|| Ok(java::writer(dir)))? {
@@ -86,6 +88,7 @@ pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
             "warning: version-2 ends at zxid {last}, but this server had reached zxid {reached}"
         );
     }
+
     if view.log.last_zxid() == Zxid::ZERO && view.epochs.record().has_lost_data {
         return Err(no_data(&config.data_dir));
     }

@@ -32,11 +32,13 @@ pub(crate) fn restored(
     let install = stage(config, &store, &mut tree, seen)?;
     let epoch = tree.applied_zxid().epoch();
     let epochs = &mut store.epochs;
+
     // Also clears the flag left by an interrupted restore.
     epochs.set_restored(config.is_distributed())?;
     epochs.set_record(record(config))?;
     raise_accepted(epochs, epoch)?;
     accept_unseen_epoch(config, epochs, seen)?;
+
     install.switch(&mut store.log, &store.state)?;
     // Last, because with this epoch a member with an empty tree could win an election.
     Ok(epochs.set_current(epoch)?)
@@ -48,23 +50,27 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
         autocreate: true,
         ..storage_config(config)
     };
+
     let Some(salvaged) = &view.salvaged else {
         let (store, tree) = storage::open(&storage)?;
         renew_final_snapshot(config, &store, &tree)?;
         return Ok(store);
     };
+
     // The view may be of a quarantined copy.
     drop(data::lock(config)?);
     let mut tree = data::last_tree(view)?;
     let why = format!("the operator has salvaged data ({})", salvaged.why);
     let (mut store, _) = repair::open_interim(&storage, why)?;
     let install = stage(config, &store, &mut tree, view.log.last_zxid())?;
+
     let epoch = tree.applied_zxid().epoch();
     let epochs = &mut store.epochs;
     epochs.set_record(record(config))?;
     install.replace_damaged(epochs)?;
     epochs.set_restored(config.is_distributed())?;
     raise_accepted(epochs, epoch)?;
+
     // After a crash between these steps, neither tree may stand for election with the later of the two epochs.
     epochs.set_current(epoch.min(epochs.current().unwrap_or(Epoch::ZERO)))?;
     install.switch(&mut store.log, &store.state)?;
@@ -92,6 +98,7 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
         let epoch = unseen_epoch(seen.max(tree.exact_from()), WallTime::now());
         begin_epoch(tree, &rules, epoch);
     }
+
     let _progress = Progress::new("writing the snapshot", 0);
     if config.files.snapshot_at_stop {
         Ok(store.files.stage_final(tree)?)

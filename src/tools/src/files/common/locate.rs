@@ -133,12 +133,11 @@ impl<'a> Facts<'a> {
             } => {
                 let configured = local.configured.ok().flatten();
                 let mut servers = configured.into_iter().chain(local.default);
-                Ok(
-                    match servers.find(|server| server.has_data_in(canonical.as_deref())) {
-                        Some(server) if !is_backup => Files::Server(server.config),
-                        _ => Files::Other(path.to_owned()),
-                    },
-                )
+                let named = servers.find(|server| server.has_data_in(canonical.as_deref()));
+                match named {
+                    Some(server) if !is_backup => Ok(Files::Server(server.config)),
+                    _ => Ok(Files::Other(path.to_owned())),
+                }
             }
             Facts::Address(address) => Err(refusal(&format!(
                 "this reads files, and cannot tell those of {address}"

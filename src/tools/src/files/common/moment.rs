@@ -108,6 +108,7 @@ impl MomentSearch {
             "{} is ambiguous, because the clock in the log goes back by {:?}. That time can mean:",
             self.wanted, self.skew
         );
+
         for candidate in self.candidates.iter().take(CANDIDATES_SHOWN_MAX) {
             text += &format!("\n  {candidate}");
         }

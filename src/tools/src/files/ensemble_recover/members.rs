@@ -34,6 +34,7 @@ pub(super) fn shrink(config: &Config, voters: &[ServerId]) -> Result<Membership>
 pub(super) fn write(config: &Config, id: ServerId, members: &Membership) -> Result<()> {
     let path = config.source.path.as_deref();
     let path = path.ok_or_else(|| Error::failed("--voters needs a configuration file"))?;
+
     let is_sole_voter = members.servers.len() == 1 && config.standalone_enabled;
     replace(config, path, id, members, is_sole_voter).map_err(|e| {
         let setting = if is_sole_voter {
@@ -60,16 +61,19 @@ fn replace(
     let is_in_data_dir = dynamic::newest_in_data_dir(&config.data_dir).is_some();
     let is_dynamic = is_in_data_dir || members.version != Zxid::ZERO;
     let beside = DynamicFiles::new(path, id);
+
     let has_members = with_rights_for(path, || {
         let mut text = fs::read(path)?;
         let backup = path.with_added_extension("before-recovery");
         let is_writable = atomic_file::replace_as(&backup, &text, path).is_ok()
             && beside.try_to_replace().is_ok();
+
         if is_sole_voter {
             // A standalone server would refuse the data, and could not grow by reconfiguration.
             text.extend(b"\nstandaloneEnabled=false\n");
             atomic_file::replace_as(path, &text, path)?;
         }
+
         if !is_dynamic {
             let entries = properties::parse(&text).map_err(io::Error::other)?;
             let text = dynamic::with_members(&entries, members);
@@ -81,6 +85,7 @@ fn replace(
         }
         Ok(true)
     })?;
+
     if !has_members {
         let files = DynamicFiles::in_data_dir(&config.data_dir, id);
         files.write_committed(members, members.version, None)?;

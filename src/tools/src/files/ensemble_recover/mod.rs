@@ -69,6 +69,7 @@ pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) ->
         let config = become_reader(config)?;
         return Ok(write!(out, "{}", preview(&config, &arguments.options)?)?);
     }
+
     let config = become_writer(config)?;
     let plan = match plan(&config, &arguments.options) {
         Err(Error::Storage(StorageError::InUse { holder, .. })) => {
@@ -76,10 +77,12 @@ pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) ->
         }
         plan => plan?,
     };
+
     write!(out, "{}", plan.proposal).map_err(Error::failed)?;
     if !arguments.yes {
         confirm()?;
     }
+
     plan.execute()?;
     let next = "now start this server, and go on with `ferrokeeper help recovery lost-quorum`";
     writeln!(out, "recovered: {next}")?;
@@ -131,6 +134,7 @@ impl Plan<'_> {
     pub fn execute(self) -> Result<()> {
         drop(self.locks);
         let mut store = install::salvaged(self.config, &self.view)?;
+
         let survey = &self.proposal.survey;
         let epochs = &mut store.epochs;
         let mut kept = self.proposal.kept;
@@ -147,16 +151,20 @@ impl Plan<'_> {
             // Each `RandomState` has different keys.
             let fresh = EnsembleId(RandomState::new().hash_one(()));
             let record = zab::recovery::recovered(&survey.own.record, fresh, survey.old_identity());
+
             epochs.set_accepted(epoch)?;
             // As after a restore, all sessions end: a lock may have changed hands in a transaction that is lost.
             epochs.set_restored(true)?;
             epochs.set_record(record)?;
             // After the record, because with this epoch the server would win an election in the old ensemble.
             epochs.set_current(epoch)?;
-            if let Some(kept) = kept.as_mut().filter(|_| self.config.reconfig_enabled) {
+            if self.config.reconfig_enabled
+                && let Some(kept) = &mut kept
+            {
                 kept.version = Zxid::new(epoch, 1);
             }
         }
+
         kept.map_or(Ok(()), |kept| members::write(self.config, survey.id, &kept))
     }
 }
@@ -178,6 +186,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
     if view.salvaged.is_some() || view.rolled_back_from.is_some() {
         data::check_and_warn(config, view)?;
     }
+
     let View { log, epochs, .. } = view;
     let last = log.last_zxid();
     let mut kept = match options.voters.as_slice() {
@@ -185,6 +194,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         voters if voters.contains(&id) => Some(members::shrink(config, voters)?),
         _ => bail!("--voters must name this server, {id}"),
     };
+
     let current_epoch = epochs.current().unwrap_or(Epoch::ZERO).max(last.epoch());
     let own = HistoryReport {
         is_serving: false,
@@ -196,6 +206,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         voters: config.membership.voter_ids().collect(),
         record: epochs.record().clone(),
     };
+
     // The key stores and the JAAS file may be root's.
     let others = as_root(|| server::members::ask_all(config, id).map_err(Error::failed))?;
     let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
@@ -203,26 +214,32 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
 
     let successor = survey.successor();
     if let Some((other, _, report)) = successor {
-        if report.record.is_recovering && last > report.last && !options.force {
+        let is_ahead_of_recovery = report.record.is_recovering && last > report.last;
+        if is_ahead_of_recovery && !options.force {
             bail!(
                 "{survey}refused: server {other} was recovered but has not served yet, and this server is ahead. To \
                  keep this server's data, stop server {other}, run `ferrokeeper recover zoo.cfg --empty` there, and \
                  repeat this command with --force. To give up this server's data, use --force while server {other} runs"
             );
         }
+
         // With reconfiguration, the recovered members send their list.
         let has_shrunk = report.voters != survey.own.voters && report.voters.contains(&id);
-        let voters = (has_shrunk && !config.reconfig_enabled).then_some(&report.voters);
-        kept = voters
-            .map(|voters| members::shrink(config, voters))
-            .transpose()?;
+        kept = if has_shrunk && !config.reconfig_enabled {
+            Some(members::shrink(config, &report.voters)?)
+        } else {
+            None
+        };
     } else if last == Zxid::ZERO {
         return Err(no_data(&config.data_dir));
     } else {
         let objection = survey.objection(&config.membership, kept.as_ref());
-        if let Some(objection) = objection.filter(|_| !options.force) {
+        if !options.force
+            && let Some(objection) = objection
+        {
             bail!("{survey}refused: {objection}");
         }
+
         let quorum = Quorum::new(kept.as_ref().unwrap_or(&config.membership));
         if !quorum.is_voter(id) || !quorum.has_weight(id) {
             bail!(
@@ -230,6 +247,7 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
             );
         }
     }
+
     Ok(Proposal {
         joins: successor.map(|(id, identity, _)| (id, identity)),
         kept,
@@ -262,6 +280,7 @@ impl fmt::Display for Survey {
         let own = self.id;
         let last = self.own.last;
         writeln!(f, "server {own} (this one): data up to zxid {last}")?;
+
         for (id, response) in &self.others {
             let state = match response {
                 Response::Unreachable(why) => format!("unreachable ({why})"),
@@ -288,6 +307,7 @@ impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let last = self.survey.own.last;
         writeln!(f, "{}", self.survey)?;
+
         if let Some((id, identity)) = self.joins {
             writeln!(
                 f,
@@ -315,6 +335,7 @@ impl fmt::Display for Proposal {
                 )?;
             }
         }
+
         if let Some(kept) = &self.kept {
             writeln!(
                 f,

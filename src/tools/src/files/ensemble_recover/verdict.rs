@@ -61,7 +61,8 @@ impl Survey {
                 .is_some_and(|own| identity.predecessor == Some(own.id));
             // A member that has only joined so far has none of the recovered data.
             let has_data = !report.record.has_lost_data;
-            (report.record.is_recovering || succeeds && has_data).then_some((id, identity, report))
+            let is_joinable = report.record.is_recovering || (succeeds && has_data);
+            is_joinable.then_some((id, identity, report))
         })
     }
 
@@ -107,6 +108,7 @@ impl Survey {
                 ));
             }
         }
+
         let best = self.survivors().max_by_key(|(_, report)| history(report));
         if let Some((id, best)) = best.filter(|(_, best)| history(best) > history(&self.own)) {
             return Some(format!(
@@ -114,6 +116,7 @@ impl Survey {
                 best.last
             ));
         }
+
         if is_quorum(members, &|id| self.may_vote(id)) && members.voters().count() > 1 {
             return Some(
                 "the quorum is not lost: this server and the members that are running can elect a leader. Start this \
@@ -121,6 +124,7 @@ impl Survey {
                     .to_owned(),
             );
         }
+
         // Two recoveries that do not know of each other would start two ensembles.
         let is_silent = |(id, response): &&(ServerId, Response)| match response {
             Response::Report(_) => false,
@@ -144,8 +148,10 @@ impl Survey {
             let is_stale = with_data().any(|(_, other)| {
                 vote::is_stale(reach(report), other.record.reached.get(&id), reach(other))
             });
-            !(report.record.has_lost_data || is_stale || (report.record.is_imported && had_data))
+            let has_replaced_data = report.record.is_imported && had_data;
+            !(report.record.has_lost_data || is_stale || has_replaced_data)
         };
+
         let is_opaque = |(other, response): &(ServerId, Response)| {
             *other == id && matches!(response, Response::Opaque(_))
         };

@@ -53,20 +53,24 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
     let id = arguments.id;
     let ports = [arguments.client_port, arguments.secure_client_port];
     let wanted = Wanted::parse(id, &arguments.address, ports).map_err(Error::wrong)?;
+
     let progress = Progress::new(format!("adding server {id} as an observer"), 0);
     let mut ensemble = Ensemble::find(remote)?;
     let template = ensemble.retry(|ensemble| Template::fetch(ensemble, id))?;
     let mut membership = ensemble.retry(|ensemble| add_observer(ensemble, &wanted, &template))?;
     drop(progress);
+
     if wanted.line.client.is_some() && template.model.client.is_none() {
         note(format!(
             "warning: server {id} has a plaintext port, unlike the member that it copies. For TLS only, remove server \
              {id}, and add it with --secure-client-port"
         ));
     }
+
     if membership.is_voter(id) && arguments.observer {
         bail!("server {id} is a voter already: remove it first");
     }
+
     if !membership.is_voter(id) {
         // A member that serves has its settings.
         if !ensemble.survey.serves(id) {
@@ -81,6 +85,7 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
             }
         }
     }
+
     // Comments, so that the whole output is a zoo.cfg.
     let text = if membership.is_voter(id) {
         let voters = change::describe_voters(&membership);
@@ -114,15 +119,19 @@ impl Wanted {
         } else {
             format!("{}:1:2", HostText(host))
         };
+
         let line = server_line::parse(id, &text, true).ok();
         // A request separates its lines by commas, and a line's key by an equals sign.
-        let mut line = line.filter(|_| !address.is_empty() && !address.contains([',', '='])).ok_or_else(|| {
-            format!(
+        let fits_request = !address.is_empty() && !address.contains([',', '=']);
+        let mut line = match line {
+            Some(line) if fits_request => line,
+            _ => bail!(
                 "{}: expected HOST or HOST:QUORUM_PORT:ELECTION_PORT, as in zk4:2888:3888. The port for clients is \
                  --client-port",
                 escaped(address)
-            )
-        })?;
+            ),
+        };
+
         line.role = Role::Observer;
         let [plain, secure] = ports.map(|port| Some(ListenAddress::new(None, port?)));
         line.client = plain.or(line.client);
@@ -139,6 +148,7 @@ impl Wanted {
                 address.election_port = of_model.election_port;
             }
         }
+
         // A member that listens on one address only is a model for that too.
         let host = line.addresses.first().map(|address| address.host.clone());
         let plain = model.client.as_ref();
@@ -171,6 +181,7 @@ fn add_observer(
 ) -> Result<Membership, Failure> {
     let (client, current) = ensemble.configuration()?;
     change::check_no_groups(&current).map_err(Failure::refused)?;
+
     let id = wanted.line.id;
     if let Some(listed) = current.servers.get(&id) {
         if !wanted.matches(listed) {
@@ -180,6 +191,7 @@ fn add_observer(
         }
         return Ok(current);
     }
+
     let line = wanted.complete(&template.model);
     check_addresses_free(&current, &line).map_err(Failure::refused)?;
     for address in &line.addresses {
@@ -190,6 +202,7 @@ fn add_observer(
             )));
         }
     }
+
     ensemble.check_reconfig_enabled(None)?;
     let next = ensemble.reconfigure(&client, &current, Step::Join(&line))?;
     next.ok_or_else(|| Failure::transient(change::NO_NEW_QUORUM))
@@ -207,6 +220,7 @@ fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), S
         }
         endpoints
     }
+
     let wanted = endpoints(line);
     for other in current.servers.values() {
         if let Some((host, port)) = endpoints(other).iter().find(|taken| wanted.contains(taken)) {
@@ -228,10 +242,12 @@ fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) ->
     loop {
         ensemble.refresh();
         let member = ensemble.survey.member(id);
+
         // Two surveys in a row, so that a member that keeps losing its leader gets no vote.
         if was_serving && member.is_some_and(has_caught_up) {
             return Ok(());
         }
+
         was_serving = ensemble.survey.serves(id);
         let state = match member.map(|member| &member.report) {
             Some(Ok(_)) if was_serving => "is catching up".to_owned(),
@@ -242,6 +258,7 @@ fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) ->
             Some(Err(why)) => format!("does not respond: {}", escaped(&why.to_string())),
             None => "is not a member".to_owned(),
         };
+
         if began.elapsed() > limit {
             bail!(
                 "server {id} {state}\nIt has no vote. Run this command again to go on waiting, or undo it with \
@@ -260,6 +277,7 @@ fn has_caught_up(member: &Member) -> bool {
 /// beside a dead one, the observer is removed first. It then follows without a vote, and counts.
 fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     let _progress = Progress::new(format!("giving server {id} a vote"), 0);
+
     let report = ensemble.report(id);
     if report.is_some_and(|report| report.is_java && is_unsafe_to_promote(&report.version)) {
         bail!(
@@ -267,12 +285,14 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
              voter: see `ferrokeeper help known-issues`"
         );
     }
+
     let mut removed: Option<ServerLine> = None;
     let membership = ensemble.retry(|ensemble| {
         let (client, current) = ensemble.configuration()?;
         if current.is_voter(id) {
             return Ok(current);
         }
+
         ensemble.check_reconfig_enabled(None)?;
         let listed = current.servers.get(&id);
         let line = listed.or(removed.as_ref()).cloned();
@@ -280,22 +300,25 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
             Failure::refused(format!("somebody has removed server {id} meanwhile"))
         })?;
         line.role = Role::Participant;
+
         if let Some(next) = ensemble.reconfigure(&client, &current, Step::Join(&line))? {
             return Ok(next);
         }
+
         if listed.is_some() {
             removed = Some(line);
             ensemble.reconfigure(&client, &current, Step::Leave(id))?;
         }
         Err(Failure::transient(change::NO_NEW_QUORUM))
     })?;
+
     // The member reconnects to the leader in its new role. The next change may need its vote.
     ensemble.refresh();
     ensemble.retry(|ensemble| {
         let report = ensemble.report(id);
-        if ensemble.survey.serves(id)
-            && report.is_some_and(|report| report.role != Some(report::Role::Observer))
-        {
+        let follows_as_voter = ensemble.survey.serves(id)
+            && report.is_some_and(|report| report.role != Some(report::Role::Observer));
+        if follows_as_voter {
             Ok(())
         } else {
             Err(Failure::Transient(format!(
@@ -303,6 +326,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
             )))
         }
     })?;
+
     Ok(membership)
 }
 

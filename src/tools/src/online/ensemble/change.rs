@@ -37,10 +37,8 @@ pub(super) struct Ensemble<'a> {
 impl<'a> Ensemble<'a> {
     pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
-        if survey
-            .reports()
-            .any(|report| report.role == Some(Role::Standalone))
-        {
+        let is_standalone = |report: &Report| report.role == Some(Role::Standalone);
+        if survey.reports().any(is_standalone) {
             bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
         }
         if survey.leader().is_none() {
@@ -50,6 +48,7 @@ impl<'a> Ensemble<'a> {
                 escaped(&survey.verdict().summary)
             );
         }
+
         // Rejected credentials end the command here. Later failures to connect count as transient.
         let ensemble = Ensemble { remote, survey };
         remote.session_at(&ensemble.addresses(|_| true))?;
@@ -133,6 +132,7 @@ impl<'a> Ensemble<'a> {
             let address = member.address.clone()?;
             Some(((given.contains(&address), member.is_voter), address))
         });
+
         let mut ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(rank, _)| *rank).max();
         ranked.retain(|(rank, _)| Some(*rank) == best);
@@ -144,6 +144,7 @@ impl<'a> Ensemble<'a> {
         let client = self.session(|_| true)?;
         let unread = |_| Failure::transient("cannot read /zookeeper/config");
         client.sync("/").map_err(unread)?;
+
         match client.get_config(false) {
             Ok((text, _)) => Ok((client, parse(&text.unwrap_or_default())?)),
             Err(error) if error.code() == ErrorCode::NO_AUTH => Err(Failure::refused(
@@ -166,14 +167,20 @@ impl<'a> Ensemble<'a> {
         if self.survey.leader().is_some_and(Member::is_java) {
             return Err(Failure::transient("a Java leader cannot hand over"));
         }
+
         // Left to itself, the leader may choose a drained member. A Java voter accepts no named successor.
         let quorum = Quorum::new(membership);
         let mut members = self.survey.members.iter();
         let has_java_voter = members.any(|member| member.is_voter && member.is_java());
         let mut voters = quorum.voters().iter().copied();
-        let successor =
-            voters.rfind(|id| *id != from && quorum.has_weight(*id) && self.is_available(*id));
-        let successor = successor.filter(|_| !has_java_voter);
+        let may_succeed =
+            |id: &ServerId| *id != from && quorum.has_weight(*id) && self.is_available(*id);
+        let successor = if has_java_voter {
+            None
+        } else {
+            voters.rfind(may_succeed)
+        };
+
         let client = self.session(|member| !member.is_java())?;
         if !may_reconfigure(&client)? {
             return Err(Failure::refused(NO_RIGHT));
@@ -208,10 +215,12 @@ impl<'a> Ensemble<'a> {
             Step::Leave(id) => (&mut change.leaving, id.to_string()),
         };
         *list = Some(&entry);
+
         let code = match client.reconfigure(change, current.version) {
             Ok((text, _)) => return parse(&text).map(Some),
             Err(code) => code,
         };
+
         Err(match code {
             ErrorCode::NEW_CONFIG_NO_QUORUM => return Ok(None),
             ErrorCode::RECONFIG_DISABLED => Failure::Final(enable_reconfig::instruct(self)),

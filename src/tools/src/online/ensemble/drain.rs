@@ -52,6 +52,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     let id = arguments.id;
     let progress = Progress::new(format!("draining server {id}"), 0);
     let mut ensemble = Ensemble::find(remote)?;
+
     let (_, membership) = ensemble.retry(Ensemble::configuration)?;
     change::check_member(&membership, id)?;
     if ensemble.survey.member(id).is_some_and(Member::is_java) {
@@ -62,6 +63,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     if !ensemble.survey.serves(id) {
         bail!("server {id} does not serve clients: `ferrokeeper ensemble` shows why");
     }
+
     if arguments.undo {
         ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
         drop(progress);
@@ -70,10 +72,12 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
             .output
             .print(format!("server {id} accepts clients again"), json);
     }
+
     ensemble.measure_lag();
     check_spare(&membership, id, &|id| ensemble.is_available(id))?;
     let leader = ensemble.retry(|ensemble| ensemble.move_leadership(id, &membership))?;
     claim(&mut ensemble, id, &membership)?;
+
     let mut shedding = Shedding {
         began: Instant::now(),
         over: arguments.over,
@@ -82,6 +86,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     progress.set_label(format!("clients disconnected from server {id}"));
     ensemble.retry(|ensemble| shedding.run(&session(ensemble, id)?, &progress))?;
     drop(progress);
+
     report(&ensemble, id, leader, shedding.counts)
 }
 
@@ -90,6 +95,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
 fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> Result<()> {
     let before = ensemble.drained();
     ensemble.retry(|ensemble| ask(&session(ensemble, id)?, true, 0))?;
+
     ensemble.refresh();
     let checked = ensemble.retry(|ensemble| {
         let is_rival = |other: &ServerId| *other != id && !before.contains(other);
@@ -103,6 +109,7 @@ fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> 
             }
         })
     });
+
     if checked.is_err() && !before.contains(&id) {
         ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
     }
@@ -115,11 +122,12 @@ fn check_spare(
     id: ServerId,
     is_available: &dyn Fn(ServerId) -> bool,
 ) -> Result<(), String> {
-    if !membership.is_voter(id)
-        || is_quorum(membership, &|other| other != id && is_available(other))
-    {
+    let is_spare = !membership.is_voter(id)
+        || is_quorum(membership, &|other| other != id && is_available(other));
+    if is_spare {
         return Ok(());
     }
+
     let voters = membership.voter_ids();
     let missing = ServerId::list(voters.filter(|other| *other != id && !is_available(*other)));
     Err(if missing.is_empty() {
@@ -175,10 +183,12 @@ impl Shedding {
                     "{remaining} clients are still connected: run this command again"
                 )));
             }
+
             self.close(client, due(self.counts, elapsed, self.over))?;
             progress.at(self.counts.closed.unsigned_abs().into());
             thread::sleep(ROUND);
         }
+
         let emptied = Instant::now();
         while self.counts.returned < self.counts.closed && emptied.elapsed() < RETURN_TIME {
             thread::sleep(ROUND);
@@ -218,6 +228,7 @@ fn report(
         returned,
         ..
     } = counts;
+
     let mut text = leader.map_or_else(String::new, |leader| {
         format!("server {leader} is the leader\n")
     });
@@ -227,6 +238,7 @@ fn report(
         "clients were"
     };
     text += &format!("server {id} is drained: {closed} {clients} disconnected");
+
     let json = json!({
         "id": id,
         "drained": true,
@@ -236,6 +248,7 @@ fn report(
         "returned": returned,
     });
     ensemble.remote.output.print(&text, &json)?;
+
     if closed_local > 0 {
         note(format!(
             "warning: {closed_local} of the clients had a local session, which no other member can resume"

@@ -16,6 +16,7 @@ pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
     let mut order = ensemble
         .ids(|report| report.is_none_or(|report| report.member.reconfig_enabled != Some(true)));
     order.sort_by_key(|id| Some(*id) == ensemble.leader());
+
     let steps =
         steps(ensemble, &order).unwrap_or_else(|error| format!("cannot show the steps: {error}"));
     Error::failed(format!(
@@ -29,6 +30,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
     let mut settings = "reconfigEnabled=true\nstandaloneEnabled=false\n".to_owned();
     let mut notes = String::new();
     let mut new_credentials = None;
+
     let session = ensemble.session(|member| !member.is_java());
     if !matches!(session.and_then(|at| may_reconfigure(&at)), Ok(true)) {
         let credentials = match ensemble.remote.digest_credentials().next() {
@@ -39,6 +41,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
         };
         let digest = digest::id_of(Algorithm::Sha1, credentials);
         settings += &format!("{SUPER_DIGEST}={digest}\n");
+
         notes += &match &new_credentials {
             Some(new) => format!(
                 "# The digest is that of a new password. Store the password safely, and give it to the tools:\n\
@@ -51,6 +54,7 @@ fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
         notes += "# Leave the digest out if the members have one whose password you know. With a digestAlg other than \
                   SHA1,\n# use `ferrokeeper digest --algorithm`.\n";
     }
+
     let text = format!(
         "# 1. Add these lines to zoo.cfg on those members, and let the server write to that file's directory:\n\
          {settings}{notes}\

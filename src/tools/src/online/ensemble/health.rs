@@ -34,6 +34,7 @@ pub(super) fn run(
 ) -> Result<()> {
     let began = Instant::now();
     let progress = wait.map(|_| Progress::new("waiting until the ensemble is healthy", 0));
+
     remote.accepts_relayed_reports = true;
     let mut earlier = Survey::take(remote);
     if wait.is_none() && began.elapsed() >= super::report::TIMEOUT {
@@ -43,6 +44,7 @@ pub(super) fn run(
             .filter(|member| member.report.is_err() || member.relayed_by.is_some());
         remote.silent = silent.filter_map(|member| member.address.clone()).collect();
     }
+
     // A restart follows a gate, and a file may have been changed just before.
     let is_gate = wait.is_some() || stopping.is_some();
     let slack = if is_gate {
@@ -50,10 +52,12 @@ pub(super) fn run(
     } else {
         PAUSE_FOR_COMMANDS
     };
+
     let (survey, awaited, has_passed) = loop {
         if let Some(progress) = &progress {
             progress.set_label(format!("waiting: {}", obstacle(&earlier, stopping)));
         }
+
         let survey = earlier.again(remote);
         let awaited = survey.awaited_checks(began, slack);
         let has_passed = survey
@@ -61,20 +65,24 @@ pub(super) fn run(
             .has_settled_since(&earlier.relevant_to(stopping))
             && awaited.is_empty()
             && objection(&survey, stopping).is_none();
+
         let is_too_early = survey.lacks_visible_quorum() && began.elapsed() < LOSS_DETECTION
             || !awaited.is_empty() && began.elapsed() < CHECKS_TIMEOUT;
-        if has_passed || !is_too_early && wait.is_none_or(|limit| began.elapsed() >= limit) {
+        let is_out_of_time = || wait.is_none_or(|limit| began.elapsed() >= limit);
+        if has_passed || (!is_too_early && is_out_of_time()) {
             break (survey, awaited, has_passed);
         }
         earlier = survey;
     };
     drop(progress);
+
     let mut verdict = survey.verdict();
     if !awaited.is_empty() {
         let ids = ServerId::list(awaited.into_iter());
         verdict.health = verdict.health.max(Health::Degraded);
         verdict.summary += &format!(" The self-check of server {ids} is incomplete.");
     }
+
     let output = if remote.output.is_json() {
         format!("{}\n", as_json(&survey, &verdict))
     } else {
@@ -85,6 +93,7 @@ pub(super) fn run(
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => {}
         written => written?,
     }
+
     let exit_code = match verdict.health {
         _ if is_gate && has_passed => return Ok(()),
         Health::Healthy if !is_gate => return Ok(()),
@@ -105,12 +114,14 @@ fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
     let Some(id) = stopping else {
         return restarts.risk().or_else(|| survey.session_key_risk());
     };
+
     if let Some(doubt) = restarts.doubts.get(&id) {
         return Some(format!(
             "it is unknown whether server {id} may stop: {doubt}. To go on deliberately, verify that yourself, and \
              leave out --may-stop (`ferrokeeper help monitoring changed-files`)"
         ));
     }
+
     let why = match restarts.of(id) {
         Outlook::ExpiresSessions => "incompatible session keys would expire sessions",
         Outlook::MayStop | Outlook::Unchecked => return None,
@@ -131,6 +142,7 @@ fn obstacle(survey: &Survey, stopping: Option<ServerId>) -> String {
         (state != ServerState::Serving.name()).then(|| format!("{}: {state}", member.name()))
     });
     let states = Vec::from_iter(states);
+
     let verdict = survey.verdict();
     if !states.is_empty() {
         states.join(", ")
@@ -149,6 +161,7 @@ pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
         "ID", "~ADDRESS", "ROLE", "STATE", ">LAG", ">CLIENTS", ">REQ/S", ">WRITE", ">FSYNC",
         ">MEMORY", ">DISK",
     ]);
+
     let unknown = Report::default();
     let mut versions: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for member in &survey.members {
@@ -167,13 +180,16 @@ pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
             cell(memory_percent(process).map(|percent| format!("{percent} %"))),
             cell(process.disk_free_bytes.map(text::bytes)),
         ]);
+
         if let Some(version) = version(report) {
             versions.entry(version).or_default().push(member.name());
         }
     }
+
     let table = table.fit(text::WIDTH);
     let health = verdict.health.name().to_uppercase();
     let mut output = format!("{health}  {}\n{table}", text::escaped(&verdict.summary));
+
     for (version, names) in versions {
         output += &text::escaped(&format!("VERSION  {version}: {}", names.join(", ")));
         output.push('\n');
@@ -181,6 +197,7 @@ pub(crate) fn as_text(survey: &Survey, verdict: &Verdict) -> String {
     if let Some(names) = stoppable(survey) {
         output += &format!("MAY STOP  {names}\n");
     }
+
     for note in notes(survey) {
         let about = note.about.join(", ");
         output += &text::escaped(&format!("{}  {about}: {}", note.severity, note.text));
@@ -203,6 +220,7 @@ fn stoppable(survey: &Survey) -> Option<String> {
             _ => {}
         }
     }
+
     Some(if names.is_empty() {
         "none".to_owned()
     } else {
@@ -213,6 +231,7 @@ fn stoppable(survey: &Survey) -> Option<String> {
 fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     let restarts = survey.restarts();
     let unknown = Report::default();
+
     let members = survey.members.iter().map(|member| {
         let report = member.report.as_ref().unwrap_or(&unknown);
         let process = &report.process;
@@ -242,6 +261,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
             "alarms": process.alarms,
         })
     });
+
     let membership = survey.membership.as_ref();
     let (serving, voters) = membership.map(|_| survey.count(true)).unzip();
     json!({
@@ -322,12 +342,14 @@ fn notes(survey: &Survey) -> Vec<Note> {
             text,
         }),
     };
+
     let reconfig_of = |member: &Member| member.reported()?.member.reconfig_enabled;
     let is_reconfig_used = survey
         .members
         .iter()
         .any(|member| reconfig_of(member) == Some(true));
     let is_nobody_known = survey.membership.is_none() && survey.reports().next().is_none();
+
     for member in &survey.members {
         match &member.report {
             Err(why) => add("warning", member.name(), why.to_string()),
@@ -343,15 +365,14 @@ fn notes(survey: &Survey) -> Vec<Note> {
                     add(&alarm.severity, member.name(), text);
                 }
                 // An outage becomes an alarm only after some seconds.
-                if let Some(outage) = process
-                    .outage
-                    .as_ref()
-                    .filter(|_| process.alarms.is_empty())
+                if process.alarms.is_empty()
+                    && let Some(outage) = &process.outage
                 {
                     add("note", member.name(), outage.clone());
                 }
             }
         }
+
         if let Some(fsync) = member.slow_fsync_us().map(latency) {
             add(
                 "warning",
@@ -359,6 +380,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
                 format!("the disk is slow: an fsync takes {fsync}"),
             );
         }
+
         if is_nobody_known {
             let text = "other members may serve: add their addresses to --server, or give a member's zoo.cfg";
             add("note", member.name(), text.to_owned());
@@ -367,11 +389,11 @@ fn notes(survey: &Survey) -> Vec<Note> {
             let text = "reconfigEnabled is off, unlike on other members, so `add` and `remove` are refused";
             add("note", member.name(), text.to_owned());
         }
-        if member
+
+        let is_tls_only = member
             .reported()
-            .and_then(|report| report.process.is_tls_only)
-            == Some(false)
-        {
+            .and_then(|report| report.process.is_tls_only);
+        if is_tls_only == Some(false) {
             let text = "a plaintext port is open beside TLS (`ferrokeeper help security close-the-plaintext-port`)";
             add("warning", member.name(), text.to_owned());
         }
@@ -390,6 +412,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
                 }
             }
         }
+
         if let Some(text) = survey.session_key_warning(member) {
             add("warning", member.name(), text);
         }
@@ -404,6 +427,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
             add("note", member.name(), text.to_owned());
         }
     }
+
     let restarts = survey.restarts();
     for (id, fault) in &restarts.faults {
         let text = format!("{fault} (`ferrokeeper help alarms restart_unsafe`)");
@@ -415,6 +439,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         );
         add("warning", format!("server {id}"), text);
     }
+
     for (outlook, text) in [
         (
             Outlook::Essential,
@@ -429,6 +454,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
             add("note", format!("server {id}"), text.to_owned());
         }
     }
+
     for (name, values) in survey.differing_settings() {
         let values = values
             .into_iter()
@@ -443,6 +469,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
     for (address, why) in &survey.strays {
         add("warning", address.to_string(), why.clone());
     }
+
     notes.sort_by_key(|note| (note.severity != "critical", note.severity != "warning"));
     notes
 }

@@ -16,6 +16,7 @@ pub fn check(config: &Config) -> Vec<String> {
     if members.is_empty() {
         return warnings;
     }
+
     for member in &members {
         if let Ok(report) = &member.report
             && can_lose_writes(&report.version)
@@ -28,6 +29,7 @@ pub fn check(config: &Config) -> Vec<String> {
             ));
         }
     }
+
     let sends_no_log = config
         .source
         .properties

@@ -38,6 +38,7 @@ pub(super) fn run(arguments: &MoveLeaderArgs, environment: &Environment) -> Resu
             "server {id} is drained: choose another member, or first run `ferrokeeper ensemble drain {id} --undo`"
         );
     }
+
     let leader = hand_over(&remote.session()?, to)?;
     let text = format!("server {leader} is the leader");
     remote.output.print(text, json!({ "leader": leader }))
@@ -48,6 +49,7 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<Ser
     let to = wanted.unwrap_or(ANY_SERVER);
     let ask = |begins| client.hand_over(HandOverRequest { begins, to });
     let before = ask(true).map_err(explain)?;
+
     let began = Instant::now();
     let mut now = before;
     loop {
@@ -57,6 +59,7 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<Ser
         if began.elapsed() > TIMEOUT {
             return Err(explain(ErrorCode::OPERATION_TIMEOUT));
         }
+
         std::thread::sleep(POLL_INTERVAL);
         match ask(false) {
             Ok(response) => now = response,

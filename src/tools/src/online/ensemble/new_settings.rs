@@ -47,6 +47,7 @@ impl Template {
         let best = listed
             .min_by_key(|(member, line)| (line.id == new, member.is_java(), !member.is_voter));
         let (member, line) = best.ok_or_else(|| Failure::transient("no member serves"))?;
+
         let mut text = Vec::new();
         if !member.is_java() {
             let client = ensemble.session(|other| other.id == member.id)?;
@@ -59,6 +60,7 @@ impl Template {
                 Err(_) => {}
             }
         }
+
         let port = member.address.as_ref().map(|address| address.port);
         Ok(Template::new(line.clone(), &text, port))
     }
@@ -68,6 +70,7 @@ impl Template {
         let entries = properties::parse(zoo_cfg).unwrap_or_default().into_iter();
         // The last of several values counts.
         let mut settings = BTreeMap::from_iter(entries.map(|entry| (entry.key, entry.value)));
+
         if !model.has_client_ports() {
             let listen =
                 |key: &str, port| ListenAddress::new(settings.get(key).map(String::as_str), port);
@@ -78,6 +81,7 @@ impl Template {
                 model.client = Some(listen("clientPortAddress", plain));
             }
         }
+
         settings.retain(|key, _| !is_membership_key(key) && !OWN_KEYS.contains(&key.as_str()));
         Template { model, settings }
     }
@@ -95,6 +99,7 @@ impl Template {
              # Give it the JVMFLAGS and the key stores that the other members have, if any. On a machine with another\n\
              # member, change dataDir and the ports of the AdminServer and the metrics.\n"
         );
+
         let super_digest = credentials.find(|given| given.starts_with("super:"));
         let super_digest =
             super_digest.and_then(|given| Some(digest::id_of(self.algorithm()?, given)));
@@ -107,28 +112,30 @@ impl Template {
                 text += &format!("{SUPER_DIGEST}={digest}\n");
             }
         }
+
         let new_line = membership.servers.get(&id);
         let new_host = new_line.and_then(|line| Some(&line.addresses.first()?.host));
         let has_secure_port = new_line.is_some_and(|line| line.secure_client.is_some());
         let is_in_line = |key: &str| has_secure_port && key.starts_with("secureClientPort");
         for (key, value) in self.settings.iter().filter(|(key, _)| !is_in_line(key)) {
+            let is_address = ADDRESS_KEYS.iter().any(|name| key.ends_with(name));
             let known = if value == HIDDEN {
                 super_digest
                     .as_ref()
                     .filter(|_| key.ends_with(SUPER_DIGEST))
-            } else if ADDRESS_KEYS.iter().any(|name| key.ends_with(name))
-                && Self::is_own_address(value)
-            {
+            } else if is_address && Self::is_own_address(value) {
                 new_host.or(Some(value))
             } else {
                 Some(value)
             };
+
             let line = properties::write([(key.as_str(), known.map_or("", String::as_str))]);
             text += &match known {
                 Some(_) => line,
                 None => format!("# Secret, to be copied from server {from}: {line}"),
             };
         }
+
         text + &membership.file_lines().join("\n") + "\n"
     }
 

@@ -55,6 +55,7 @@ pub(super) fn run(arguments: &RebalanceArgs, environment: &Environment) -> Resul
             member.name()
         ));
     }
+
     let mut rebalancing = Rebalancing {
         arguments,
         began: Instant::now(),
@@ -64,6 +65,7 @@ pub(super) fn run(arguments: &RebalanceArgs, environment: &Environment) -> Resul
     ensemble.retry(|ensemble| rebalancing.run(ensemble))?;
     let closed = rebalancing.closed;
     drop(rebalancing);
+
     ensemble.refresh();
     let spread = Spread::of(&ensemble.survey);
     let counts = Vec::from_iter(
@@ -80,6 +82,7 @@ pub(super) fn run(arguments: &RebalanceArgs, environment: &Environment) -> Resul
         format!("disconnects: {closed}\nclients: {}", counts.join(", ")),
         json!({ "disconnects": closed, "members": Vec::from_iter(members) }),
     )?;
+
     if let Some(imbalance) = spread.imbalance() {
         let owners = if arguments.with_ephemerals {
             ""
@@ -102,8 +105,10 @@ impl Spread {
         let count = |member: &Member| {
             let report = member.reported()?;
             let accepts = report.state == ServerState::Serving && report.process.outage.is_none();
-            let clients = report.clients.filter(|_| accepts)?;
-            Some((member.id?, clients.try_into().ok()?))
+            if !accepts {
+                return None;
+            }
+            Some((member.id?, report.clients?.try_into().ok()?))
         };
         Spread(survey.members.iter().filter_map(count).collect())
     }
@@ -163,6 +168,7 @@ impl Rebalancing<'_> {
                 });
             }
         }
+
         let mut total = spread.total();
         let first_mean = spread.mean();
         let mut mean = first_mean;
@@ -170,11 +176,13 @@ impl Rebalancing<'_> {
             .iter()
             .map(|one| (one.before.clients - mean).max(0))
             .sum();
+
         let over = self.arguments.over;
         let began = self.began;
         let time_left = || over.saturating_sub(began.elapsed());
         let time_planned = time_left().max(ROUND);
         let mut closed_at = Instant::now();
+
         while began.elapsed() < over.saturating_add(STEP_TIMEOUT) {
             let share_left = time_left().div_duration_f64(time_planned);
             let mut is_done = true;
@@ -184,22 +192,26 @@ impl Rebalancing<'_> {
                 let allowance = f64::from((member.before.clients - mean).max(0)) * share_left;
                 let clients_max = (mean + allowance as i32).max(spread.0[&member.id] - budget);
                 let counts = self.ask(&member.session, clients_max)?;
+
                 budget = (budget - counts.closed).max(0);
                 if counts.closed > 0 {
                     closed_at = Instant::now();
                 }
-                is_done &= counts.closed == 0 && (counts.clients <= mean || counts.movable == 0);
+                let has_none_to_move = counts.clients <= mean || counts.movable == 0;
+                is_done &= counts.closed == 0 && has_none_to_move;
                 returned += counts.returned - member.before.returned;
                 spread.0.insert(member.id, counts.clients);
                 self.closed += u64::from(counts.closed.unsigned_abs());
             }
             self.progress.at(self.closed);
+
             // New clients raise the mean, but clients that are on their way must not lower the mean.
             mean = first_mean.max(spread.mean());
             if closed_at.elapsed() > RETURN_TIME {
                 // The missing clients have left for good.
                 total = spread.total();
             }
+
             if is_done && spread.total() >= total {
                 break;
             }
@@ -208,6 +220,7 @@ impl Rebalancing<'_> {
                 thread::sleep(RETURN_TIME);
                 break;
             }
+
             thread::sleep(ROUND);
         }
         Ok(())

@@ -39,6 +39,7 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
     let mut ensemble = Ensemble::find(remote)?;
     ensemble.measure_lag();
     let was_running = ensemble.report(id).is_some();
+
     let began = Instant::now();
     let mut was_sent = false;
     let membership = ensemble.retry(|ensemble| {
@@ -46,12 +47,14 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
         if was_sent && !current.servers.contains_key(&id) {
             return Ok(current);
         }
+
         match check(&current, id, &|id| ensemble.is_available(id)) {
             // The first attempt may have caused an election.
             Err(why) if was_sent => return Err(Failure::Transient(why)),
             checked => checked.map_err(Failure::refused)?,
         }
         ensemble.check_reconfig_enabled(Some(id))?;
+
         was_sent = true;
         // Without a hand-over, which Java members may prevent, the change itself moves leadership, with a longer pause.
         let has_java = ensemble.survey.members.iter().any(Member::is_java);
@@ -60,10 +63,12 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
             Err(failure) => return Err(failure),
             Ok(_) => {}
         }
+
         let next = ensemble.reconfigure(&client, &current, Step::Leave(id))?;
         next.ok_or_else(|| Failure::transient(change::NO_NEW_QUORUM))
     })?;
     drop(progress);
+
     let advice = if was_running {
         "stop it, because it still serves clients"
     } else {
@@ -83,6 +88,7 @@ fn check(
 ) -> Result<(), String> {
     change::check_member(current, id)?;
     change::check_no_groups(current)?;
+
     let mut next = current.clone();
     next.servers.remove(&id);
     let voters = || next.voter_ids();

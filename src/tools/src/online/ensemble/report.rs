@@ -32,6 +32,7 @@ impl Probe for Remote {
         let has_version = |report: &Report| report.summary.iter().all(|s| s.version.is_some());
         let brief = Report::from_srvr(&srvr).filter(has_version);
         let brief = brief.ok_or(NoReport::NotZooKeeper)?;
+
         let report = match (!brief.is_java).then(|| ask(Command::Rprt)) {
             Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => return Err(unreachable(e)),
             Some(Ok(text)) if !text.is_empty() && Report::from_srvr(&text).is_none() => {
@@ -40,6 +41,7 @@ impl Probe for Remote {
             // A Java server, which without a quorum does not even report its version.
             _ => brief,
         };
+
         Ok(Report {
             received_at: Some(Instant::now()),
             ..report
@@ -61,6 +63,7 @@ impl Probe for Remote {
             let client = self.session_at(std::slice::from_ref(address)).ok()?;
             let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
             let membership: Membership = text.parse().ok()?;
+
             // The top byte of a session id is the low byte of the id of the server that created the session.
             let creator = client.session_id().server_byte();
             let id = *membership.servers.keys().find(|id| id.0 as u8 == creator)?;

@@ -45,6 +45,7 @@ pub(crate) fn run(arguments: &KillArgs, environment: &Environment) -> Result<()>
             "there is no session {session}: `ferrokeeper session {session}` shows whether it has ended"
         );
     }
+
     let text = format!("Killed session {session}. Its ephemeral znodes are deleted.");
     let json = json!({ "session": session.to_string() });
     remote.output.print(text, json)
@@ -59,12 +60,14 @@ pub(crate) fn kill(remote: &Remote, session: SessionId) -> Result<bool> {
         session,
         timeout: None,
     };
+
     loop {
         let why = match kill.attempt() {
             Ok(has_existed) => return Ok(has_existed),
             Err(Failure::Final(error)) => return Err(error),
             Err(Failure::Transient(why)) => why,
         };
+
         match kill.timeout {
             None => bail!("{why}"),
             Some(timeout) if began.elapsed() > 2 * timeout + ELECTION_ALLOWANCE => {
@@ -99,10 +102,13 @@ impl Kill<'_> {
         let survey = Survey::take(self.remote);
         let leader = self.remote.admin_session(leader(&survey)?);
         let leader = leader.map_err(Failure::transient)?;
+
         let is_global = self.revoke(&leader)?;
-        if !is_global && self.timeout.is_some() {
+        let has_ended_meanwhile = !is_global && self.timeout.is_some();
+        if has_ended_meanwhile {
             return Ok(true);
         }
+
         let results = in_parallel(&survey.members, |member| {
             let result = self.disconnect(member);
             result.map_err(|why| format!("{}: {why}", member.name()))
@@ -115,6 +121,7 @@ impl Kill<'_> {
                 format!("the leader has no such session, but a local one may be at {why}")
             }));
         }
+
         if !is_global {
             if was_connected && self.revoke(&leader)? {
                 let why = "the local session has just become a global one";
@@ -122,6 +129,7 @@ impl Kill<'_> {
             }
             return Ok(was_connected);
         }
+
         leader.ask::<()>(AdminCommand::CLOSE_SESSION, &self.session)?;
         sync(&leader)?;
         if self.revoke(&leader)? {
@@ -157,6 +165,7 @@ fn leader(survey: &Survey) -> Result<&Member, Failure> {
         let why = "no leader responds: `ferrokeeper ensemble` shows why";
         return Err(Failure::transient(why));
     };
+
     if leader.is_java() {
         let why = format!("{} leads, and Java cannot kill a session", leader.name());
         return Err(Failure::refused(why));

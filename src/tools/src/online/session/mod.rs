@@ -45,6 +45,7 @@ pub(crate) fn run(arguments: &SessionArgs, environment: &Environment) -> Result<
         (Some(Change::Kill(_)), Some(_)) => return Err(Error::wrong("write `session kill ID`")),
         (None, who) => who.unwrap_or_default(),
     };
+
     let remote = arguments.remote.open(environment)?;
     diagnose(&remote, |inquiry| {
         let mut sessions =
@@ -79,6 +80,7 @@ fn list(reports: &[SessionReport]) -> String {
             report.cause.to_owned(),
         ]);
     }
+
     let mut text = format!("{table}\n`ferrokeeper session ID` explains one session.");
     if reports.len() == SESSIONS_MAX {
         text += " There may be more: give an address, a user, --since or --until.";
@@ -96,6 +98,7 @@ fn details(report: &SessionReport) -> String {
             record.timeout.0.as_millis()
         );
     }
+
     for path in &record.paths {
         text += &format!("\n  {}", escaped(path));
     }
@@ -104,6 +107,7 @@ fn details(report: &SessionReport) -> String {
             "\n  ({hidden} not shown: not recorded, outside the chroot, or hidden by ACLs)"
         );
     }
+
     text += "\n\n";
     for line in &report.history {
         text += &format!("{}  {}\n", line.time, escaped(&line.text));

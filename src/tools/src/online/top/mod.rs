@@ -71,6 +71,7 @@ pub(crate) fn run(arguments: &TopArgs, environment: &Environment) -> Result<()> 
     let mut survey = Survey::take(&remote);
     let mut samplers = BTreeMap::new();
     let mut before = Round::take(&remote, &survey, &mut samplers).required()?;
+
     loop {
         thread::sleep(arguments.interval);
         let mut now = Round::take(&remote, &survey, &mut samplers);
@@ -78,6 +79,7 @@ pub(crate) fn run(arguments: &TopArgs, environment: &Environment) -> Result<()> 
             now = now.required()?;
         }
         progress.take();
+
         let mut view = View::new(survey.members.len(), std::mem::take(&mut now.warnings));
         for (address, sample) in &mut now.samples {
             if !arguments.without.is_empty() {
@@ -88,10 +90,12 @@ pub(crate) fn run(arguments: &TopArgs, environment: &Environment) -> Result<()> 
                 None => view.warn(format!("{address}: has only just responded")),
             }
         }
+
         show(arguments, view)?;
         if arguments.once {
             return Ok(());
         }
+
         before = now;
         survey = survey.again(&remote);
     }
@@ -114,6 +118,7 @@ impl Round {
                 Err(why) => round.warnings.push(format!("{}: {why}", member.name())),
             }
         }
+
         let sampled = in_parallel(serving, |(member, address, mut sampler)| {
             let sample = if member.is_java() {
                 sample::of_java(remote, member.id, address)
@@ -122,6 +127,7 @@ impl Round {
             };
             (member, address, sampler, sample)
         });
+
         for (member, address, sampler, sample) in sampled {
             samplers.insert(address.clone(), sampler);
             let name = member.name();
@@ -149,6 +155,7 @@ impl Round {
 fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
     let is_json = arguments.remote.output.is_json();
     let is_live = !arguments.once && !is_json && io::stdout().is_terminal();
+
     let rows = if is_live {
         let free = pager::size().rows;
         (free.saturating_sub(FRAME_LINES + view.warnings().count()) / 3).max(1)
@@ -160,6 +167,7 @@ fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
         limit => limit.unwrap_or(rows),
     };
     view.rank(arguments.sort, rows);
+
     let warnings: String = view.warnings().collect();
     let text = if is_json {
         format!("{}\n", view.json())
@@ -169,6 +177,7 @@ fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
         let _ = io::stderr().write_all(warnings.as_bytes());
         format!("{view}{}", if arguments.once { "" } else { "\n" })
     };
+
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()

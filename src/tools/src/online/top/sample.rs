@@ -61,6 +61,7 @@ impl Sampler {
                 (session?, Instant::now())
             }
         };
+
         let now = Instant::now();
         let window = (now - since).into();
         let mut connections = Vec::new();
@@ -76,9 +77,11 @@ impl Sampler {
             }
             from = page.next;
         }
+
         let own = client.session_id().to_string();
         connections.retain(|connection| connection.id != own);
         self.0 = Some((client, now));
+
         let in_chroot = |hot: HotPath| {
             let path = remote.servers.relative(&hot.path)?.into();
             Some(HotPath { path, ..hot })
@@ -106,6 +109,7 @@ pub(super) fn of_java(
     if response.starts_with(NOT_SERVING) {
         bail!("does not serve clients");
     }
+
     Ok(Sample {
         server,
         at: Instant::now(),

@@ -96,6 +96,7 @@ impl View {
         let earlier: HashMap<_, _> = earlier
             .map(|known| ((&known.address, &known.id), known.received))
             .collect();
+
         for connection in &now.connections {
             let requests = match earlier.get(&(&connection.address, &connection.id)) {
                 Some(&earlier) if earlier <= connection.received => connection.received - earlier,
@@ -104,6 +105,7 @@ impl View {
                 // The connection is new, or `crst` has reset its counter.
                 _ => connection.received,
             };
+
             let load = Load {
                 connections: 1,
                 requests_per_s: requests as f64 / seconds,
@@ -117,6 +119,7 @@ impl View {
                 load,
             });
         }
+
         for path in &now.paths {
             total_by_paths += path.reads_per_s + path.writes_per_s;
             if let Some(known) = self.paths.iter_mut().find(|row| row.path == path.path) {
@@ -126,6 +129,7 @@ impl View {
                 self.paths.push(path.clone());
             }
         }
+
         // Only the paths have the requests of connections that have closed meanwhile.
         self.total.requests_per_s = self.total.requests_per_s.max(total_by_paths);
         self.measured_members += 1;
@@ -139,6 +143,7 @@ impl View {
             hosts.entry(host).or_default().add(client.load);
         }
         self.hosts = hosts.into_iter().collect();
+
         keep_largest(&mut self.clients, rows, |client| client.load.by(order));
         keep_largest(&mut self.hosts, rows, |(_, load)| load.by(order));
         keep_largest(&mut self.paths, rows, |path| {
@@ -164,6 +169,7 @@ impl View {
             });
             client.load.json(object)
         });
+
         let host = |(host, load): &(String, Load)| {
             load.json(json!({ "host": host, "connections": load.connections }))
         };
@@ -174,6 +180,7 @@ impl View {
                 "writes_per_second": rounded(path.writes_per_s),
             })
         });
+
         let totals = json!({
             "known_members": self.members,
             "measured_members": self.measured_members,
@@ -198,6 +205,7 @@ impl View {
             ">EPHEMERALS",
             "USER",
         ]);
+
         for client in &self.clients {
             let connection = &client.connection;
             let load = client.load;

@@ -48,6 +48,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
         Ok(())
     })?;
     usage.finish();
+
     let json = json!({
         "subtrees": usage.largest,
         "omitted": usage.omitted,
@@ -59,6 +60,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
         let ephemerals = row.ephemerals.to_string();
         table.row(vec![text::bytes(row.bytes), znodes, ephemerals, row.path]);
     }
+
     let output = arguments.source.remote.output;
     let omitted = usage.omitted;
     output.print(table, json)?;
@@ -67,6 +69,7 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
             "{omitted} smaller subtrees are not shown: raise --limit"
         ));
     }
+
     check_complete(unreadable)
 }
 
@@ -110,6 +113,7 @@ impl Usage {
                 ..Subtree::default()
             });
         }
+
         let data_bytes = u64::try_from(znode.stat.data_length).unwrap_or(0);
         for subtree in &mut self.open {
             subtree.bytes += znode.path.len() as u64 + data_bytes;
@@ -117,6 +121,7 @@ impl Usage {
             subtree.znodes += 1;
             subtree.ephemerals += u64::from(matches!(znode.kind, Kind::Ephemeral(_)));
         }
+
         if self.largest.len() / 2 > self.limit {
             self.prune();
         }

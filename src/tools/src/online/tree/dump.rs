@@ -19,6 +19,7 @@ pub(super) fn run(source: Source) -> Result<()> {
     let mut masked = Warnings::default();
     let later_counters = source.later_counters();
     let mut used_later = Warnings::default();
+
     let scope = Scope {
         depth_max: usize::MAX,
         with_data: true,
@@ -28,6 +29,7 @@ pub(super) fn run(source: Source) -> Result<()> {
         if let Some(header) = header.take() {
             writeln!(out, "{header}")?;
         }
+
         match entry {
             WalkEntry::Unreadable(path) => writeln!(out, "{}", format::unreadable(&path))?,
             WalkEntry::Znode(znode) if matches!(znode.kind, Kind::Ephemeral(_)) => ephemerals += 1,
@@ -38,6 +40,7 @@ pub(super) fn run(source: Source) -> Result<()> {
                         znode.path
                     ));
                 }
+
                 let later_counter = later_counters.get(&znode.path).copied();
                 if later_counter.is_some() {
                     used_later.add(format_args!(
@@ -45,6 +48,7 @@ pub(super) fn run(source: Source) -> Result<()> {
                         znode.path
                     ));
                 }
+
                 znodes += 1;
                 writeln!(out, "{}", format::znode(&znode, later_counter))?;
             }
@@ -53,6 +57,7 @@ pub(super) fn run(source: Source) -> Result<()> {
     })?;
     writeln!(out, "{}", format::end(znodes, ephemerals))?;
     out.flush()?;
+
     let mut summary = format!("dumped {}", count(znodes, "znode"));
     if ephemerals > 0 {
         summary += &format!(", without {}", count(ephemerals, "ephemeral"));
@@ -64,6 +69,7 @@ pub(super) fn run(source: Source) -> Result<()> {
              persistent; a dump --from a backup is exact"
         ),
     });
+
     check_complete(unreadable)?;
     match masked.count {
         0 => Ok(()),

@@ -81,6 +81,7 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
         depth_max: arguments.max_depth.unwrap_or(usize::MAX),
         with_data: false,
     };
+
     let is_json = arguments.source.remote.output.is_json();
     // Line-buffered, because matches may be minutes apart.
     let mut out = io::stdout().lock();
@@ -88,6 +89,7 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
         let headings = row(["DATA", "CHILDREN", "MODIFIED", "EPHEMERAL OWNER", "PATH"]);
         writeln!(out, "{headings}")?;
     }
+
     let progress = Progress::beside_output("reading znodes", 0);
     let unreadable = source.walk(scope, progress, |entry| match entry {
         WalkEntry::Znode(znode) if arguments.filter.matches(&znode) => {
@@ -102,10 +104,12 @@ fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> Strin
     if is_json {
         return json!({ "path": path, "stat": stat_json(stat) }).to_string();
     }
+
     let path = text::escaped(path);
     if !is_long {
         return path;
     }
+
     let owner = match stat.ephemeral_owner {
         0 => "-".to_owned(),
         session => format!("0x{session:x}"),
@@ -132,6 +136,7 @@ impl Filter {
         let size = stat.data_length as u64;
         let children = stat.num_children as u32;
         let mtime = WallTime::from_millis(stat.mtime);
+
         glob_matches(self.name.as_deref().unwrap_or("*"), name)
             && self.min_size.is_none_or(|min| size >= min)
             && self.min_children.is_none_or(|min| children >= min)
@@ -160,6 +165,7 @@ fn glob_matches(pattern: &str, name: &str) -> bool {
             last_star = Some((pattern.clone(), name.clone()));
             continue;
         }
+
         match (wanted, name.next()) {
             (None, None) => return true,
             (Some(wanted), Some(found)) if wanted == '?' || wanted == found => {}

@@ -46,12 +46,14 @@ pub(super) fn znode(znode: &Znode, later_counter: Option<u32>) -> Value {
         Some((_, Some(text))) => line["data"] = json!(text),
         Some((data, None)) => line["dataBase64"] = json!(print::base64(data)),
     }
+
     line["acl"] = json!(Vec::from_iter(znode.acl.iter().map(acl::text)));
     match znode.kind {
         Kind::Container => line["container"] = json!(true),
         Kind::Ttl(ttl) => line["ttlMs"] = json!(Millis(ttl)),
         Kind::Persistent | Kind::Ephemeral(_) => {}
     }
+
     line["stat"] = print::stat_json(&znode.stat);
     if let Some(counter) = later_counter {
         line["laterCounter"] = json!(counter);
@@ -151,15 +153,18 @@ impl<R: BufRead> Reader<R> {
             line_number: 0,
             top: String::new(),
         };
+
         if !reader.read_line()? {
             bail!("the input is empty: give the output of `ferrokeeper tree dump`");
         }
+
         let Header { dump, top } = serde_json::from_slice(&reader.line)
             .map_err(|_| "the input does not begin like the output of `ferrokeeper tree dump`")?;
         if dump != VERSION {
             bail!("the dump has format {dump}: load it with a newer release");
         }
         client::path::validate(&top).map_err(|e| e.to_string())?;
+
         reader.top = top;
         Ok(reader)
     }
@@ -170,6 +175,7 @@ impl<R: BufRead> Reader<R> {
         if !self.read_line()? {
             return Err(truncated(self.line_number));
         }
+
         let number = self.line_number;
         let line = match serde_json::from_slice(&self.line) {
             Err(e) if e.is_eof() && !self.line.ends_with(b"\n") => {
@@ -183,6 +189,7 @@ impl<R: BufRead> Reader<R> {
             Ok(fields) => parse(fields, &self.top),
         };
         let line = line.map_err(|why| format!("line {number} of the dump: {why}"))?;
+
         if matches!(line, Line::End { .. }) && self.read_line()? {
             bail!(
                 "the input goes on after the dump's end in line {number}: load one dump at a time"
@@ -201,6 +208,7 @@ impl<R: BufRead> Reader<R> {
             if read.map_err(|e| format!("cannot read the dump: {e}"))? == 0 {
                 return Ok(false);
             }
+
             self.line_number += 1;
             if !self.line.trim_ascii().is_empty() {
                 return Ok(true);
@@ -215,6 +223,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
             znodes: fields.znodes,
         });
     }
+
     let path = fields.path;
     client::path::validate(&path).map_err(|e| e.to_string())?;
     if !is_within(&path, top) {
@@ -223,11 +232,13 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     if fields.unreadable {
         return Ok(Line::Unreadable(path));
     }
+
     let data = match (fields.data, fields.data_base64) {
         (text, None) => text.map(String::into_bytes),
         (None, Some(text)) => Some(print::from_base64(&text).ok_or("dataBase64 is not base64")?),
         (Some(_), Some(_)) => return Err("a znode has either data or dataBase64".to_owned()),
     };
+
     let acl = match fields.acl {
         None => acl::open(),
         Some(entries) => {
@@ -238,6 +249,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
             acl.ok_or("an ACL entry does not have the form scheme:id:cdrwa")?
         }
     };
+
     let kind = match fields.ttl {
         Some(Millis(ttl)) => Kind::Ttl(ttl),
         None if fields.container => Kind::Container,
@@ -246,6 +258,7 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     let may_have_children = fields.stat.num_children != Some(0);
     let counts = fields.stat.cversion.zip(fields.stat.num_children);
     let counter = counts.map(|(cversion, children)| numbers::counter(cversion, children));
+
     Ok(Line::Znode(DumpRecord {
         path,
         data,

@@ -30,6 +30,7 @@ enum Slot {
 
 pub(super) fn walk(client: &Client, top: &str, scope: Scope, visit: Visit<'_>) -> Result<()> {
     sync(client)?;
+
     let mut stack = vec![Slot::Named(top.to_owned(), 0)];
     while !stack.is_empty() {
         let mut window = stack.split_off(stack.len().saturating_sub(WINDOW_ZNODES));
@@ -37,6 +38,7 @@ pub(super) fn walk(client: &Client, top: &str, scope: Scope, visit: Visit<'_>) -
         let window = read_stats(client, window)?;
         let window = read_contents(client, window, scope)?;
         stack.extend(window.into_iter().rev());
+
         while let Some(Slot::Ready(entry)) = stack.pop_if(|slot| matches!(slot, Slot::Ready(_))) {
             visit(entry)?;
         }
@@ -70,12 +72,14 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>> {
             _ => None,
         };
         let pending: Vec<_> = window.iter().map(begin).collect();
+
         let wait = |response: Response<_>| Found::of(response.wait());
         pending
             .into_iter()
             .map(|response| response.map(wait).transpose())
             .collect()
     })?;
+
     let advance = |pair| match pair {
         (Slot::Named(path, depth), Some(Found::Readable((acl, stat)))) => {
             let mut stat: proto::Stat = stat;
@@ -99,6 +103,7 @@ fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>> {
         (_, Some(Found::Missing)) => None,
         (slot, _) => Some(slot),
     };
+
     Ok(window
         .into_iter()
         .zip(responses)
@@ -118,6 +123,7 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
             _ => (None, None),
         };
         let pending: Vec<_> = window.iter().map(begin).collect();
+
         let wait = |(data, names): (Option<Response<_>>, Option<Response<_>>)| {
             let data = data.map(Response::wait).transpose();
             let names = names.map(Response::wait).transpose();
@@ -125,6 +131,7 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
         };
         pending.into_iter().map(wait).collect()
     })?;
+
     let mut slots = Vec::with_capacity(window.len());
     for pair in window.into_iter().zip(responses) {
         match pair {
@@ -137,6 +144,7 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
                     // A load relies on this count, and children may have changed between the responses.
                     znode.stat.num_children = znode.stat.num_children.max(names.len() as i32);
                 }
+
                 let parent = znode.path.clone();
                 let depth = znode.depth + 1;
                 slots.push(Slot::Ready(WalkEntry::Znode(znode)));
@@ -150,6 +158,7 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
             (slot, _) => slots.push(slot),
         }
     }
+
     slots.extend(later);
     Ok(slots)
 }

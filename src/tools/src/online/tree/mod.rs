@@ -111,6 +111,7 @@ fn retry<T>(client: &Client, mut attempt: impl FnMut() -> Result<T, ErrorCode>) 
             Ok(value) => return Ok(value),
             Err(code) => code,
         };
+
         let lost_for = first_loss.get_or_insert_with(Instant::now).elapsed();
         if code != ErrorCode::CONNECTION_LOSS || lost_for > RETRY_LIMIT {
             let why = match client.state() {
@@ -122,6 +123,7 @@ fn retry<T>(client: &Client, mut attempt: impl FnMut() -> Result<T, ErrorCode>) 
                 "a request failed ({why}): check the server with `ferrokeeper ensemble`, and run the command again"
             );
         }
+
         thread::sleep(RETRY_PAUSE);
     }
 }

@@ -67,6 +67,7 @@ impl SourceArgs {
                 None,
             ),
         };
+
         Ok(Source {
             top: self.path.clone(),
             origin,
@@ -80,6 +81,7 @@ impl SourceArgs {
         if self.from.is_none() && !is_past && self.quarantine.name.is_none() {
             return Ok(None);
         }
+
         Files::find(
             self.from.as_deref(),
             self.remote.named_server(),
@@ -165,6 +167,7 @@ impl Source {
         let (Origin::InMemory(tree), Some(dir)) = (&self.origin, &self.later_logs) else {
             return counters;
         };
+
         let _progress = Progress::new("reading the later log", 0);
         let record = |parent: &str, number: u32| {
             let stat = tree.find(parent).map(|id| tree.stat(tree.node(id)));
@@ -173,6 +176,7 @@ impl Source {
                 *next = u32::max(*next, number + 1);
             }
         };
+
         if let Err(error) = history::sequence_numbers(dir, &self.top, tree.applied_zxid(), record) {
             note(format_args!(
                 "warning: sequence numbers may repeat after a load, because the later log cannot be read: {error}"
@@ -198,10 +202,12 @@ impl Source {
             }
             visit(entry)
         };
+
         match &self.origin {
             Origin::Server(client) => live::walk(client, &self.top, scope, &mut visit)?,
             Origin::InMemory(tree) => walk_tree(tree, &self.top, scope, &mut visit)?,
         }
+
         let top = &self.top;
         match self.zxid() {
             _ if exists => Ok(unreadable.count),
@@ -224,6 +230,7 @@ fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(
         if let Kind::Ttl(_) = kind {
             stat.ephemeral_owner = 0;
         }
+
         let acl = tree.acl(node).iter();
         visit(WalkEntry::Znode(Box::new(Znode {
             path: if depth == 0 {
@@ -237,6 +244,7 @@ fn walk_tree(tree: &Tree, top: &str, scope: Scope, visit: Visit<'_>) -> Result<(
             acl: acl.map(|entry| acl::to_wire(entry).into_owned()).collect(),
             data: node.data().filter(|_| scope.with_data).map(<[u8]>::to_vec),
         })))?;
+
         if depth < scope.depth_max {
             let first = stack.len();
             stack.extend(tree.children(id).map(|(child, _)| (child, depth + 1)));

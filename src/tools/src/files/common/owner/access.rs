@@ -28,6 +28,7 @@ impl Access {
             Access::Read => read,
             Access::Write => read | AccessFlags::W_OK,
         };
+
         // Only the locks and the marks are always changed in place.
         let needs = [
             (VERSION_DIR, read),
@@ -36,12 +37,14 @@ impl Access {
             ("ferrokeeper/state/db", read),
             ("ferrokeeper/quarantine", read),
         ];
+
         needs.into_iter().find_map(|(name, for_files)| {
             let dir = base.join(name);
             let (existing, _) = split_at_missing(&dir);
             if is_denied(existing, change | AccessFlags::X_OK) {
                 return Some(existing.to_owned());
             }
+
             let mut paths = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
             paths.find(|path| path.is_file() && is_denied(path, for_files))
         })
@@ -52,19 +55,20 @@ impl Access {
 /// root may enter. So root opens the user's directory for the rest of the process, and the path names that descriptor.
 pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
     let (existing, missing) = split_at_missing(dir);
-    let mut options = File::options();
-    options.read(true).custom_flags(libc::O_DIRECTORY);
+
     // A user's link could lead root into any closed directory.
     let is_users_link = |path: &Path| {
         path.symlink_metadata()
             .is_ok_and(|found| found.is_symlink() && found.uid() != 0)
     };
-    if !existing
-        .components()
-        .as_path()
-        .ancestors()
-        .any(is_users_link)
-        && user.run(|| is_denied(existing, AccessFlags::F_OK))?
+    let mut ancestors = existing.components().as_path().ancestors();
+    if ancestors.any(is_users_link) {
+        return Ok(dir.to_owned());
+    }
+
+    let mut options = File::options();
+    options.read(true).custom_flags(libc::O_DIRECTORY);
+    if user.run(|| is_denied(existing, AccessFlags::F_OK))?
         && let Ok(opened) = options.open(existing)
         && may_write(user, &opened.metadata()?)
     {

@@ -51,6 +51,7 @@ pub(super) fn choose(
     let Some(found) = of_users.iter().min_by_key(|found| found.kind).cloned() else {
         return Choice::StayRoot;
     };
+
     let others_link = of_users
         .into_iter()
         .find(|other| other.kind == Kind::Link && other.uid != found.uid);
@@ -73,12 +74,15 @@ impl Evidence {
                 gid: found.gid().into(),
             }));
         };
+
         for data in [dir.join(VERSION_DIR), dir.join("ferrokeeper")] {
             add(Kind::Data, &data, data.symlink_metadata().ok());
             add(Kind::Data, &data, data.metadata().ok());
         }
+
         let (existing, _) = split_at_missing(dir);
         add(Kind::Directory, existing, existing.metadata().ok());
+
         // A trailing slash would hide a link.
         for path in dir.components().as_path().ancestors() {
             let found = path.symlink_metadata().ok();

@@ -82,6 +82,7 @@ impl Owner {
         if !geteuid().is_root() {
             return Ok((Owner::default(), dirs));
         }
+
         let evidence = dirs.iter().flat_map(|dir| Evidence::collect(dir));
         let user = |found: &Evidence| User::owning(found.uid, found.gid);
         match choice::choose(evidence, access, |found| user(found).run(|| ()).is_ok()) {
@@ -110,6 +111,7 @@ impl Owner {
 /// Returns a path by which `user` reaches `dir`, and reports a file that is closed to that user, as after `sudo cp`.
 fn reach(user: &User, dir: &Path, access: Access) -> Result<PathBuf> {
     let reachable = access::reachable_path(user, dir)?;
+
     if let Some(closed) = user.run(|| access.first_denied(&reachable))? {
         let uid = user.uid;
         let text = format!(
@@ -123,6 +125,7 @@ fn reach(user: &User, dir: &Path, access: Access) -> Result<PathBuf> {
             Access::Write => bail!("{text}. Nothing was changed"),
         }
     }
+
     Ok(reachable)
 }
 

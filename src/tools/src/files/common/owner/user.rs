@@ -32,6 +32,7 @@ impl User {
                     .filter_map(|cell| cell.parse().ok()),
             )
         };
+
         Some(User {
             uid: Uid::from_raw(row("Uid:")?.next()?),
             gid: Gid::from_raw(row("Gid:")?.next()?),
@@ -48,10 +49,12 @@ impl User {
                 groups: Vec::new(),
             };
         };
+
         let name = CString::new(account.name).unwrap_or_default();
         let mut groups = getgrouplist(&name, account.gid).unwrap_or_default();
         // A service may have a group that its account lacks. But root's group is what `chown USER` leaves behind.
         groups.extend((gid != User::ROOT.gid).then_some(gid));
+
         User {
             uid,
             gid: account.gid,
@@ -65,6 +68,7 @@ impl User {
         if uid == self.uid {
             return Ok(work());
         }
+
         let before = User {
             uid,
             gid: Gid::current(),

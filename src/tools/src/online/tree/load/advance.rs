@@ -101,6 +101,7 @@ impl<'a> Advancer<'a> {
             };
             client.write_all(writes).map_err(|error| error.code)
         };
+
         retry(client, || match attempt() {
             Ok(()) | Err(ErrorCode::BAD_VERSION) => Ok(None),
             Err(ErrorCode::CONNECTION_LOSS) => Err(ErrorCode::CONNECTION_LOSS),
@@ -119,6 +120,7 @@ impl<'a> Advancer<'a> {
         while !open.is_empty() {
             let window = self.window(open.iter().map(|(gap, _)| *gap));
             let outcomes = retry(self.client, || self.round(&window))?;
+
             let tried = Vec::from_iter(open.drain(..window.len()));
             for ((gap, conflicts), outcome) in tried.into_iter().zip(outcomes) {
                 match outcome {
@@ -137,6 +139,7 @@ impl<'a> Advancer<'a> {
                 }
             }
         }
+
         Ok(failures)
     }
 
@@ -165,6 +168,7 @@ impl<'a> Advancer<'a> {
                 Ok((client.begin_write_all(writes), steps, left))
             }));
         }
+
         let mut outcomes = Vec::new();
         let mut failed_bytes = None;
         for (gap, request) in gaps.iter().zip(sent) {
@@ -179,11 +183,10 @@ impl<'a> Advancer<'a> {
             });
             outcomes.push(outcome.unwrap_or_else(|unsent| unsent));
         }
+
         self.multi_bytes = failed_bytes.map_or(self.multi_bytes, |bytes| bytes / 2);
-        if outcomes
-            .iter()
-            .any(|it| matches!(it, Outcome::Failed(ErrorCode::CONNECTION_LOSS)))
-        {
+        let is_lost = |it: &Outcome| matches!(it, Outcome::Failed(ErrorCode::CONNECTION_LOSS));
+        if outcomes.iter().any(is_lost) {
             return Err(ErrorCode::CONNECTION_LOSS);
         }
         Ok(outcomes)
@@ -200,6 +203,7 @@ impl<'a> Advancer<'a> {
             )
         };
         let pending = Vec::from_iter(gaps.iter().map(begin));
+
         let znodes = pending.into_iter().map(|(data, acl)| {
             let (data, stat) = data.wait()?;
             let (acl, _) = acl.wait()?;
@@ -214,6 +218,7 @@ impl<'a> Advancer<'a> {
         let path = gap.path;
         let Current { data, acl, stat } = current;
         let steps = (self.multi_bytes / gap.step_bytes()).clamp(1, left);
+
         match (self.method, gap.number) {
             (Method::Raise, number) => {
                 let raise = Write::raise(client, path, Versions::of(stat), number, gap.target);
@@ -224,6 +229,7 @@ impl<'a> Advancer<'a> {
                 (pairs.flatten().collect(), steps)
             }
             (_, Number::DataVersion) => {
+                // The writes form one multi, so only the first checks the version, and only the last carries the data.
                 let update = |step| {
                     let expected = if step == 1 { stat.version } else { ANY_VERSION };
                     Write::set_data(

@@ -138,6 +138,7 @@ impl Budget {
             Method::Raise => (u64::MAX, u32::MAX),
             Method::Step(_) => (STEPPED_GAP_MAX, STEPPED_VERSION_MAX),
         };
+
         Budget {
             method,
             limits: Limits {
@@ -162,6 +163,7 @@ impl Budget {
         if gap.target > NUMBER_MAX {
             return Err(Excess::Overflow);
         }
+
         let (sequence_gap, version) = match gap.number {
             Number::Counter => (gap.steps(), 0),
             Number::DataVersion | Number::AclVersion => (0, gap.target),
@@ -169,12 +171,14 @@ impl Budget {
         self.needed_steps += gap.steps();
         self.needed.sequence_gap += sequence_gap;
         self.needed.version = self.needed.version.max(version);
+
         if version > self.limits.version {
             return Err(Excess::Version);
         }
         if self.sequence_gap + sequence_gap > self.limits.sequence_gap {
             return Err(Excess::SequenceGap);
         }
+
         self.sequence_gap += sequence_gap;
         self.charge(gap.transactions(self.method), gap.log_bytes(self.method));
         Ok(())
@@ -218,6 +222,7 @@ impl Budget {
                 "restoring all counters and versions takes {steps}, because {why}"
             ));
         }
+
         if self.log_bytes > 0 {
             notes.push(format!(
                 "the load adds about {} to each member's log, which brings the next purge of the oldest history closer",

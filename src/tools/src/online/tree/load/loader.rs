@@ -83,6 +83,7 @@ impl<'a> Loader<'a> {
         } else {
             Progress::new("loading znodes", 0)
         };
+
         let mut records = 0;
         let dumped = loop {
             match reader.read().map_err(failed)? {
@@ -102,16 +103,19 @@ impl<'a> Loader<'a> {
                     records += 1;
                 }
             }
+
             while self.queue.len() >= BATCH_ZNODES || self.queued_bytes >= BATCH_BYTES {
                 self.load_batch()?;
             }
             progress.at(records);
         };
+
         while !self.queue.is_empty() {
             self.load_batch()?;
         }
         let finished = self.ancestors.finish();
         self.finish_parents(&finished)?;
+
         if records != dumped && self.pass == Pass::Check {
             note(format_args!(
                 "warning: the dump was edited: it has {records} znodes instead of {dumped}"
@@ -125,6 +129,7 @@ impl<'a> Loader<'a> {
             self.totals.reserved += 1;
             return Ok(());
         }
+
         if self.arguments.no_acls {
             record.acl = acl::open();
             record.acl_version = 0;
@@ -135,6 +140,7 @@ impl<'a> Loader<'a> {
                 record.path
             )));
         }
+
         let previous = std::mem::replace(&mut self.last_queued, record.path.clone());
         let implied = plan::new_ancestors(&self.last_queued, &previous).map(plan::implied);
         for record in implied.chain([record]) {
@@ -151,6 +157,8 @@ impl<'a> Loader<'a> {
         let steps = loop {
             let batch = self.batch();
             let steps = retry(self.client, || self.compare(&batch, is_retry))?;
+
+            // Only the load has access while both data and ACL are replaced, or the old ACL would show the new data.
             let replaced = || {
                 let pairs = batch.iter().copied().zip(&steps);
                 pairs.filter(|(_, step)| step.replaces_data_and_acl())
@@ -163,6 +171,7 @@ impl<'a> Loader<'a> {
                 self.set_acls(&Vec::from_iter(opened), false)?;
                 break steps;
             };
+
             attempts += usize::from(batch.len() == 1);
             if !may_pass(error) || attempts == ATTEMPTS_MAX {
                 let advice = advice(error.code);
@@ -171,9 +180,11 @@ impl<'a> Loader<'a> {
             self.batch_bytes = batch.into_iter().map(request_bytes).sum::<usize>() / 2;
             is_retry = true;
         };
+
         self.batch_bytes = BATCH_BYTES.min(self.batch_bytes + self.batch_bytes / 64 + 1);
         let multis = steps.iter().any(Step::writes_data).into();
         self.budget.charge(multis, 0);
+
         let mut finished = Vec::new();
         for (record, step) in self.queue.drain(..steps.len()).zip(steps) {
             self.queued_bytes -= request_bytes(&record);
@@ -185,6 +196,7 @@ impl<'a> Loader<'a> {
             }
             self.ancestors.push(record, step, &mut finished);
         }
+
         self.finish_parents(&finished)
     }
 
@@ -210,6 +222,7 @@ impl<'a> Loader<'a> {
             may_exist.then(|| (client.begin_get_data(path), client.begin_get_acl(path)))
         };
         let pending: Vec<_> = batch.iter().map(begin).collect();
+
         let overwrite = self.arguments.overwrite;
         let mut steps = Vec::new();
         for (record, responses) in batch.iter().zip(pending) {
@@ -219,6 +232,7 @@ impl<'a> Loader<'a> {
                     Found::of(data.wait().and_then(|data| Ok((data, acl.wait()?.0))))?
                 }
             };
+
             steps.push(match found {
                 Found::Missing => Step::missing(record),
                 Found::Unreadable => {
@@ -259,6 +273,7 @@ impl<'a> Loader<'a> {
             }
             paths.resize(writes.len(), path);
         }
+
         if self.pass == Pass::Check || writes.is_empty() {
             return Ok(());
         }
@@ -290,6 +305,7 @@ impl<'a> Loader<'a> {
                 }
             }
         }
+
         for number in Number::ALL {
             let of_number = gaps.iter().copied().filter(|gap| gap.number == number);
             for (gap, code) in self.advancer.close(of_number)? {
@@ -330,6 +346,7 @@ impl<'a> Loader<'a> {
         if self.pass == Pass::Check {
             return Ok(());
         }
+
         let mut is_retry = false;
         retry(self.client, || {
             let may_be_set = std::mem::replace(&mut is_retry, true) && are_final;

@@ -68,12 +68,14 @@ pub(super) fn run(arguments: &LoadArgs, remote: &Remote) -> Result<()> {
     let mut input = Input::open(arguments.file.as_deref())?;
     // Wrong input is reported even if no server responds.
     Reader::new(input.read_from_start()?).map_err(failed)?;
+
     let (client, method) = connect_and_find_method(remote)?;
     let mut checker = Loader::new(arguments, &client, method, Pass::Check);
     let checked = check(arguments, &mut checker, &mut input);
     if arguments.dry_run {
         return report(arguments, &checker.totals, checked);
     }
+
     let mut writer = Loader::new(arguments, &client, method, Pass::Write);
     let written = checked.and_then(|()| write(&mut writer, &mut input));
     report(arguments, &writer.totals, written)
@@ -107,9 +109,12 @@ fn report(arguments: &LoadArgs, totals: &Totals, outcome: Result<()>) -> Result<
     let json = totals.json(arguments.dry_run, outcome.is_ok());
     let summary = totals.summary(arguments.dry_run);
     let printed = arguments.remote.output.print(summary, json);
+
+    // A failure of the load goes before an error of the output, because a closed pipe would end with exit code 0.
     outcome?;
     totals.explain();
     printed?;
+
     match (totals.unreadable.count, totals.stale_counters) {
         (0, 0) if totals.reset_versions == 0 || arguments.allow_reset => Ok(()),
         (0, _) => Err(incomplete(format!("incomplete: {}", totals.shortfall()))),
@@ -122,7 +127,8 @@ fn report(arguments: &LoadArgs, totals: &Totals, outcome: Result<()>) -> Result<
 
 /// Decides after the first pass whether the load may write.
 fn approve(arguments: &LoadArgs, totals: &Totals, budget: &Budget) -> Result<(), String> {
-    if totals.stale_counters + totals.reset_versions > 0 && !arguments.allow_reset {
+    let resets_numbers = totals.stale_counters + totals.reset_versions > 0;
+    if resets_numbers && !arguments.allow_reset {
         let options = budget.needed_options();
         let remedy = if options.is_empty() {
             "Follow the warnings".to_owned()
@@ -134,6 +140,7 @@ fn approve(arguments: &LoadArgs, totals: &Totals, budget: &Budget) -> Result<(),
             totals.shortfall()
         ));
     }
+
     if arguments.allow_purge {
         return Ok(());
     }
@@ -168,6 +175,7 @@ fn connect(remote: &Remote) -> Result<Client> {
     );
     let mut client = remote.session()?;
     client.add_auth("digest", credentials.as_bytes());
+
     let mut synced = sync(&client);
     if client.state() == ClientState::AuthFailed {
         client = remote.session()?;

@@ -91,12 +91,16 @@ pub(super) struct Step {
 impl Step {
     pub(crate) fn missing(record: &DumpRecord) -> Step {
         let is_parent = record.may_have_children || record.counter > Some(0);
+        let forbids_children = is_parent && !lets_anybody(record, PARENT_PERMS);
+        let forbids_data_version =
+            record.version > 0 && !lets_anybody(record, perm::READ | perm::WRITE);
+        let forbids_acl_version =
+            record.acl_version > 0 && !lets_anybody(record, perm::READ | perm::ADMIN);
+
         Step {
             action: Action::Create,
             sets_data: false,
-            sets_acl: is_parent && !lets_anybody(record, PARENT_PERMS)
-                || record.version > 0 && !lets_anybody(record, perm::READ | perm::WRITE)
-                || record.acl_version > 0 && !lets_anybody(record, perm::READ | perm::ADMIN),
+            sets_acl: forbids_children || forbids_data_version || forbids_acl_version,
             found: None,
         }
     }
@@ -107,6 +111,7 @@ impl Step {
             (false, true) => Action::Overwrite,
             (false, false) => Action::KeepDiffering,
         };
+
         let writes = action == Action::Overwrite;
         Step {
             action,
@@ -126,6 +131,7 @@ impl Step {
         let is_unfinished = !record.is_implied && acl.iter().any(is_of_load);
         let data_differs = data != record.data.as_deref().unwrap_or_default();
         let acl_differs = !is_unfinished && !is_same_acl(acl, &record.acl);
+
         let action = if record.is_implied || !(data_differs || acl_differs) {
             Action::Keep
         } else if overwrite && stat.ephemeral_owner == 0 {
@@ -133,11 +139,13 @@ impl Step {
         } else {
             Action::KeepDiffering
         };
+
         let writes = action == Action::Overwrite;
+        let finishes_acl = is_unfinished && action != Action::KeepDiffering;
         Step {
             action,
             sets_data: writes && data_differs,
-            sets_acl: writes && acl_differs || is_unfinished && action != Action::KeepDiffering,
+            sets_acl: (writes && acl_differs) || finishes_acl,
             found: Some(*stat),
         }
     }
@@ -269,12 +277,14 @@ impl Ancestors {
             parent.record.path == record.path || !is_within(&record.path, &parent.record.path)
         };
         finished.extend(std::iter::from_fn(|| self.0.pop_if(is_finished)));
+
         if let Some(parent) = self.0.last_mut() {
             let number = numbers::in_name(path::split(&record.path).1, parent.record.counter);
             parent.sequence_max = parent.sequence_max.max(number);
             parent.children += 1;
             parent.created_children += i64::from(step.action == Action::Create);
         }
+
         self.0.push(Parent {
             record,
             step,

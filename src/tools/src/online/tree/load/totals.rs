@@ -89,17 +89,20 @@ impl Totals {
                 "note: --dry-run lists the znodes that differ, and --overwrite replaces them, except for ephemerals",
             );
         }
+
         if self.parents > 0 {
             note(format_args!(
                 "note: missing parents ({}) are not in the dump, and get no data and an open ACL",
                 self.parents
             ));
         }
+
         if self.reserved > 0 {
             note(
                 "note: /zookeeper belongs to the server, so the configuration and quotas are not loaded",
             );
         }
+
         if self.created + self.overwritten > 0 {
             note(
                 "note: a load cannot restore zxids, times or ephemerals, so restart the subtree's clients. If they wrote \
