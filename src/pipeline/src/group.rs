@@ -96,6 +96,7 @@ impl Group {
             .extend_from_slice(&(txn.len() as u32).to_be_bytes());
         let start = self.bytes.len();
         self.bytes.extend_from_slice(txn);
+
         self.txns.push(GroupTxn {
             start,
             end: self.bytes.len(),
@@ -111,6 +112,7 @@ impl Group {
         let is_small = |txn: &GroupTxn| txn.end - txn.start < SHARED_TXN_BYTES_MIN;
         let are_small = self.txns.iter().all(is_small);
         let whole = are_small.then(|| Bytes::copy_from_slice(&self.bytes));
+
         let txns = self.txns.iter();
         txns.map(|txn| Txn {
             zxid: self.zxid_of(txn),
@@ -160,6 +162,7 @@ impl Group {
         let last_txn = self.txns.get(count.checked_sub(1)?)?;
         let last = self.zxid_of(last_txn);
         let end = last_txn.end;
+
         // Skip bytes that were split off earlier.
         let begin = self.txns.first()?.start;
         let moved = |txn: GroupTxn| GroupTxn {

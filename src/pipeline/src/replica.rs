@@ -206,6 +206,7 @@ impl Replica for Stages {
             if tree.node(node).mzxid != membership.version {
                 self.close_all_held();
             }
+
             let text = membership.to_string();
             let data = Some(text.as_bytes());
             tree.set_data(
@@ -343,6 +344,7 @@ impl Replica for Stages {
         let last = self.prep.prepared()?;
         self.prep.set_paused(true);
         self.connections.gate.shut(self.context.now());
+
         drop(tree);
         self.sync.propose_if_due();
         Some(last)

@@ -65,8 +65,10 @@ impl SessionTracker<'_> {
         let Some(session) = context.sessions.get(id).filter(|one| !one.is_revoked()) else {
             return;
         };
+
         let has_moved = session.conn().is_some() || session.has_other_owner(Owner::Link(link));
-        if !age.is_zero() && (has_moved || timeout == session.timeout()) {
+        let keeps_age = !age.is_zero() && (has_moved || timeout == session.timeout());
+        if keeps_age {
             let at = context.now() - age;
             context.sessions.touch_late(&session, at);
         } else if has_moved {
@@ -96,9 +98,11 @@ impl SessionTracker<'_> {
         let now = context.now();
         let input = &self.0.connections.limits.input;
         self.0.connections.output.check();
+
         for client in self.0.connections.all() {
             WaitRecorder::new(context, &client, &mut client.state(), instant).output();
             client.outbox().watermark.ask(now);
+
             if client.is_idle_too_long(instant, idle_timeout) {
                 context
                     .stats
@@ -205,6 +209,7 @@ impl SessionTracker<'_> {
         let context = &self.0.context;
         let ending = |(id, timeout)| is_over(timeout).then_some(id);
         let all: Vec<SessionId> = context.tree.read().sessions().filter_map(ending).collect();
+
         for id in &all {
             if let Some(session) = context.sessions.get(*id)
                 && session.begin_closing()
@@ -220,12 +225,12 @@ impl SessionTracker<'_> {
         let client = conn.and_then(|conn| self.0.connections.get(conn));
         let disk_stall = || self.0.sync.keeps_from_clients_for();
         let context = &self.0.context;
-        if context.role() == Role::Leading
-            && !session.is_local()
-            && self.may_hold_locks(session, now)
-        {
+
+        let is_decided_by_leases = context.role() == Role::Leading && !session.is_local();
+        if is_decided_by_leases && self.may_hold_locks(session, now) {
             return Some(now + REPORT_POLL);
         }
+
         self.0.connections.liveness.extended_deadline(
             session,
             client.as_deref(),

@@ -45,6 +45,7 @@ impl Stages {
         let last_zxid = tree.last_zxid();
         let context = Arc::new(Context::new(tree, rules, settings));
         let connections = Arc::new(Connections::new(&context));
+
         let admission = connections.limits.admission.clone();
         let prep = Arc::new(PrepProcessor::new(context.clone(), last_zxid, admission));
         let forwarder = Arc::new(Forwarder::new(context.clone()));
@@ -61,6 +62,7 @@ impl Stages {
             prep.clone(),
             commit.clone(),
         );
+
         Stages {
             context,
             connections,
@@ -90,9 +92,11 @@ impl Stages {
         let Some(prep) = preparing.prep() else {
             return false;
         };
+
         let request = WriteRequest::internal(session, op, body);
         prep.submit(&tree, &self.context.rules, WallTime::now(), request);
         preparing.submitted(1, GroupSource::Many);
+
         drop(tree);
         self.sync.schedule_flush(Wake::Disk);
         true

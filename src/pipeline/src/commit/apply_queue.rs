@@ -37,6 +37,7 @@ impl ApplyQueue {
         while state.groups.len() >= GROUPS_MAX {
             self.taken.wait(&mut state);
         }
+
         if let Some(previous) = state.groups.back() {
             group.assert_follows(previous.last);
         }
@@ -49,6 +50,7 @@ impl ApplyQueue {
     pub(crate) fn take(&self) -> Option<Group> {
         let mut state = self.state.lock();
         state.is_applying = false;
+
         loop {
             if let Some(group) = state.groups.pop_front() {
                 state.is_applying = true;

@@ -98,6 +98,7 @@ impl CommitProcessor {
     /// `is_more_waiting`: the log writer has another group to write.
     pub(crate) fn logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
         group.assert_follows(after);
+
         if let Some(member) = self.member.get() {
             self.measure_ack(&group, &*member.quorum);
             let last = group.last;
@@ -106,6 +107,7 @@ impl CommitProcessor {
             self.spare.put(group);
             return member.quorum.durable(last);
         }
+
         let is_worth_a_handoff = is_more_waiting && group.bytes.len() >= HANDOFF_BYTES_MIN;
         if is_worth_a_handoff || !self.apply_queue.is_idle() {
             self.apply_queue.push(group);
@@ -141,6 +143,7 @@ impl CommitProcessor {
             if applied >= up_to {
                 return Ok(());
             }
+
             let group = match member.uncommitted.take_cached(applied, up_to) {
                 Ok(group) => {
                     self.measure_commit(&group);
@@ -150,6 +153,7 @@ impl CommitProcessor {
             };
             group.assert_follows(applied);
             assert!(group.last <= up_to, "{} is not committed", group.last);
+
             let took = self.apply(group, next).millis_i64();
             let metrics = &self.context.stats.metrics;
             metrics.commit_process_time.record(took);
@@ -203,6 +207,7 @@ impl CommitProcessor {
         let txns = group.txns.len() as u64;
         metrics.request_commit_queued.add(txns);
         metrics.write_commit_proc_issued.record(txns as i64);
+
         let arrived = &metrics.propagation_latency;
         match self.context.role() {
             Role::Leading => {

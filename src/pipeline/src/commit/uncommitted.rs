@@ -67,19 +67,17 @@ impl Uncommitted {
         let bytes_max = hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
         let mut cache = self.cache.lock();
         let kept_from = cache.pushed_bytes.saturating_sub(bytes_max as u64);
-        if cache
-            .entries
-            .front()
-            .is_some_and(|oldest| oldest.position < kept_from)
-        {
-            cache.entries.retain(
-                |CachedGroup {
-                     position, group, ..
-                 }| {
-                    *position >= kept_from || group.last > durable || group.is_prepared
-                },
-            );
+        let oldest = cache.entries.front();
+        let is_over_limit = oldest.is_some_and(|oldest| oldest.position < kept_from);
+        if !is_over_limit {
+            return;
         }
+
+        cache.entries.retain(|entry| {
+            let is_recent = entry.position >= kept_from;
+            let is_durable = entry.group.last <= durable;
+            is_recent || !is_durable || entry.group.is_prepared
+        });
     }
 
     /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is the zxid up to which
@@ -92,12 +90,14 @@ impl Uncommitted {
         {
             entries.pop_front();
         }
+
         let Some(front) = entries.front_mut() else {
             return Err(up_to);
         };
         if front.after > applied {
             return Err(front.after.min(up_to));
         }
+
         if front.group.last <= up_to {
             return Ok(entries.pop_front().expect("the front entry exists").group);
         }
@@ -114,6 +114,7 @@ impl Uncommitted {
         };
         let reader = self.log.read_after(after);
         let mut reader = reader.expect("only applied entries are purged");
+
         while group.bytes.len() < hooks::scaled(READ_BYTES_MAX) {
             match reader.next()? {
                 Some((zxid, txn)) if zxid <= up_to => {
@@ -127,6 +128,7 @@ impl Uncommitted {
                 _ => break,
             }
         }
+
         assert!(
             !group.is_empty(),
             "{up_to} is committed, but the log has nothing between it and {after}"

@@ -54,20 +54,22 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<AuditRecord>
     let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
         return;
     };
-    if header.op == OpCode::CLOSE_SESSION {
-        let session = header.client_id;
-        for id in tree.ephemerals_of(session) {
-            let session = session.to_string();
-            let path = tree.path_of(id);
-            let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
-            let fields = [
-                ("session", Some(&*session)),
-                ("user", Some(process_user())),
-                ("operation", Some(operation)),
-                ("znode", Some(&*path)),
-            ];
-            records.push(record(&fields, Outcome::Success));
-        }
+    if header.op != OpCode::CLOSE_SESSION {
+        return;
+    }
+
+    let session = header.client_id;
+    for id in tree.ephemerals_of(session) {
+        let session = session.to_string();
+        let path = tree.path_of(id);
+        let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
+        let fields = [
+            ("session", Some(&*session)),
+            ("user", Some(process_user())),
+            ("operation", Some(operation)),
+            ("znode", Some(&*path)),
+        ];
+        records.push(record(&fields, Outcome::Success));
     }
 }
 
@@ -160,6 +162,7 @@ fn completed(
         Applied::Error(_) => Outcome::Failure,
         _ => Outcome::Success,
     };
+
     match applied {
         _ if op == OpCode::RAISE => {
             let path = ops::leading_path(body);
@@ -199,6 +202,7 @@ fn multi(
         else {
             return;
         };
+
         match Asked::read(op, &mut body) {
             Some(Asked { operation: "", .. }) => {}
             Some(asked) => records.push(asked.record(common, created(result), Outcome::Success)),
@@ -229,10 +233,12 @@ fn extended(
             }
         }
     };
+
     if op != OpCode::MULTI {
         add(op, &mut body);
         return;
     }
+
     while let Ok(header) = jute::read::<MultiHeader>(&mut body) {
         if header.done || add(header.op, &mut body).is_none() {
             return;
@@ -270,6 +276,7 @@ impl Asked {
             kind: None,
             acl: None,
         };
+
         Some(match op {
             OpCode::CREATE
             | OpCode::CREATE2
@@ -352,6 +359,7 @@ impl Common {
             let end = self.users.floor_char_boundary(REPEATED_BYTES_MAX);
             format!("{}...", &self.users[..end])
         });
+
         record(
             &[
                 ("session", Some(&self.session)),

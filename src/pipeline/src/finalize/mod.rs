@@ -84,12 +84,14 @@ impl Final for FinalProcessor {
             audit: Vec::new(),
             metrics: ResponseMetrics::new(&self.context, began),
         };
+
         let mut next = 0;
         while next < group.txns.len() {
             let txns = &mut group.txns[next..];
             let len = chunk_len(txns);
             let (count, last) = self.apply_chunk(&group.bytes, &mut txns[..len], &mut output);
             next += count;
+
             let prepared = if group.is_prepared { count } else { 0 };
             output
                 .audit
@@ -97,6 +99,7 @@ impl Final for FinalProcessor {
                 .for_each(|r| telemetry::audit::write(&r));
             self.prep.applied(last, Totals::of(&txns[..prepared]));
             self.connections.gate.applied(last);
+
             if output.bytes >= OUTPUT_BYTES_MAX {
                 output.to_flush.drain(..).for_each(|client| client.flush());
                 output.bytes = 0;
@@ -104,6 +107,7 @@ impl Final for FinalProcessor {
             self.connections.enforce_response_budget();
             self.connections.evict_displaced_watches();
         }
+
         flush_clients(output.to_flush);
         let took = began.elapsed();
         let stages = &self.context.stats.stages;
@@ -146,6 +150,7 @@ impl FinalProcessor {
             audit: &mut output.audit,
             metrics: &mut output.metrics,
         };
+
         let mut count = 0;
         let mut prefetched = 0;
         while count < txns.len()
@@ -158,11 +163,13 @@ impl FinalProcessor {
                 let path = |txn: &GroupTxn| ops::path_of(&bytes[txn.start..txn.end]);
                 prefetched += chunk.tree.fetch(txns[count..].iter().map(path));
             }
+
             let txn = &mut txns[count];
             self.apply_txn(&bytes[txn.start..txn.end], &mut txn.completion, &mut chunk);
             count += 1;
         }
         assert!(count > 0, "a chunk makes progress");
+
         chunk.dispatcher.end();
         chunk.metrics.flush();
         stats.sent.add(chunk.dispatcher.sent);
@@ -185,6 +192,7 @@ impl FinalProcessor {
         if self.forwarder.has_suspended() {
             self.complete_earlier_syncs(txn, chunk);
         }
+
         let previous = chunk.tree.applied_zxid();
         let nodes_before = chunk.tree.node_count();
         let (header, applied) = match ops::apply(chunk.tree, txn, &mut chunk.dispatcher) {
@@ -195,6 +203,7 @@ impl FinalProcessor {
         let session = header.client_id;
         assert!(zxid.follows(previous), "applied {zxid} after {previous}");
         chunk.dispatcher.end_txn();
+
         if settings.audit {
             self.audit_request(&header, (txn, &applied), chunk.audit);
         }
@@ -203,10 +212,12 @@ impl FinalProcessor {
             let timeout = chunk.tree.session_timeout(session).unwrap_or_default();
             sessions.track_created(session, timeout, chunk.metrics.session_time);
         }
+
         // Release before responding, so that the client's next request finds the freed capacity.
         completion.release_permits();
         let watchers = &*chunk.dispatcher.watchers;
         let client = completion.client_or(|| self.forwarder.delivered(&header, watchers));
+
         if header.op == OpCode::CLOSE_SESSION {
             // The transaction may list only some of the ephemerals, or none.
             let ephemerals = nodes_before - chunk.tree.node_count();
@@ -214,6 +225,7 @@ impl FinalProcessor {
         } else if client.is_none() && fence::is_fence(&header, txn, &applied) {
             self.session_moved(session, &chunk.dispatcher);
         }
+
         if let Some(client) = client {
             let done = (&header, txn, &applied);
             if let Some(sent) = self.complete(client, done, chunk.tree, &mut chunk.dispatcher) {
@@ -251,6 +263,7 @@ impl FinalProcessor {
         let Some(session) = self.context.sessions.remove(id) else {
             return;
         };
+
         let (state, reason) = match requester {
             // The leader's own requests have no xid, in Java too.
             None if header.cxid == 0 => (SessionState::Expired, ConnectionState::Silent),
@@ -260,11 +273,14 @@ impl FinalProcessor {
         let decoded = jute::from_slice::<(TxnHeader, CloseSessionTxn<'_>)>(txn);
         let paths = decoded.iter().flat_map(|(_, body)| &body.paths2_delete);
         record.set_ephemerals(ephemerals, paths.map(|path| path.or_empty().to_owned()));
+
         // A close without consequences is recorded only by the client's own members.
         let is_own = requester.is_some() || id.server_byte() == self.context.sessions.server();
-        if is_own || state == SessionState::Expired || record.ephemerals > 0 {
+        let is_logged = is_own || state == SessionState::Expired || record.ephemerals > 0;
+        if is_logged {
             session.log_end(&self.context.events.client_log, record, header.time());
         }
+
         let conn = session.conn();
         let other = conn.filter(|conn| requester.is_none_or(|client| client.id != *conn));
         if let Some(client) = other.and_then(|conn| dispatcher.watchers.clients.get(&conn)) {
@@ -284,6 +300,7 @@ impl FinalProcessor {
         self.context
             .sessions
             .touch_late(&session, self.context.now());
+
         // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
         // close the connection.
         let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
@@ -317,6 +334,7 @@ impl FinalProcessor {
         let Some(client) = client.cloned() else {
             return;
         };
+
         let mut state = dispatcher.state_for_response(&client);
         if state.queue.complete_syncs_before(header.cxid) {
             let watches = &mut dispatcher.watchers.watches;
@@ -340,11 +358,13 @@ impl FinalProcessor {
         let Some(&Waiting::Job { xid, .. }) = state.queue.front() else {
             return;
         };
+
         state.queue.pop_front();
         respond(&mut state, &tree, xid);
         // The session may have ended meanwhile, which queues the close.
         let mut watches = self.connections.watches(client);
         self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
+
         drop((watches, state, tree));
         client.flush();
         client.wake();
@@ -360,6 +380,7 @@ impl FinalProcessor {
             let mut watches = self.connections.watches(client);
             self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         }
+
         drop(state);
         drop(tree);
         client.flush();

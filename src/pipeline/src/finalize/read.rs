@@ -35,12 +35,14 @@ pub(crate) fn execute(
         is_extended: &client.is_extended,
         shared: Default::default(),
     };
+
     let sets_watches = matches!(op, Read::SetWatches | Read::SetWatches2);
     let zxid = if sets_watches {
         state.set_watches_zxid(tree)
     } else {
         state.response_zxid(tree)
     };
+
     let out = state.out();
     let start = out.len();
     let mut events = Vec::new();
@@ -48,6 +50,7 @@ pub(crate) fn execute(
     let copied_bytes = put_reply(out, xid, zxid, |out| {
         ops::read(&mut ctx, op, body, out, &mut events)
     });
+
     if sets_watches && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED) {
         // Clients ignore this response and would silently miss events. Another server may have room for the
         // watches.
@@ -61,6 +64,7 @@ pub(crate) fn execute(
     if !events.is_empty() {
         out.splice(start..start, events);
     }
+
     let frame_bytes = copied_bytes + ctx.shared.bytes();
     context.stats.count_response(frame_bytes);
     // An error has no body, so only the names of existing znodes become keys.
@@ -72,5 +76,6 @@ pub(crate) fn execute(
         let reads = &context.stats.metrics.read_per_namespace;
         reads.record(ops::leading_bytes(body), frame_bytes - HEAD_BYTES);
     }
+
     state.output.end_response(start, ctx.shared) + ctx.work_meter.acl_bytes()
 }

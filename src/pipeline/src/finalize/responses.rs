@@ -52,12 +52,14 @@ impl FinalProcessor {
         if state.output.schedule_flush() {
             dispatcher.to_flush.push(client.clone());
         }
+
         let (mut oldest, requested) = self.complete_head(client, &mut state, done).unzip();
         let mut count = u64::from(oldest.is_some());
         let watches = &mut dispatcher.watchers.watches;
         let before = state.output.own_bytes();
         count += self.respond_to_waiting(client, &mut state, tree, watches, &mut oldest);
         dispatcher.output_bytes += state.output.own_bytes().saturating_sub(before);
+
         Some(Responses {
             count,
             oldest,
@@ -84,19 +86,23 @@ impl FinalProcessor {
             }) => {
                 let forwarded = submission.forwarded();
                 // A forwarded write is identified by request number, and a write prepared here by xid.
+                let is_own_txn = forwarded.is_some_and(|write| header.cxid == write.number)
+                    || header.cxid == xid & i32::MAX;
                 assert!(
-                    forwarded.is_some_and(|write| header.cxid == write.number)
-                        || header.cxid == xid & i32::MAX,
+                    is_own_txn,
                     "the transaction of request {} found request {xid} at the head of the connection's queue",
                     header.cxid
                 );
+
                 let refused_as = forwarded.and_then(|write| write.refused_as);
                 // Releases the permits.
                 drop(submission);
+
                 let body = asked.as_deref();
                 let extended =
                     body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));
                 let applied = extended.as_ref().unwrap_or(applied);
+
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
@@ -106,6 +112,7 @@ impl FinalProcessor {
                     });
                     self.context.stats.count_response(bytes);
                 }
+
                 if op == Write::CloseSession || has_moved {
                     state.finish();
                 }
@@ -195,6 +202,7 @@ impl FinalProcessor {
                 let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
                 let recorder = WaitRecorder::new(context, client, state, Instant::now());
                 recorder.queued(since, request, Duration::ZERO);
+
                 let op = Read::Sync;
                 let ids = state.ids().clone();
                 read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
@@ -256,8 +264,10 @@ impl FinalProcessor {
         let mut execute = |state: &mut ClientState| {
             read::execute(context, client, state, tree, watches, xid, op, body, ids)
         };
+
         // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is charged up front.
-        if op != Read::MultiRead && !self.connections.is_overrun() {
+        let is_charged_afterwards = op != Read::MultiRead && !self.connections.is_overrun();
+        if is_charged_afterwards {
             let work = execute(state);
             may_cost(state, work);
         } else if may_cost(state, ops::estimate_response_bytes(tree, op, body, ids)) {
@@ -323,6 +333,7 @@ impl ResponseMetrics<'_> {
         if self.unrecorded.as_ref().is_some_and(differs) {
             self.flush();
         }
+
         let same = self.unrecorded.get_or_insert_with(|| {
             let since = responses.oldest.unwrap_or(self.now);
             let took = self.now.saturating_duration_since(since);
@@ -342,6 +353,7 @@ impl ResponseMetrics<'_> {
                 last: zxid,
             }
         });
+
         same.txns += 1;
         same.responses += responses.count;
         same.last = zxid;
@@ -351,6 +363,7 @@ impl ResponseMetrics<'_> {
         let Some(batch) = self.unrecorded.take() else {
             return;
         };
+
         let took_us = batch.took.as_micros() as i64;
         let took_ms = batch.took.millis_i64();
         let stats = &self.context.stats;
@@ -394,6 +407,7 @@ fn put_part(out: &mut Vec<u8>, op: OpCode, result: &Applied<'_>) {
         ops::put(out, &ErrorResponse { err: *err });
         return;
     }
+
     // Clients know only one result type for all creates that return a stat.
     let op = match op {
         OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => OpCode::CREATE2,

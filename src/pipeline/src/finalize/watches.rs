@@ -69,6 +69,7 @@ impl Readers<'_> {
         if acl.len() <= FEW_ENTRIES {
             return check();
         }
+
         let known = self.long_acls.entry(acl.as_ptr().addr());
         let (_, all_may) = known.or_insert_with(|| {
             self.work += acl.len();
@@ -82,6 +83,7 @@ impl Readers<'_> {
         if ids.len() <= FEW_IDS {
             return self.providers.check(acl, perm::READ, ids);
         }
+
         let new = || self.providers.indexed_ids(ids.clone());
         let indexed_ids = self.indexed_ids.entry(conn).or_insert_with(new);
         if !Arc::ptr_eq(indexed_ids.ids(), ids) {
@@ -146,6 +148,7 @@ impl<'a> WatchDispatcher<'a> {
         if to.is_empty() {
             return;
         }
+
         self.readers.work += to.len();
         self.copies += to.len() * (1 + path.len() / COPY_BYTES + acl.len() / COPY_ENTRIES);
         let is_for_all = self.readers.all_may_read(acl);
@@ -153,6 +156,7 @@ impl<'a> WatchDispatcher<'a> {
             let acl = (!is_for_all).then_some(acl);
             return self.share(to, acl, |out| put_event(out, zxid, kind, path));
         }
+
         if is_for_all {
             // Consecutive events often have the same recipients. Batch them and copy them in one go.
             if self.watchers.recipients != to {
@@ -165,6 +169,7 @@ impl<'a> WatchDispatcher<'a> {
             self.output_bytes += to.len() * (self.frames.len() - before);
             return;
         }
+
         self.distribute();
         put_event(&mut self.frames, zxid, kind, path);
         for conn in to {
@@ -197,6 +202,7 @@ impl<'a> WatchDispatcher<'a> {
                     }
                     self.grouping_work += to.len() * (1 + acl.map_or(0, |acl| auth::weight(acl)));
                 }
+
                 let clients = &self.watchers.clients;
                 let readers = &mut self.readers;
                 let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
@@ -209,6 +215,7 @@ impl<'a> WatchDispatcher<'a> {
                 self.shared.add(to, acl, recipients)
             }
         };
+
         self.shared.push(audience, put);
     }
 
@@ -223,6 +230,7 @@ impl<'a> WatchDispatcher<'a> {
                 client.set_end_reason(ConnectionState::Evicted);
                 client.kill();
             }
+
             // Without this, the next event would find the connection again.
             self.watchers.watches.remove_some(*conn);
         }
@@ -275,6 +283,7 @@ impl<'a> WatchDispatcher<'a> {
         if self.events == 0 {
             return;
         }
+
         for conn in &self.watchers.recipients {
             if let Some((client, mut state)) = lock_if_open(self.watchers, *conn) {
                 output(client, &mut state, self.to_flush)
@@ -284,6 +293,7 @@ impl<'a> WatchDispatcher<'a> {
                 self.sent_bytes += self.frames.len();
             }
         }
+
         self.watchers.recipients.clear();
         self.frames.clear();
         self.events = 0;
@@ -311,10 +321,12 @@ impl<'a> WatchDispatcher<'a> {
             EventType::NODE_CHILDREN_CHANGED => Table::Child,
             _ => Table::Data,
         };
+
         let mut here = std::mem::take(&mut self.here);
         let mut above = std::mem::take(&mut self.above);
         let watches = &mut self.watchers.watches;
         watches.trigger(path, table, &mut here, &mut above);
+
         self.count(kind, here.len() + above.len());
         self.send(zxid, kind, path, acl, &here);
         self.send(zxid, kind, path, acl, &above);
@@ -381,10 +393,13 @@ impl ChangeListener for WatchDispatcher<'_> {
                 parent_acl,
             } => {
                 self.trigger(zxid, EventType::NODE_DELETED, path, acl);
+
                 let mut to = std::mem::take(&mut self.children);
                 let watches = &mut self.watchers.watches;
                 watches.trigger(path, Table::Child, &mut to, &mut Vec::new());
                 self.count(EventType::NODE_DELETED, to.len());
+
+                // A connection that watches both the data and the children gets only one event.
                 let is_notified = |conn: &ConnId| {
                     let notified = [&self.here, &self.above];
                     notified
@@ -394,6 +409,7 @@ impl ChangeListener for WatchDispatcher<'_> {
                 to.retain(|conn| !is_notified(conn));
                 self.send(zxid, EventType::NODE_DELETED, path, acl, &to);
                 self.children = to;
+
                 self.trigger(zxid, EventType::NODE_CHILDREN_CHANGED, parent, parent_acl);
             }
             Change::Data { path, acl } => {

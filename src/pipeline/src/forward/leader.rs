@@ -85,11 +85,13 @@ impl LearnerRequests<'_> {
         let Some(prep) = preparing.prep() else {
             return (Ok(packets.len()), Wake::Nobody);
         };
+
         // Time spent waiting for the locks is not charged, because others caused it.
         let began = Instant::now();
         let mut slice = TimeSlice::new(began, *time_left);
         let mut submitted = 0;
         let mut decoded = Ok(());
+
         // Consecutive requests from one client share their identities.
         let mut sent_ids = &[][..];
         let mut ids = Vec::new();
@@ -101,22 +103,26 @@ impl LearnerRequests<'_> {
                     break;
                 }
             };
+
             if !std::ptr::eq(packet.ids(), sent_ids) {
                 sent_ids = packet.ids();
                 ids.clear();
                 ids.extend(sent_ids.iter().map(Id::from_wire));
             }
+
             let origin = Origin {
                 link,
                 server_byte: RequestNumbers::server_byte(request.cxid),
                 joined_at: packet.zxid,
             };
             self.prepare_one(origin, &request, &ids, &tree, prep, time);
+
             submitted += 1;
             if slice.is_over_after_step(ops::route(request.op).may_take_long()) {
                 break;
             }
         }
+
         *time_left = time_left.saturating_sub(began.elapsed());
         let wake = preparing.submitted(submitted, GroupSource::Many);
         (decoded.map(|()| submitted), wake)
@@ -136,16 +142,18 @@ impl LearnerRequests<'_> {
             (Some(op), Route::Write(_)) | (Some(op @ Write::CreateSession), _) => op,
             _ => Write::Unknown,
         };
+
         let mut claim = self.claim(id, origin, request);
         let waiting = prep.waiting_bytes();
         // A fence must fail as moved even on a full disk.
         let has_moved = claim.session_error == Some(ErrorCode::SESSION_MOVED);
-        if op != Write::CreateSession
+        let lacks_space = op != Write::CreateSession
             && !has_moved
-            && self.prep.refuses(op, &request.record, waiting)
-        {
+            && self.prep.refuses(op, &request.record, waiting);
+        if lacks_space {
             claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
         }
+
         let request = WriteRequest {
             session: id,
             session_error: claim.session_error,
@@ -168,6 +176,7 @@ impl LearnerRequests<'_> {
             session.set_server_byte(Some(id.server_byte()));
             return Claim::of_all(None);
         }
+
         let Some(session) = self.context.sessions.get(id) else {
             return Claim {
                 session_error: (!self.context.may_be_local_elsewhere(id))
@@ -175,6 +184,7 @@ impl LearnerRequests<'_> {
                 ephemeral_error: Some(ErrorCode::SESSION_EXPIRED),
             };
         };
+
         if request.op == OpCode::CLOSE_SESSION {
             session.begin_closing();
             return Claim::of_all(None);
@@ -218,10 +228,12 @@ impl LearnerRequests<'_> {
         let Some(session) = known.filter(|s| s.is_resumable() && !s.is_local()) else {
             return false;
         };
+
         let now = self.context.now();
         self.context.sessions.touch_with(&session, timeout, now);
         self.forwarder.touched(&session, now);
         session.move_to(link, server_byte, self.prep.prepared().unwrap_or_default());
+
         if server_byte.is_none() && self.forwarder.fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));
         }
@@ -236,6 +248,7 @@ impl LearnerRequests<'_> {
             op: OpCode::MULTI,
             record: fence::body().into(),
         };
+
         let tree = self.context.tree.read();
         let mut preparing = self.prep.lock();
         if let Some(prep) = preparing.prep() {

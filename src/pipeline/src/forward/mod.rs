@@ -223,11 +223,13 @@ impl Forwarder {
         if !matches!(self.context.role(), Role::Learner | Role::Looking) {
             return None;
         }
+
         self.release(header.cxid);
         let id = header.client_id;
         if header.op == OpCode::CREATE_SESSION {
             return self.waiting.lock().opening.remove(&id);
         }
+
         let client = self.possible_requester(header, watchers)?;
         let head = client.state().queue.front().and_then(Waiting::number);
         (head == Some(header.cxid)).then(|| client.clone())
@@ -251,6 +253,7 @@ impl Forwarder {
         if !self.numbers.is_in_flight(number) {
             return;
         }
+
         self.numbers.done.store(number, Ordering::Relaxed);
         let writes = &mut self.waiting.lock().writes;
         while writes
@@ -287,6 +290,7 @@ impl Forwarder {
             server_byte,
             applied: server_byte.and(handshake.applied),
         };
+
         let requester = Requester::Client(client.clone());
         self.revalidate(requester, handshake.session, timeout, || {
             if let Some(forward) = self.forward.get() {
@@ -319,6 +323,7 @@ impl Forwarder {
             timeout,
             has_ended: false,
         };
+
         let mut waiting = self.waiting.lock();
         waiting
             .resuming
@@ -413,7 +418,8 @@ impl Forwarder {
 
     /// In an ensemble: queues a global session for a learner's next ping response, or a leader's next ping.
     pub(crate) fn touched(&self, session: &Arc<Session>, at: SessionTime) {
-        if self.forward.get().is_some() && !session.is_local() && session.mark_touched(at) {
+        let is_reported = self.forward.get().is_some() && !session.is_local();
+        if is_reported && session.mark_touched(at) {
             self.touched.lock().push(session.clone());
         }
     }

@@ -61,9 +61,10 @@ impl ServingPeriods {
 
     fn when(self) -> When {
         let ServingPeriods { previous, current } = self;
+        let is_relayed = previous.is_relayed || current.is_relayed;
         if current.epoch > previous.epoch {
             When::Now
-        } else if current.epoch == previous.epoch && !previous.is_relayed && !current.is_relayed {
+        } else if current.epoch == previous.epoch && !is_relayed {
             When::AfterSync
         } else {
             // The follower that relayed the writes may still have them queued.
@@ -147,6 +148,7 @@ impl Forwarder {
         if periods.has_gap() {
             return false;
         }
+
         if !state.queue.has_writes() {
             return true;
         }
@@ -154,6 +156,7 @@ impl Forwarder {
         if periods.when() == When::Never || super::fence::is_awaited(state) {
             return false;
         }
+
         let is_close = |request: &Waiting| match request {
             Waiting::Write { op, .. } => *op == Write::CloseSession,
             _ => false,

@@ -30,6 +30,7 @@ pub(crate) fn submit(
     if body.len() > BODY_BYTES_MAX {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     let _job = administration.submit(AdminRequest {
         client: client.clone(),
         ids: state.ids().clone(),

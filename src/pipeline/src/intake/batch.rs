@@ -88,6 +88,7 @@ impl<'a> Batch<'a> {
         let forwarder = &self.stages.forwarder;
         let number = forwarder.write(session, op.code(), body, ids);
         self.forwarded = true;
+
         let forwarding = Forwarding::of(op, body, ids);
         let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);
         let permit = self.stages.connections.limits.admission.charge(1, bytes);
@@ -147,9 +148,11 @@ impl<'a> Batch<'a> {
             forwarder,
             ..
         } = self.stages;
+
         let took = self.now.elapsed();
         let last_zxid = self.tree.last_zxid();
         drop(self.tree);
+
         if self.forwarded {
             forwarder.flush();
         }
@@ -158,6 +161,7 @@ impl<'a> Batch<'a> {
         if self.syncs_here {
             commit.request_syncs();
         }
+
         if self.answered > 0 {
             let stats = &context.stats;
             let count = self.answered;
@@ -171,6 +175,7 @@ impl<'a> Batch<'a> {
             let now = context.clock.at(self.now + took);
             client.stats.answered(count, took_ms, last_zxid, now);
         }
+
         if let Some(wake) = wake {
             sync.schedule_flush(wake);
         }

@@ -57,8 +57,8 @@ impl<'b> Frames<'b> {
         if self.is_xid64_handshake {
             return self.rest[HEADER_LEN..].split_at_checked(xid64::HANDSHAKE_BYTES - HEADER_LEN);
         }
-        let settings = &router.context.settings;
 
+        let settings = &router.context.settings;
         let rest = self.rest;
         let split = jute::frame::split(rest, settings.frame_bytes_max)
             .or_else(|_| jute::frame::split(rest, self.oversized_limit(router)));
@@ -67,6 +67,7 @@ impl<'b> Frames<'b> {
             Ok(None) => jute::frame::length(rest, settings.frame_bytes_max).ok()?,
             Err(error) => return self.reject_frame(router, &error),
         };
+
         if !router.admit_length(announced?) {
             return None;
         }
@@ -96,6 +97,7 @@ impl<'b> Frames<'b> {
             router.state.close_in_order();
             return None;
         };
+
         if let Some(xids) = &mut router.state.output.xid64
             && let Some(xid) = self.rest[HEADER_LEN..].first_chunk()
         {
@@ -120,6 +122,7 @@ impl<'b> Frames<'b> {
                 if self.rest.len() < HEADER_LEN + length.min(SEEN_BYTES) {
                     return None;
                 }
+
                 let (header, body) = self.split_request(router, self.beginning())?;
                 oversized::begin(router.context, client, router.state, header, body, length);
                 self.rest = &self.rest[HEADER_LEN..];
@@ -141,6 +144,7 @@ impl<'b> Frames<'b> {
         let skipped = request.left_bytes.min(self.rest.len());
         self.rest = &self.rest[skipped..];
         request.left_bytes -= skipped;
+
         if request.left_bytes == 0 {
             let xid = request.xid;
             router.state.oversized = None;
@@ -161,6 +165,7 @@ impl<'b> Frames<'b> {
         if self.is_xid64_handshake {
             return xid64::HANDSHAKE_BYTES;
         }
+
         let Some(length) = self.rest.first_chunk::<HEADER_LEN>() else {
             return HEADER_LEN;
         };
@@ -189,9 +194,11 @@ impl<'b> Frames<'b> {
             router.state.finish();
             return None;
         }
+
         if !std::mem::take(&mut self.is_xid64_handshake) {
             return Some(frame.into());
         }
+
         let Some(request) = xid64::connect_request(frame) else {
             tracing::warn!(
                 remote = %router.client.remote,
@@ -200,6 +207,7 @@ impl<'b> Frames<'b> {
             router.state.finish();
             return None;
         };
+
         router.state.output.xid64 = Some(Box::default());
         self.xid_extra_bytes = xid64::EXTRA_BYTES;
         Some(request.into())

@@ -37,11 +37,13 @@ fn execute(
         .ok_or(ErrorCode::UNIMPLEMENTED)?;
     let request: HandOverRequest =
         jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
+
     let allowed = stages
         .context
         .user(state.ids())
         .authorize(Right::ManageMembers, tree);
     allowed.map_err(|_| ErrorCode::NO_AUTH)?;
+
     let session = state.session().map_or(SessionId::NONE, |s| s.id);
     let mut response = leadership.take_result(session.0);
     if request.begins {

@@ -49,20 +49,17 @@ pub(crate) fn connect(
         state.finish();
         return None;
     };
+
     let id = request.session_id;
     if !admits(batch.stages, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
+
     let settings = &context.settings;
     let is_password_valid = settings.session_keys.accepts(id, request.passwd.or_empty());
-    let Some(drain_class) =
-        batch
-            .stages
-            .connections
-            .drain
-            .admit(&request, is_password_valid, context.now())
-    else {
+    let drain = &batch.stages.connections.drain;
+    let Some(drain_class) = drain.admit(&request, is_password_valid, context.now()) else {
         tracing::debug!(remote = %client.remote, "refusing a session: this server is drained");
         state.finish();
         return None;
@@ -71,6 +68,7 @@ pub(crate) fn connect(
     if id == SessionId::NONE && drain_class != DrainClass::Tool {
         warn_of_keeper_password(client, request.passwd.or_empty());
     }
+
     let terms = SessionTerms {
         timeout: millis(request.time_out)
             .max(batch.stages.connections.gate.timeout_min())
@@ -87,6 +85,7 @@ pub(crate) fn connect(
         applied: Some(batch.tree.applied_zxid()),
     };
     state.begin_handshake(pending);
+
     if must_wait(&pending, batch) {
         return None;
     }
@@ -120,11 +119,13 @@ pub(crate) fn poll_waiting(
     let Some(pending) = state.waiting_handshake() else {
         return Poll::Ready(());
     };
+
     if !is_overdue && must_wait(&pending, &batch) {
         let zxid = is_ahead(&pending, &batch).then_some(pending.zxid_seen);
         stages.connections.gate.register(client.id, zxid, waker);
         return Poll::Pending;
     }
+
     let resumed = attempt(&mut batch, client, &mut state, &pending);
     drop(state);
     batch.finish(client);
@@ -144,6 +145,7 @@ fn attempt(
         state.finish();
         return None;
     }
+
     state.set_zxid_seen(pending.zxid_seen, &batch.tree);
     let handshake = Handshake {
         context: &batch.stages.context,
@@ -165,12 +167,14 @@ fn admits(stages: &Stages, client: &Client, is_new: bool) -> bool {
     let Some(throttle) = &stages.connections.limits.connection_throttle else {
         return true;
     };
+
     let metrics = &context.stats.metrics;
     let mut throttle = throttle.lock();
     if throttle.admit(is_new, context.now(), random()) {
         metrics.connection_token_deficit.record(throttle.deficit());
         return true;
     }
+
     drop(throttle);
     metrics.connection_rejected.add(1);
     tracing::warn!(remote = %client.remote, "refusing a session: connection throttle limit reached");
@@ -190,6 +194,7 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
         return false;
     }
     context.stats.metrics.connection_request_count.add(1);
+
     if context.role() == Role::ReadOnly && !pending.allows_read_only {
         tracing::info!(
             "Refusing session request for not-read-only client {}",
@@ -197,6 +202,7 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
         );
         return false;
     }
+
     if is_ahead(pending, batch) {
         tracing::info!(
             remote = %client.remote,
@@ -244,11 +250,13 @@ impl Handshake<'_> {
     fn open_global(mut self, batch: &mut Batch<'_>) {
         let id = self.context.sessions.new_id();
         self.wait_for_quorum();
+
         if self.context.role() == Role::Learner {
             batch.forwarded = true;
             let forwarder = &batch.stages.forwarder;
             return forwarder.open_session(self.client, id, self.terms.timeout);
         }
+
         let completion = Completion::new(self.client.clone(), batch.take_held(None));
         let body = self.terms.timeout.millis_i32().to_be_bytes();
         batch.submit(WriteRequest {
@@ -262,6 +270,7 @@ impl Handshake<'_> {
         let context = self.context;
         let remote = self.client.remote;
         let is_local = || context.sessions.get(id).is_some_and(|one| one.is_local());
+
         if context.role() == Role::ReadOnly && batch.tree.session_timeout(id).is_some() {
             tracing::info!("Refusing global session reconnection in RO mode {remote}");
             self.state.finish();
@@ -327,6 +336,7 @@ impl Handshake<'_> {
         sessions.touch_with(session, timeout, context.now());
         self.state.attach(self.client.id, session.clone());
         let before = self.state.replaces();
+
         welcome(context, self.client, self.state, session.id, self.terms);
         context.stats.metrics.connection_revalidate_count.add(1);
         Resumed { before }
@@ -339,6 +349,7 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
     let context = &stages.context;
     let question = stages.forwarder.revalidated(id)?;
     let is_alive = is_valid && !question.has_ended;
+
     // The session's createSession may not be applied here yet.
     let track = || context.sessions.track(id, question.timeout, context.now());
     let session = is_alive.then(track);
@@ -350,15 +361,18 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
         // A ping response with the old timeout may have been sent after the revalidation request.
         stages.forwarder.touched(session, context.now());
     }
+
     let client = match question.requester {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
+
     if !is_alive {
         let state = client.state();
         let entry = client_entry(id, ClientEvent::Refused, &client, &state);
         context.events.client_log.push(entry);
     }
+
     if let Some(resumed) = finish_revalidation(context, &client, session.as_ref()) {
         take_over(stages, &client, resumed);
     }
@@ -385,14 +399,18 @@ fn finish_revalidation(
     session: Option<&Arc<Session>>,
 ) -> Option<Resumed> {
     let state = &mut *client.state();
-    let head = state.queue.pop_front();
-    let (Some(Waiting::Connect(terms)), true) = (head, state.is_open()) else {
+    let Some(Waiting::Connect(terms)) = state.queue.pop_front() else {
         return None;
     };
+    if !state.is_open() {
+        return None;
+    }
+
     let Some(session) = session else {
         refuse_session(context, state, terms);
         return None;
     };
+
     let mut handshake = Handshake {
         context,
         client,
@@ -411,6 +429,7 @@ pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed)
         // The old connection may not have closed its own predecessor yet, and that one's writes count too.
         before = old.state().replaces();
     }
+
     let mut batch = Batch::new(stages);
     let mut state = client.state();
     state.establish();
@@ -420,6 +439,7 @@ pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed)
     {
         state.queue.push_back(Waiting::Fence { number });
     }
+
     drop(state);
     batch.finish(client);
 }
@@ -444,6 +464,7 @@ fn submit_fence(
 ) -> Option<i32> {
     let forwarder = &batch.stages.forwarder;
     forwarder.touched(session, session.heard_at());
+
     let may_have_moved = !session.is_local() && forwarder.fences();
     let applied = batch.tree.last_zxid();
     // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
@@ -451,15 +472,18 @@ fn submit_fence(
     if !session.take_orphaned_writes() && !may_have_moved {
         return None;
     }
+
     let body = fence::body();
     if batch.stages.context.role() == Role::Learner {
         batch.forwarded = true;
         return Some(forwarder.write(session.id, OpCode::MULTI, &body, &[]));
     }
+
     let prep = batch.prep()?;
     if prep.last() <= applied && !may_have_moved {
         return None;
     }
+
     let request = WriteRequest {
         session_error: prep.refusal(session),
         completion: Completion::new(client.clone(), None),

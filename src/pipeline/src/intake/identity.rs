@@ -33,6 +33,7 @@ pub(crate) fn authenticate(
         add_auth(context, client, state, header.xid, body);
         return Ok(());
     }
+
     let request = jute::from_slice::<GetSaslRequest<'_>>(body).ok();
     let token = request
         .as_ref()
@@ -60,6 +61,7 @@ fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i3
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
     };
+
     let has_certificate = || state.ids().iter().any(|id| &*id.scheme == scheme::X509);
     let outcome = match packet.scheme.as_str() {
         // The TLS handshake has already established this identity.
@@ -71,6 +73,7 @@ fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i3
                 .authenticate(scheme, packet.auth.as_bytes(), client.remote.ip())
         }
     };
+
     match outcome {
         AuthOutcome::Added(new) if add_ids(context, client, state, &new) => {
             state.respond_in_order(&header_frame(xid, Zxid::ZERO, ErrorCode::OK));
@@ -103,6 +106,7 @@ fn submit_sasl(
         .input
         .account()
         .reserve(token.len());
+
     let client = client.clone();
     let token = token.to_vec();
     let mut exchange = state.sasl.take();
@@ -117,6 +121,7 @@ fn submit_sasl(
             respond_to_sasl(&context, &sasl, &client, state, xid, step);
         });
     };
+
     let _job = handler.pool.submit(remote, Box::new(work));
     state.queue.push_back(Waiting::Job { xid, _job });
 }
@@ -151,6 +156,7 @@ fn respond_to_sasl(
             None
         }
     };
+
     state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
 }
 
@@ -179,6 +185,7 @@ fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: 
         tracing::warn!(remote = %client.remote, "closing a connection: too many auth identities");
         return false;
     }
+
     if let Some(session) = state.session() {
         let entry = client_entry(session.id, ClientEvent::Authenticated, client, state);
         context.events.client_log.push(entry);

@@ -41,6 +41,7 @@ pub(crate) fn upgrade_for(
     if !context.settings.local_session_upgrades {
         return Err(NoUpgrade::Refused(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION));
     }
+
     if !session.upgrade() {
         return if session.has_ended_locally() {
             Err(NoUpgrade::Ended)
@@ -48,6 +49,7 @@ pub(crate) fn upgrade_for(
             Ok(())
         };
     }
+
     tracing::info!("Upgrading session {}", session.id);
     let body = session.timeout().millis_i32().to_be_bytes();
     if context.role() == Role::Learner {
@@ -70,6 +72,7 @@ pub(crate) fn close(batch: &mut Batch<'_>, client: &Client, state: &mut ClientSt
         let client_log = &batch.stages.context.events.client_log;
         session.log_end(client_log, record, WallTime::now());
     }
+
     let is_first = state.queue.is_empty();
     let since = batch.now;
     state.queue.push_back(Waiting::CloseLocal { xid, since });

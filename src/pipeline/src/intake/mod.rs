@@ -61,6 +61,7 @@ pub(crate) fn receive(
         ..
     } = stages;
     connections.enforce_response_budget();
+
     let mut batch = Batch::new(stages);
     let mut state = client.state();
     let began = batch.now;
@@ -74,14 +75,18 @@ pub(crate) fn receive(
         is_sampled: context.hot_paths.is_counting(),
         resumed: None,
     };
+
     let blocked = intake.take_requests().err();
     let (consumed, wanted) = intake.finish();
     let resumed = intake.resumed;
+
     state.set_blocked(blocked);
-    if (blocked.is_some() || state.is_input_waiting()) && is_established {
+    let has_wait = blocked.is_some() || state.is_input_waiting();
+    if has_wait && is_established {
         let mut recorder = WaitRecorder::new(context, client, &mut state, began);
         recorder.input(input, consumed, blocked, &connections.limits);
     }
+
     drop(state);
     let took = batch.finish(client);
     if took >= context.settings.live.slow_threshold() && is_established {
@@ -89,6 +94,7 @@ pub(crate) fn receive(
         let recorder = WaitRecorder::new(context, client, &mut state, began + took);
         recorder.batch(began, &input[..consumed]);
     }
+
     if let Some(resumed) = resumed {
         handshake::take_over(stages, client, resumed);
     }
@@ -120,6 +126,7 @@ impl<'b> Intake<'_, 'b> {
         let mut slice = self
             .flow
             .check_batch(state, &batch.tree, self.frames.beginning())?;
+
         while !self.frames.rest.is_empty() && self.router.state.takes_requests() {
             let Intake {
                 frames,
@@ -127,11 +134,13 @@ impl<'b> Intake<'_, 'b> {
                 router,
                 ..
             } = self;
+
             flow.check_connection(router.state, &router.batch.tree, frames.beginning())?;
             let Some((frame, after)) = frames.next_frame(router) else {
                 break;
             };
             flow.check_cost(router.state, &router.batch.tree, frame)?;
+
             let end = self.input_bytes - after.len();
             let permit = &mut router.batch.throttle_permit;
             let is_too_late = match flow.check_throttle(router.state, frame, end, permit)? {
@@ -143,10 +152,12 @@ impl<'b> Intake<'_, 'b> {
                     break;
                 }
             };
+
             self.prefetch();
             self.handle(frame, is_too_late)?;
             self.frames.advance(after);
             self.flow.end_request(self.router.batch.forwarded);
+
             if slice.is_over_after_step(self.router.may_be_slow) {
                 break;
             }
@@ -174,6 +185,7 @@ impl<'b> Intake<'_, 'b> {
             }
             return Ok(());
         }
+
         if !router.touch_session() {
             // The session is closing, so further requests get no response.
             return Ok(());
@@ -181,10 +193,13 @@ impl<'b> Intake<'_, 'b> {
         if self.is_sampled {
             router.context.hot_paths.note(|| path_of(frame));
         }
+
         let Some((header, body)) = self.frames.split_request(router, frame) else {
             return Ok(());
         };
         let routed = router.route(header, body, is_too_late);
+
+        // A blocked request is parsed again in a later batch, and its xid must not be recorded twice.
         if routed.is_err()
             && let Some(xids) = &mut router.state.output.xid64
         {
@@ -209,6 +224,7 @@ impl<'b> Intake<'_, 'b> {
                 .received
                 .fetch_add(count, Ordering::Relaxed);
         }
+
         if !router.state.takes_requests() {
             // Discard all further input.
             frames.rest = &[];

@@ -38,10 +38,12 @@ pub(super) fn begin(
     let Some(session) = state.session().filter(|one| !one.is_closing()) else {
         return state.close_in_order();
     };
+
     let is_clickhouse = client.uses_extensions() || state.output.xid64.is_some();
     let gets_error = is_clickhouse
         && may_get_error(op)
         && context.accepts_identities(&client.enforced_schemes, state.ids());
+
     let outcome = if gets_error {
         "refused"
     } else {
@@ -56,6 +58,7 @@ pub(super) fn begin(
         client.remote,
         session.id,
     );
+
     if gets_error {
         let left_bytes = length;
         state.oversized = Some(Oversized { xid, left_bytes });

@@ -22,11 +22,13 @@ pub(super) fn must_wait(pending: &PendingHandshake, batch: &Batch<'_>) -> bool {
     if let Some(shut_for) = batch.stages.connections.gate.shut_for() {
         return context.settings.seamless_elections && shut_for < context.settings.handshake_wait;
     }
-    if pending.session == SessionId::NONE
-        && batch.stages.forwarder.resumptions() >= STORM_RESUMPTIONS
-    {
+
+    let yields_to_storm = pending.session == SessionId::NONE
+        && batch.stages.forwarder.resumptions() >= STORM_RESUMPTIONS;
+    if yields_to_storm {
         return true;
     }
+
     let is_near = || match context.role() {
         Role::Leading => batch.stages.prep.prepared() >= Some(pending.zxid_seen),
         Role::Learner => pending.zxid_seen.epoch() == batch.tree.last_zxid().epoch(),

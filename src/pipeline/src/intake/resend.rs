@@ -40,6 +40,7 @@ pub(crate) fn start(stages: &Stages) -> u64 {
         u64::from(state.is_open()) * state.queue.suspended_writes() as u64
     };
     let writes = stages.connections.all().iter().map(writes_of).sum();
+
     if forwarder.needs_sync_before_resend() && writes > 0 {
         forwarder.sync_before_resend();
     } else {
@@ -77,6 +78,7 @@ fn enforce_resend_limits(stages: &Stages) {
         .filter_map(suspended)
         .collect();
     clients.sort_by_key(|(longest, ..)| Reverse(*longest));
+
     let limits = iter::once(LONGEST_RESENDS_MAX).chain(iter::repeat(RESENDS_MAX));
     for (((bytes, resends), session, client), limit) in clients.into_iter().zip(limits) {
         if resends >= limit {
@@ -103,6 +105,7 @@ fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut ClientState) 
     let Some(session) = &state.session().cloned() else {
         return;
     };
+
     let requests = state.queue.resume();
     let mut resender = Resender {
         batch,
@@ -153,6 +156,7 @@ impl Resender<'_, '_> {
                 else {
                     unreachable!("a write that cannot be resent closes its connection");
                 };
+
                 let ephemeral_error = self.update_session(*op, body)?;
                 let id = if context.role() == Role::Learner {
                     (*number, _) = self.batch.forward(self.session.id, *op, body, ids);
@@ -160,6 +164,7 @@ impl Resender<'_, '_> {
                 } else {
                     WriteId::Prepared(self.prepare(*xid, *op, body, ids, ephemeral_error)?)
                 };
+
                 if context.settings.audit {
                     let key = (self.session.id, id);
                     finalize.audits.add(key, self.client, ids, *op, body);
@@ -176,6 +181,7 @@ impl Resender<'_, '_> {
         if op == Write::CloseSession {
             self.session.begin_closing();
         }
+
         let upgrade = || local::upgrade_for(self.batch, self.session, op, body);
         match self.session.is_local().then(upgrade) {
             None | Some(Ok(())) => Some(None),
@@ -199,6 +205,7 @@ impl Resender<'_, '_> {
         let session_error = refusal
             .filter(|_| op != Write::CloseSession)
             .or(is_refused.then_some(ErrorCode::SYSTEM_ERROR));
+
         self.batch.submit(WriteRequest {
             session_error,
             ephemeral_error: ephemeral_error.or(session_error),

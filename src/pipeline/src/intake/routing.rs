@@ -88,6 +88,7 @@ impl<'a, 'b> Router<'a, 'b> {
     ) -> Result<(), Blocked> {
         let route = self.classify(header, body);
         let xid = header.xid;
+
         if route == Route::Identity {
             identity::authenticate(self.batch.stages, self.client, self.state, header, body)?;
         } else if !self
@@ -102,13 +103,16 @@ impl<'a, 'b> Router<'a, 'b> {
                 self.reject_large();
                 return Ok(());
             };
+
             if is_too_late && route != Route::Refused {
                 self.context.stats.metrics.throttled_ops.add(1);
                 self.refuse(xid, ErrorCode::THROTTLED_OP);
                 return Ok(());
             }
+
             self.dispatch(header.op, route, Incoming { xid, body, large })?;
         }
+
         self.count(header.op, route);
         Ok(())
     }
@@ -120,6 +124,7 @@ impl<'a, 'b> Router<'a, 'b> {
         } else {
             ops::route(op)
         };
+
         self.may_be_slow |= route.may_take_long();
         self.client.stats.last_op.store(op.0, Ordering::Relaxed);
         if xid >= 0 {
@@ -209,6 +214,7 @@ impl<'a, 'b> Router<'a, 'b> {
             request.body,
             &ids,
         );
+
         self.may_be_slow |= bytes >= ops::LONG_READ_BYTES;
         self.batch.answered += 1;
     }
@@ -220,6 +226,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let cost = Cost::of_read(&self.batch.tree, op, request.body, &ids);
         let admission = &self.batch.stages.connections.limits.admission;
         let bytes = queue.admit_read(op, cost.bytes, admission);
+
         queue.push_back(Waiting::Read {
             bytes: bytes.ok_or(Blocked::UNTIL_IDLE)?,
             xid: request.xid,
@@ -242,6 +249,7 @@ impl<'a, 'b> Router<'a, 'b> {
             // The role has ended, and the connection is about to be closed.
             return self.state.kill();
         }
+
         self.state.queue.push_back(Waiting::Sync {
             xid,
             body: body.into(),
@@ -258,12 +266,14 @@ impl<'a, 'b> Router<'a, 'b> {
         if op == Write::CloseSession {
             self.state.set_end_reason(ConnectionState::SessionClosed);
         }
+
         let Some(session) = self.state.session() else {
             return;
         };
         if op == Write::CloseSession && session.end_local() {
             return local::close(self.batch, self.client, self.state, *xid);
         }
+
         let prep = &self.batch.stages.prep;
         if prep.refuses(op, body, self.batch.waiting_bytes()) {
             return self.refuse(*xid, ErrorCode::SYSTEM_ERROR);
@@ -278,6 +288,7 @@ impl<'a, 'b> Router<'a, 'b> {
                 .state
                 .respond_in_order(&header_frame(*xid, Zxid::ZERO, code));
         }
+
         if op == Write::CloseSession && !session.begin_closing() {
             return;
         }
@@ -287,6 +298,7 @@ impl<'a, 'b> Router<'a, 'b> {
             Some(Err(NoUpgrade::Refused(code))) => Some(code),
             Some(Err(NoUpgrade::Ended)) => return,
         };
+
         if context.role() == Role::Learner {
             self.forward(op, request, ephemeral_error);
         } else {
@@ -312,6 +324,7 @@ impl<'a, 'b> Router<'a, 'b> {
         };
         let ids = self.state.ids();
         let (number, is_extended) = self.batch.forward(session.id, op, body, ids);
+
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
             audits.add(
@@ -322,6 +335,7 @@ impl<'a, 'b> Router<'a, 'b> {
                 body,
             );
         }
+
         let is_extended = is_extended && context.rules.extensions.are_served();
         let resend_ids = context.settings.seamless_elections.then(|| ids.clone());
         if resend_ids.is_some() {
@@ -334,6 +348,7 @@ impl<'a, 'b> Router<'a, 'b> {
             refused_as: ephemeral_error.filter(|_| op != Write::Multi),
             resend_ids,
         };
+
         self.state.queue.push_back(Waiting::Write {
             xid,
             op,
@@ -355,8 +370,13 @@ impl<'a, 'b> Router<'a, 'b> {
             // The role has ended, and the connection is about to be closed.
             return self.state.kill();
         };
+
         let is_checked = op != Write::CloseSession;
-        let session_error = is_checked.then(|| prep.refusal(session)).flatten();
+        let session_error = if is_checked {
+            prep.refusal(session)
+        } else {
+            None
+        };
         let request = WriteRequest {
             session_error,
             ephemeral_error: ephemeral_error.or(session_error),
@@ -366,10 +386,12 @@ impl<'a, 'b> Router<'a, 'b> {
             completion: Completion::new(self.client.clone(), self.batch.take_held(large)),
             ..WriteRequest::internal(session.id, op, body)
         };
+
         let written = self.batch.submit(request);
         if written == Some(Written::Undecodable) {
             return self.refuse(xid, ErrorCode::MARSHALLING_ERROR);
         }
+
         if self.context.settings.audit
             && let Some(prep) = self.batch.prep()
         {
@@ -377,6 +399,7 @@ impl<'a, 'b> Router<'a, 'b> {
             let audits = &self.batch.stages.finalize.audits;
             audits.add(key, self.client, ids, op, body);
         }
+
         self.state.queue.push_back(Waiting::Write {
             xid,
             op,

@@ -190,25 +190,28 @@ impl Preparing<'_> {
     /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must
     /// schedule once it has released all locks.
     pub(crate) fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
+        if txns == 0 {
+            return Wake::Nobody;
+        }
+
         let processor = self.processor;
         let queue = &mut *self.queue;
-        let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
+        let Some(prep) = &mut queue.prep else {
             return Wake::Nobody;
         };
         prep.group.source.add(source);
+
         let before = self.before;
         let now = prep.outstanding();
-        if let Some(last) = prep
-            .group
-            .txns
-            .last_mut()
-            .filter(|_| now.txns > before.txns)
+        if now.txns > before.txns
+            && let Some(last) = prep.group.txns.last_mut()
         {
             let txns = now.txns - before.txns;
             let bytes = now.bytes - before.bytes;
             last.completion
                 .hold(processor.admission.charge(txns, bytes));
         }
+
         let waiting_bytes = &processor.waiting_bytes;
         waiting_bytes.store(prep.waiting_bytes(), Ordering::Relaxed);
         if queue.single_writer.is(prep.group.source) {

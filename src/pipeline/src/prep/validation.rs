@@ -115,11 +115,14 @@ impl Prep {
             self.is_used_up = true;
             return Written::Txn;
         }
+
+        // The length prefix is filled in once the transaction is encoded.
         let group = &mut self.group;
         group.bytes.reserve(request.body.len() + TXN_OVERHEAD_BYTES);
         let length_at = group.bytes.len();
         group.bytes.extend_from_slice(&[0; 4]);
         let start = group.bytes.len();
+
         let mut ctx = WriteContext {
             tree,
             pending: &mut self.pending,
@@ -140,6 +143,7 @@ impl Prep {
             group.bytes.truncate(length_at);
             return written;
         }
+
         let end = group.bytes.len();
         let len = (end - start) as u32;
         group.bytes[length_at..start].copy_from_slice(&len.to_be_bytes());
@@ -150,6 +154,7 @@ impl Prep {
         });
         group.last = zxid;
         group.is_prepared = true;
+
         self.last = zxid;
         self.outstanding.txns += 1;
         self.outstanding.bytes += end - length_at;
@@ -162,12 +167,14 @@ impl Prep {
         if last <= self.start || prepared.txns == 0 {
             return;
         }
+
         let Totals { txns, bytes } = self.outstanding;
         assert!(
             prepared.txns <= txns && prepared.bytes <= bytes,
             "applied {prepared:?} up to {last}, but only {:?} were outstanding",
             self.outstanding
         );
+
         let txns = txns - prepared.txns;
         let bytes = bytes - prepared.bytes;
         assert!(
@@ -198,6 +205,6 @@ impl Prep {
 
     pub(super) fn take_end(&mut self) -> Option<Zxid> {
         let is_used_up = std::mem::take(&mut self.is_used_up);
-        self.end.filter(|_| is_used_up)
+        if is_used_up { self.end } else { None }
     }
 }

@@ -45,6 +45,7 @@ impl Stages {
                 closed: 0,
             });
         }
+
         self.connections.gate.shut(now);
         let holds = matches!(clients, Clients::Hold)
             && self.context.settings.seamless_elections
@@ -54,6 +55,7 @@ impl Stages {
                 self.close_held(&client);
             }
         }
+
         if ended == Role::ReadOnly {
             self.context.sessions.clear();
         }
@@ -65,6 +67,7 @@ impl Stages {
         if state.phase() != Phase::Connecting {
             return self.forwarder.suspend(ended, &mut state);
         }
+
         // A learner forgets what it has asked. If a createSession still commits, that session expires unused.
         if ended == Role::Learner && state.has_handshake() {
             state.repeat_handshake();
@@ -78,6 +81,7 @@ impl Stages {
     /// connections, of the tree, and the local sessions.
     pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
         self.forwarder.set_joined_at(tree.last_zxid());
+
         let mut held = BTreeSet::new();
         for client in self.connections.all() {
             let Some(session) = client.open_session() else {
@@ -89,6 +93,7 @@ impl Stages {
                 self.close_held(&client);
             }
         }
+
         let is_seamless = self.context.settings.seamless_elections;
         self.context
             .sessions
@@ -101,6 +106,7 @@ impl Stages {
                 }
                 held.contains(&session.id) || (is_seamless && (is_open || session.is_local()))
             });
+
         if let Some(cost) = &mut *self.election_cost.lock() {
             cost.held = held.len() as u64;
         }
@@ -108,15 +114,16 @@ impl Stages {
 
     fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
         let serves = role != Role::Leading || self.context.settings.leader_serves;
+        // This must precede `is_alive`, because it takes back an undecided close or upgrade of the session.
         let can_resend = self
             .forwarder
             .prepare_resend(&client.state(), session, tree);
         let is_alive = !session.is_closing()
             && (session.is_local() || tree.session_timeout(session.id).is_some());
-        serves
-            && can_resend
-            && is_alive
-            && (!client.uses_extensions() || self.context.rules.extensions.are_served())
+        let are_extensions_served =
+            || !client.uses_extensions() || self.context.rules.extensions.are_served();
+
+        serves && can_resend && is_alive && are_extensions_served()
     }
 
     /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.
@@ -126,6 +133,7 @@ impl Stages {
         let Some(cost) = self.election_cost.lock().take() else {
             return;
         };
+
         let metrics = &self.context.stats.metrics;
         let ms = (self.context.now() - cost.since).millis_i64();
         self.context.events.record(ServerEvent::Outage {
@@ -146,6 +154,7 @@ impl Stages {
         if !self.connections.gate.may_hold(now) {
             return None;
         }
+
         let mut closed = 0;
         let mut next = SessionTime::MAX;
         for client in self.connections.all() {
@@ -160,6 +169,7 @@ impl Stages {
                 next = next.min(deadline);
             }
         }
+
         if closed > 0 {
             tracing::warn!(
                 "closing {closed} connections: no contact with a quorum, so their clients must try another member"
@@ -179,6 +189,7 @@ impl Stages {
         if gate.has_lease(timeout) {
             return deadline;
         }
+
         let since = state.note_lapsed_lease(now);
         since.map_or(deadline, |since| deadline.min(since + 3 * lease(timeout)))
     }
@@ -205,6 +216,7 @@ impl Stages {
                 cost.closed += 1;
             }
         }
+
         client.set_end_reason(ConnectionState::NoQuorum);
         client.close();
     }

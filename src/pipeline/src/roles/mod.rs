@@ -38,6 +38,7 @@ impl Stages {
                 _ => panic!("a server starts serving without its tree"),
             }
         }
+
         let role = match new {
             // prep -> sync -> commit, once durable -> finalize
             NewRole::Standalone => {
@@ -79,6 +80,7 @@ impl Stages {
                 return;
             }
         };
+
         self.context.set_role(role, &mut tree);
         self.connections.gate.open();
         drop(tree);

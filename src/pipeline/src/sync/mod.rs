@@ -85,6 +85,7 @@ impl SyncProcessor {
     /// After an error nothing may be acknowledged any more, and the process must exit.
     pub(crate) fn run(&self, log: Log) -> Result<Log, StorageError> {
         *self.log.lock() = Some(log);
+
         let written = std::thread::scope(|scope| {
             // A member needs no apply thread: the thread that learns of a commit applies the transactions.
             if !self.is_member() {
@@ -98,6 +99,7 @@ impl SyncProcessor {
             self.commit.stop_apply();
             written
         });
+
         let log = self.log.lock().take();
         written.map(|()| log.expect("the log is taken only once"))
     }
@@ -115,9 +117,11 @@ impl SyncProcessor {
             Wake::WriteHere => self.may_write_inline(),
             Wake::Disk => false,
         };
-        if is_inline && !self.is_member() && self.write_inline() {
+        let may_write_here = is_inline && !self.is_member();
+        if may_write_here && self.write_inline() {
             return;
         }
+
         if let Some(quorum) = self.commit.quorum() {
             let queue = self.prep.queue();
             // A single writer proposes here, so that sending overlaps the wake-up of the sync thread.
@@ -127,6 +131,7 @@ impl SyncProcessor {
                 quorum.propose();
             }
         }
+
         self.has_work.notify_one();
     }
 
@@ -180,6 +185,7 @@ impl SyncProcessor {
     fn await_work(&self) -> bool {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = false;
+
         while !queue.has_work() {
             if self.inline_error.lock().is_some() {
                 return true;
@@ -194,6 +200,7 @@ impl SyncProcessor {
                 return true;
             }
         }
+
         if let Some(delay) = self.context.settings.group_commit.flush_delay {
             self.delay_flush(&mut queue, delay);
         } else if queue.sealed.is_empty() && self.is_observer() {
@@ -209,11 +216,14 @@ impl SyncProcessor {
         let settings = self.context.settings.group_commit;
         let deadline = Instant::now() + delay;
         let is_full = |group: &mut Group| group.txns.len() >= settings.batch_max;
+
         // Do not delay a sealed group: it is complete, and clients are waiting.
-        while queue.sealed.is_empty()
-            && !queue.open_group().is_some_and(is_full)
-            && !queue.is_stopping
-        {
+        let may_grow = |queue: &mut Queue| {
+            queue.sealed.is_empty()
+                && !queue.open_group().is_some_and(is_full)
+                && !queue.is_stopping
+        };
+        while may_grow(queue) {
             let until = deadline.min(Instant::now() + settings.write_queue_poll);
             if self.has_work.wait_until(queue, until).timed_out() {
                 break;
@@ -240,9 +250,11 @@ impl SyncProcessor {
         let Some(mut log) = self.log.try_lock().filter(|log| log.is_some()) else {
             return false;
         };
+
         self.disk.set_inline(true);
         let written = self.write_or_fail(&mut log);
         self.disk.set_inline(false);
+
         if let Err(error) = written {
             *self.inline_error.lock() = Some(error);
             return false;
@@ -262,6 +274,7 @@ impl SyncProcessor {
             }
             _ => Ok(()),
         };
+
         if written.is_err() {
             *self.failed_log.lock() = log.take();
         }
@@ -272,9 +285,12 @@ impl SyncProcessor {
     fn take_next(&self) -> Option<Sealed> {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = true;
-        if let Some(quorum) = self.commit.quorum().filter(|_| queue.has_prepared()) {
+        if let Some(quorum) = self.commit.quorum()
+            && queue.has_prepared()
+        {
             MutexGuard::unlocked(&mut queue, || quorum.propose());
         }
+
         // Hold the lock until the next item is chosen. Otherwise a group sealed in between could be overtaken by the
         // open group.
         queue.sealed.pop_front().or_else(|| {
@@ -296,6 +312,7 @@ impl SyncProcessor {
         if self.is_member() {
             self.prep.queue().is_writer_busy = false;
         }
+
         let is_more_waiting = self.prep.waiting_bytes() > 0;
         self.commit.logged(after, group, is_more_waiting);
         Ok(())
@@ -309,12 +326,14 @@ impl SyncProcessor {
         if disk_space.is_exhausted() && !group.is_prepared {
             self.await_space(log, group.bytes.len())?;
         }
+
         let (appended, took) = self.timed(|| log.append(group.last, &group.bytes));
         appended?;
         if self.is_member() {
             self.backlog_bytes
                 .fetch_sub(group.memory_bytes(), Ordering::Relaxed);
         }
+
         self.disk.record_latency(took);
         self.context.stats.synced(group.txns.len(), took);
         if disk_space.is_poll_due(self.context.now()) {
@@ -342,6 +361,7 @@ impl SyncProcessor {
         let done = work();
         self.disk.end_write();
         let took = began.elapsed();
+
         if took >= self.context.settings.live.slow_threshold() / STALL_FRACTION {
             self.context.slow_log.add_disk_stall(began..began + took);
         }
@@ -357,6 +377,7 @@ impl SyncProcessor {
                 events.record_outage(Outage::DiskStall, stalled);
             }
         }
+
         (done, took)
     }
 }

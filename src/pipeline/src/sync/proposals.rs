@@ -25,11 +25,13 @@ impl SyncProcessor {
         if self.is_backlog_full() && !self.prep.is_paused() {
             return None;
         }
+
         let mut queue = self.prep.queue();
         // Once stopping, only a busy log writer is sure to look at the queue again.
         if queue.is_stopping && !queue.is_writer_busy {
             return None;
         }
+
         if let Some(group) = self
             .prep
             .take_group(&mut queue, || self.commit.spare_group())
@@ -37,6 +39,7 @@ impl SyncProcessor {
             drop(queue);
             return Some((group.proposals(), Proposal(group)));
         }
+
         // The reserved last zxid makes the quorum end this leadership.
         let zxid = queue.take_epoch_end()?;
         tracing::warn!(
@@ -73,7 +76,7 @@ impl SyncProcessor {
     /// Proposes prep's group if that must not wait for the log writer. Call after a delivery, and after prep has paused.
     pub(crate) fn propose_if_due(&self) {
         let is_due = self.prep.queue().is_proposal_due();
-        if let Some(quorum) = self.commit.quorum().filter(|_| is_due) {
+        if is_due && let Some(quorum) = self.commit.quorum() {
             quorum.propose();
             self.has_work.notify_one();
         }
