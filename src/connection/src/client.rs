@@ -168,6 +168,7 @@ impl Client {
     ) -> Client {
         let stats = ClientStats::default();
         stats.reset();
+
         let state = ClientState {
             phase: Phase::New,
             handshake: None,
@@ -189,6 +190,7 @@ impl Client {
             transfer: None,
             waker: None,
         };
+
         Client {
             id,
             remote,
@@ -216,7 +218,10 @@ impl Client {
     /// The session, unless the connection is closed.
     pub fn open_session(&self) -> Option<Arc<Session>> {
         let state = self.state.lock();
-        state.session.clone().filter(|_| !state.is_closed())
+        if state.is_closed() {
+            return None;
+        }
+        state.session.clone()
     }
 
     #[inline]
@@ -300,6 +305,7 @@ impl Client {
         if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
             state.waker = Some(waker.clone());
         }
+
         let pending = state.queue.len();
         state.blocked = state.blocked.filter(|blocked| blocked.persists(pending));
         if state.blocked == Some(Blocked::OutputMemory)
@@ -307,6 +313,7 @@ impl Client {
         {
             state.blocked = None;
         }
+
         let is_released = state.blocked == Some(Blocked::Quorum)
             && state
                 .timeout()
@@ -315,6 +322,7 @@ impl Client {
             state.lease_lapsed_at = None;
             state.blocked = None;
         }
+
         let (next, blocked) = match (state.lifecycle, state.output.status()) {
             (Lifecycle::Closed, _) => (Next::Close, None),
             (_, SendStatus::Full) => (Next::AwaitWritable, state.blocked.or(Some(Blocked::Output))),
@@ -333,6 +341,7 @@ impl Client {
                 }
             }
         };
+
         state.blocked = blocked;
         next
     }
@@ -385,15 +394,17 @@ impl Client {
     /// Whether the client holds input memory and makes no progress, through its own fault. Called periodically.
     pub fn is_transfer_stalled(&self, now: SessionTime) -> bool {
         let state = &mut *self.state.lock();
-        let is_excused = state.is_closed()
-            || state.output.status() != SendStatus::Full
-                && (state.keeps_waiting() || state.blocked == Some(Blocked::Throttle));
+        let waits_for_server = state.output.status() != SendStatus::Full
+            && (state.keeps_waiting() || state.blocked == Some(Blocked::Throttle));
+        let is_excused = state.is_closed() || waits_for_server;
         let Some(transfer) = &mut state.transfer else {
             return false;
         };
+
         if is_excused {
             *transfer = Transfer::default();
         }
+
         let polled_until = self.outbox.watermark.polled_until().unwrap_or(now);
         transfer.is_stalled(state.output.sent_bytes(), now, polled_until)
     }
@@ -425,15 +436,18 @@ impl Client {
             tracing::warn!(remote = %self.remote, unsent_bytes, "closing a connection: client is not reading its responses");
             return;
         }
+
         let mut sends = 0;
         while !state.is_closed() {
-            if state.output.is_sendable()
+            // The lease is checked before each send, because any frame restarts the client's timer.
+            let lacks_lease = state.output.is_sendable()
                 && state
                     .timeout()
-                    .is_some_and(|timeout| !self.gate.has_lease(timeout))
-            {
+                    .is_some_and(|timeout| !self.gate.has_lease(timeout));
+            if lacks_lease {
                 return hold_output(state);
             }
+
             let last = state.lifecycle == Lifecycle::Finishing;
             let Some(mut segments) = state.output.start_send() else {
                 if last && state.output.try_end() {
@@ -442,10 +456,13 @@ impl Client {
                 }
                 return;
             };
+
+            // The system call runs without the lock. The next iteration sends what other threads append meanwhile.
             drop(state);
             let sent = segments.send(&*self.sink, last);
             state = self.state.lock();
             sends += 1;
+
             match sent {
                 Ok(progress) if !state.is_closed() => {
                     state.output.finish_send(segments, progress, sends)
@@ -455,8 +472,10 @@ impl Client {
                     state.kill();
                 }
             }
+
             let is_drained = state.output.is_empty() && state.lifecycle != Lifecycle::Finishing;
-            if state.output.status() != SendStatus::Idle || state.blocked.is_some() && is_drained {
+            let may_unblock = state.blocked.is_some() && is_drained;
+            if state.output.status() != SendStatus::Idle || may_unblock {
                 return wake(state);
             }
         }
@@ -596,6 +615,7 @@ impl ClientState {
         if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX {
             return false;
         }
+
         self.ids = all().cloned().collect();
         true
     }
@@ -696,18 +716,20 @@ impl ClientState {
         // Clients almost never send while their session is being created, so usually the task need not be woken.
         let is_connecting = self.phase == Phase::Connecting && has_unread;
         let is_backpressured = self.output.is_backpressured(self.queue.read_bytes());
+
         if is_backpressured && self.queue.is_empty() {
-            Err(Blocked::Output)
-        } else if is_backpressured
+            return Err(Blocked::Output);
+        }
+
+        let waits_for_own_requests = is_backpressured
             || is_connecting
             || self.queue.is_full()
-            || self.queue.ends_with_close()
-        {
+            || self.queue.ends_with_close();
+        if waits_for_own_requests {
             let pending = self.queue.len().max(1);
-            Err(Blocked::OwnRequests { pending })
-        } else {
-            Ok(())
+            return Err(Blocked::OwnRequests { pending });
         }
+        Ok(())
     }
 
     /// The output buffer, for appending whole frames.

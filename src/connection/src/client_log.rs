@@ -52,10 +52,12 @@ impl Disconnects {
         if end == ConnectionState::SessionClosed {
             return log.disconnects.add(end, 1);
         }
+
         let (Some(session), Some(entry)) = (client.session(), client.entry(end, now)) else {
             return;
         };
         log.disconnects.add(end, 1);
+
         if end != ConnectionState::Silent {
             let users = bounded(entry.users.iter().cloned(), KEPT_USERS_BYTES_MAX);
             session.set_last_connection(ClientLogEntry {
@@ -64,6 +66,7 @@ impl Disconnects {
             });
             return log.push(entry);
         }
+
         let was_heard = now < client.heard_at() + session.timeout() / 2;
         let state = match (client.sink.unsent(), shared()) {
             // The client did its part, but the leader never learned of that.
@@ -84,6 +87,7 @@ impl Disconnects {
             }
             _ => end,
         };
+
         expired_while_connected(log, entry, state);
     }
 
@@ -136,6 +140,7 @@ pub fn client_entry(
         ClientEvent::Connected => client.since,
         _ => WallTime::now(),
     };
+
     let users = state.ids().iter().filter(|id| &*id.scheme != scheme::IP);
     let users = users.map(|id| format!("{}:{}", id.scheme, without_hash(&id.scheme, &id.id)));
     ClientLogEntry {

@@ -28,6 +28,7 @@ impl ClientStats {
         self.last_zxid.store(zxid, Ordering::Relaxed);
         self.last_response_at.store(now, Ordering::Relaxed);
         self.last_latency_ms.store(latency_ms, Ordering::Relaxed);
+
         // Most responses take under a millisecond and can skip these atomic operations.
         if latency_ms > 0 {
             self.total_latency_ms
@@ -50,6 +51,7 @@ impl ClientStats {
         ] {
             counter.store(0, Ordering::Relaxed);
         }
+
         self.min_latency_ms.store(i64::MAX, Ordering::Relaxed);
         self.last_op.store(0, Ordering::Relaxed);
         self.last_xid.store(-1, Ordering::Relaxed);

@@ -74,6 +74,7 @@ impl Connections {
     ) -> Arc<Client> {
         let ids = std::iter::once(Providers::initial_id(remote.ip())).chain(proved);
         let settings = self.context.settings.live.get();
+
         let mut watchers = self.watchers.lock();
         let id = watchers.new_id();
         let mut client = Client::new(
@@ -87,6 +88,7 @@ impl Connections {
         );
         client.enforced_schemes = settings.enforced_schemes.clone();
         let client = Arc::new(client);
+
         watchers.clients.insert(id, client.clone());
         client
     }
@@ -97,6 +99,7 @@ impl Connections {
         let log = &self.context.events.client_log;
         self.disconnects
             .record(log, client, shared, self.context.now());
+
         client.kill();
         self.gate.forget(client.id);
         if let Some(session) = client.session() {
@@ -107,6 +110,7 @@ impl Connections {
                 self.close_latecomer(&session);
             }
         }
+
         self.context.stats.metrics.connection_drop_count.increment();
     }
 
@@ -154,6 +158,7 @@ impl Connections {
             let Some(client) = self.get(conn).filter(|client| client.state().is_open()) else {
                 continue;
             };
+
             self.watchers.memory.count_refusal();
             tracing::warn!(
                 remote = %client.remote,
@@ -203,6 +208,7 @@ impl Connections {
     ) {
         let mut watchers = self.watchers.lock();
         let mut next = 0;
+
         loop {
             let Some(paths) = watchers.watches.data_watches(&mut next) else {
                 return;
@@ -265,6 +271,7 @@ impl Connections {
             if bytes < bytes_min {
                 return false;
             }
+
             client.set_end_reason(ConnectionState::NotReading);
             client.evict(&format!(
                 "client is not reading its responses ({bytes} bytes)"

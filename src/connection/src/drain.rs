@@ -61,14 +61,17 @@ impl Drain {
         if session == SessionId::NONE && request.passwd.or_empty() == TOOL_PASSWORD {
             return Some(DrainClass::Tool);
         }
+
         // A stranger must not use up the owner's return, or push the owner out of `sent_away`.
         if session == SessionId::NONE || !is_password_valid {
             return (!self.is_on()).then_some(DrainClass::Movable);
         }
+
         let until = self.sent_away.lock().remove(&session);
         if until.is_some_and(|until| now <= until) {
             return Some(DrainClass::Returned);
         }
+
         if !self.is_on() {
             return Some(DrainClass::Movable);
         }

@@ -100,6 +100,7 @@ impl EventCollector {
         let number = self.audiences.len();
         self.numbers
             .insert_unique(hash, (hash, number), |(hash, _)| *hash);
+
         self.audiences.push(Audience {
             watching: watching.to_vec(),
             acl: acl.cloned(),
@@ -117,6 +118,7 @@ impl EventCollector {
         if audience.recipients.is_empty() {
             return;
         }
+
         let number = self.list.len() as u32;
         let start = self.frames.len();
         put_event(&mut self.frames);
@@ -125,6 +127,7 @@ impl EventCollector {
             end: self.frames.len() as u32,
             next: 0,
         });
+
         match audience.events {
             0 => audience.first = number,
             _ => self.list[audience.last as usize].next = number,
@@ -147,6 +150,7 @@ impl EventCollector {
         }
         let mut selections: Vec<_> = selections.into_iter().collect();
         selections.sort_unstable_by_key(|(conn, _)| *conn);
+
         let events = SharedEvents {
             frames: self.frames,
             list: self.list,
@@ -208,11 +212,13 @@ impl EventCursor {
                 out.reserve_exact(frame.len());
                 out.extend_from_slice(frame);
             }
+
             match event.next {
                 0 => _ = PeekMut::pop(next),
                 later => next.0 = later,
             }
         }
+
         self.selection.bytes -= out.len();
         out
     }

@@ -69,6 +69,7 @@ pub fn flush_clients(clients: Vec<Arc<Client>>) {
         }
         return;
     }
+
     let mut by_thread: Vec<(Arc<Outbox>, Vec<Arc<Client>>)> = Vec::new();
     for client in clients {
         let outbox = client.outbox();
@@ -77,6 +78,7 @@ pub fn flush_clients(clients: Vec<Arc<Client>>) {
             None => by_thread.push((outbox.clone(), vec![client])),
         }
     }
+
     for (outbox, clients) in by_thread {
         outbox.put(clients);
     }

@@ -16,15 +16,18 @@ pub fn put_reply(
     zxid: Zxid,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), ErrorCode>,
 ) -> usize {
+    // The length and the error code are zero until the body is written.
     let start = out.len();
     let xid = xid.to_be_bytes();
     out.extend_from_slice(&[0, 0, 0, 0, xid[0], xid[1], xid[2], xid[3]]);
     out.extend_from_slice(&zxid.0.to_be_bytes());
     out.extend_from_slice(&[0; 4]);
+
     if let Err(code) = body(out) {
         out.truncate(start + HEAD_BYTES);
         out[start + 16..].copy_from_slice(&code.0.to_be_bytes());
     }
+
     let len = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&len.to_be_bytes());
     out.len() - start

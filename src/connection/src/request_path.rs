@@ -9,6 +9,7 @@ use telemetry::hot_paths::PATH_BYTES_MAX;
 pub fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
     let mut body = frame;
     let header: RequestHeader = jute::read(&mut body).ok()?;
+
     let is_write = match header.op {
         OpCode::MULTI | OpCode::MULTI_READ => {
             jute::read::<MultiHeader>(&mut body).ok()?;
@@ -28,6 +29,7 @@ pub fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
             Route::Identity | Route::Refused => return None,
         },
     };
+
     let path = ops::leading_path(body);
     (!path.is_empty() && path.len() <= PATH_BYTES_MAX).then_some((path, is_write))
 }

@@ -249,6 +249,7 @@ impl RequestQueue {
     #[inline]
     pub fn pop_front(&mut self) -> Option<Waiting> {
         let request = self.requests.pop_front()?;
+
         self.read_bytes -= request.read_bytes();
         if let Waiting::Write {
             bytes, submission, ..
@@ -260,6 +261,7 @@ impl RequestQueue {
                 self.pop_body(*bytes);
             }
         }
+
         self.is_suspended &= !self.is_empty();
         self.resends = 0;
         assert!(
@@ -304,12 +306,16 @@ impl RequestQueue {
 
     /// The length of the longest request that waits to be resent, and how often the queue was resent in vain.
     pub fn longest_suspended(&self) -> Option<(usize, u8)> {
+        if !self.is_suspended {
+            return None;
+        }
+
         let lengths = self.iter().filter_map(|request| match request {
             Waiting::Write { bytes, .. } => Some(*bytes),
             Waiting::Sync { body, .. } => Some(body.len()),
             _ => None,
         });
-        let longest = lengths.max().filter(|_| self.is_suspended)?;
+        let longest = lengths.max()?;
         Some((longest, self.resends))
     }
 
@@ -320,6 +326,7 @@ impl RequestQueue {
             return Vec::new();
         }
         self.resends = self.resends.saturating_add(1);
+
         let mut bodies = &*self.resend_buffer.make_contiguous();
         let mut requests = Vec::new();
         for request in &mut self.requests {
@@ -345,6 +352,7 @@ impl RequestQueue {
         if !self.is_suspended || self.requests[at].number() != Some(write) {
             return false;
         }
+
         for request in self.requests.range_mut(..at) {
             if let Waiting::Sync { synced, .. } = request {
                 *synced = true;
@@ -359,7 +367,10 @@ impl RequestQueue {
         if self.read_bytes == 0 {
             self.borrowed = None;
         }
-        self.front().filter(|next| next.is_ready())?;
+
+        if !self.front()?.is_ready() {
+            return None;
+        }
         self.pop_front()
     }
 
@@ -369,7 +380,12 @@ impl RequestQueue {
             Waiting::Sync { synced, .. } if !*synced => Some(synced),
             _ => None,
         });
-        oldest.map(|synced| *synced = true).is_some()
+        let Some(synced) = oldest else {
+            return false;
+        };
+
+        *synced = true;
+        true
     }
 
     /// Returns the bytes to charge for a read of this estimated cost, or `None` if the read is too expensive for the
@@ -385,6 +401,7 @@ impl RequestQueue {
         if bytes >= ops::LONG_READ_BYTES {
             return None;
         }
+
         if self.read_bytes + bytes > READ_BYTES_FREE && self.borrowed.is_none() {
             self.borrowed = Some(admission.try_borrow(hooks::scaled(OUT_BYTES_HIGH))?);
         }

@@ -145,10 +145,12 @@ impl SaslSettings {
                 authorization,
             } => (client, authorization),
         };
+
         let name = names.of(&client, authorization.as_deref())?;
         if !name.rule_matched {
             tracing::warn!("No rule of auth_to_local fits {client}, which keeps its whole name");
         }
+
         Ok(Step::Proved(Proved {
             answer: None,
             authentication: client.to_string(),
@@ -181,6 +183,7 @@ fn begin_digest_md5(exchange: &mut Option<Exchange>, token: &[u8]) -> Result<Ste
     if !token.is_empty() {
         return Err(Failure::InitialResponse);
     }
+
     let server = Box::new(digest_md5::Server::new(Service::CLIENTS, nonce()?));
     let challenge = server.challenge();
     *exchange = Some(Exchange::DigestMd5(server));

@@ -170,6 +170,7 @@ impl Segments {
     pub(super) fn widen(&mut self, xids: &mut Xid64) {
         let mut widened_bytes = std::mem::take(&mut xids.widened_bytes);
         let Segments { queue, tail, .. } = std::mem::take(self);
+
         for mut segment in queue {
             if widened_bytes > 0 {
                 widened_bytes -= segment.len();
@@ -184,6 +185,7 @@ impl Segments {
             }
             self.push(segment);
         }
+
         self.tail = xids.widen(&tail);
         recycle(tail);
     }
@@ -213,6 +215,7 @@ impl Segments {
                 }
                 Some(_) => self.send_vectored(sink, last),
             };
+
             match result {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => {
@@ -230,6 +233,7 @@ impl Segments {
     fn send_vectored(&self, sink: &dyn Sink, last: bool) -> io::Result<usize> {
         let tail = (!self.tail.is_empty()).then_some(&self.tail[..]);
         let contiguous = self.queue.iter().map(Segment::as_slice).chain([tail]);
+
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
         let mut bytes = 0;
@@ -238,6 +242,7 @@ impl Segments {
             count += 1;
             bytes += slice.len();
         }
+
         sink.try_send_vectored(&slices[..count], last && bytes == self.len())
     }
 
@@ -267,6 +272,7 @@ impl Segments {
                 self.pop();
             }
         }
+
         if bytes > 0 {
             self.seal_tail(bytes);
         }
@@ -279,6 +285,7 @@ impl Segments {
         if bytes.len() > buffer.capacity() / 2 {
             return self.push(Segment::Owned(buffer, start));
         }
+
         // The segment may wait for long, so do not let it hold a mostly empty buffer.
         if !bytes.is_empty() {
             self.push(Segment::Owned(bytes.to_vec(), 0));

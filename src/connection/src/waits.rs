@@ -81,6 +81,7 @@ impl<'a> WaitRecorder<'a> {
         {
             self.record(cause, since, request);
         }
+
         if let Some(cause) = cause {
             self.state.waits.input.get_or_insert((cause, self.now));
         }
@@ -128,6 +129,7 @@ impl<'a> WaitRecorder<'a> {
             _ => TxnHeader::LEN,
         };
         let path = ops::leading_path(txn.get(start..).unwrap_or_default());
+
         let op = match (op, requested) {
             (OpCode::ERROR, Some(requested)) => requested.code(),
             _ => op,
@@ -142,6 +144,7 @@ impl<'a> WaitRecorder<'a> {
         if !self.is_slow(since) {
             return;
         }
+
         let stalled = self.context.slow_log.stalled_since(since) + disk_busy;
         let cause = match self.context.role() {
             _ if 2 * stalled >= self.now - since => Cause::Disk,
@@ -158,6 +161,7 @@ impl<'a> WaitRecorder<'a> {
         if output.status() != SendStatus::Full {
             return;
         }
+
         if output.sent_bytes() != sent_bytes {
             self.state.waits.output = (output.sent_bytes(), Some(self.now));
         } else if let Some(since) = since.filter(|since| self.is_slow(*since)) {
@@ -187,17 +191,19 @@ impl<'a> WaitRecorder<'a> {
         let Some(session) = self.state.session() else {
             return;
         };
+
         if 2 * self.context.events.paused_during(since..self.now) > self.now - since {
             cause = Cause::Pause;
         }
-        if cause == Cause::Quorum
+        let was_election = cause == Cause::Quorum
             && self
                 .client
                 .gate
-                .was_shut_since(self.context.clock.at(since))
-        {
+                .was_shut_since(self.context.clock.at(since));
+        if was_election {
             cause = Cause::Election;
         }
+
         let request = SlowRequest {
             time: WallTime::now(),
             waited: (self.now - since).into(),
@@ -210,6 +216,7 @@ impl<'a> WaitRecorder<'a> {
             bytes,
             count: 1,
         };
+
         if self.context.slow_log.add(&request) {
             let path = request.path.as_deref().unwrap_or("-");
             let ms = request.waited.0.as_millis();

@@ -107,6 +107,7 @@ impl WatchTable for ThreadWatches<'_> {
         if !Watches::is_sure_to_admit(&shared.memory, QUEUED_GROWTH_MAX) {
             return shared.lock().watches.add(conn, path, modes);
         }
+
         let mark = 1 << self.thread;
         let marks = shared.marks();
         let is_contended = marks & mark != 0;
@@ -115,18 +116,21 @@ impl WatchTable for ThreadWatches<'_> {
             hooks::may_preempt(PreemptionPoint::BeforeLock);
             return table.watches.add(conn, path, modes);
         }
+
         let mut queue = shared.queues[self.thread].0.lock();
         let bytes = queue.bytes_with(path, modes) * (marks | mark).count_ones() as usize;
         if bytes >= WAIT_BYTES {
             drop(queue);
             return shared.lock().watches.add(conn, path, modes);
         }
+
         if queue.is_empty() {
             hooks::reached("queued watch");
             shared.marks.0.fetch_or(mark, Ordering::Relaxed);
         }
         queue.push(conn, path, modes);
         drop(queue);
+
         if bytes >= hooks::scaled(MERGE_BYTES)
             && let Some(mut table) = shared.table.try_lock()
         {

@@ -43,10 +43,12 @@ pub fn welcome(
     for user in state.ids().iter().filter(|user| &*user.scheme == "x509") {
         tracing::debug!("Authenticated Id '{}' for session {id}", user.id);
     }
+
     put_response(context, state, Some(id), terms);
     client.mark_heard(context.now());
     let entry = client_entry(id, ClientEvent::Connected, client, state);
     context.events.client_log.push(entry);
+
     // The connect response counts as a packet like any other.
     context.stats.sent.increment();
     client.stats.sent.fetch_add(1, Ordering::Relaxed);
@@ -69,6 +71,7 @@ fn put_response(
     terms: SessionTerms,
 ) {
     state.end_handshake();
+
     let password = session.map_or([0; 16], |id| context.settings.session_keys.password(id));
     let response = ConnectResponse {
         protocol_version: 0,

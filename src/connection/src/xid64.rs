@@ -91,6 +91,7 @@ impl Xid64 {
             let (body, rest) = bytes.split_at(self.body_bytes_left.min(bytes.len()));
             out.extend_from_slice(body);
             self.pass(body.len());
+
             let Some((prefix, rest)) = rest.split_first_chunk() else {
                 assert!(
                     rest.is_empty(),
@@ -101,6 +102,7 @@ impl Xid64 {
             let prefix = u64::from_be_bytes(*prefix);
             let length = (prefix >> 32) as usize;
             let alias = prefix as i32;
+
             if std::mem::replace(&mut self.is_established, true) {
                 put_prefix(&mut out, length, self.xid_of(alias));
             } else {
@@ -108,6 +110,7 @@ impl Xid64 {
                 out.extend_from_slice(&(length as u32).to_be_bytes());
                 out.extend_from_slice(&VERSION);
             }
+
             self.body_bytes_left = length - size_of::<Xid>();
             bytes = rest;
         }

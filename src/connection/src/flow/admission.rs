@@ -157,6 +157,7 @@ impl Drop for Permit {
         admission
             .released_bytes
             .fetch_add(self.bytes as u64, Ordering::SeqCst);
+
         if admission.has_waiters.load(Ordering::SeqCst) {
             let head = admission.queue.lock().take_head_waker();
             wake(head);
@@ -180,6 +181,7 @@ impl Waiter {
         if !admission.queue.lock().poll_head(self.position, waker) {
             return Poll::Pending;
         }
+
         // Small writes and a leader's learners could use up the capacity forever. So the head also passes once the
         // write path has drained what was there before.
         let charged = || admission.charged_bytes.load(Ordering::SeqCst);
@@ -187,6 +189,7 @@ impl Waiter {
         if admission.is_out_of_bytes() && admission.released_bytes.load(Ordering::SeqCst) < ahead {
             return Poll::Pending;
         }
+
         Poll::Ready(admission.charge(0, self.bytes))
     }
 }

@@ -82,12 +82,16 @@ impl<'a> BatchFlow<'a> {
         if self.is_held {
             self.check_passes_gate(state, tree, request)?;
         }
+
         let admission = &self.connections.limits.admission;
         let pending = state.queue.len();
         // Checked once per batch. A check per request would shrink batches just when the server is busiest.
-        if pending > 0 && self.grants.admission.is_none() && admission.is_full() {
+        let waits_for_own_requests =
+            pending > 0 && self.grants.admission.is_none() && admission.is_full();
+        if waits_for_own_requests {
             return Err(Blocked::OwnRequests { pending });
         }
+
         Ok(self.grants.cpu.time_slice(self.began))
     }
 
@@ -120,6 +124,7 @@ impl<'a> BatchFlow<'a> {
             matches!(ops::route(header.op), Route::Read(read) if read != Read::Sync)
                 && (!ops::keeper::covers(header.op) || rules.extensions.are_served())
         };
+
         // Without a whole header there is nothing to run yet, and more input is read.
         let header = jute::read::<RequestHeader>(&mut request).ok();
         let passes = header.is_none_or(is_read)
@@ -129,7 +134,8 @@ impl<'a> BatchFlow<'a> {
             && state
                 .timeout()
                 .is_some_and(|timeout| gate.passes_reads(timeout));
-        passes.then_some(()).ok_or(Blocked::Quorum)
+
+        if passes { Ok(()) } else { Err(Blocked::Quorum) }
     }
 
     /// Asks the output budget or admission, then the scheduler. Estimates the cost only if one of them is contended.
@@ -161,18 +167,21 @@ impl<'a> BatchFlow<'a> {
         };
         let route = ops::route(header.op);
         let cost = Cost::of(tree, route, body, state.ids());
-        if self.is_output_contended
+
+        let waits_for_memory = self.is_output_contended
             && matches!(route, Route::Read(_))
-            && cost.bytes - body.len() > SMALL_READ_BYTES_MAX
-        {
+            && cost.bytes - body.len() > SMALL_READ_BYTES_MAX;
+        if waits_for_memory {
             return Err(Blocked::OutputMemory);
         }
+
         let is_admitted = self.is_first && self.grants.admission.is_some();
         // A sync is forwarded like a write.
         if !is_admitted && matches!(route, Route::Write(_) | Route::Read(Read::Sync)) {
             let admission = &self.connections.limits.admission;
             admission.check(cost.bytes, state.queue.len())?;
         }
+
         match self.grants.cpu {
             CpuShare::None => Err(Blocked::Cpu),
             CpuShare::CheapOnly if cost.is_slow() => Err(Blocked::Cpu),
@@ -193,6 +202,7 @@ impl<'a> BatchFlow<'a> {
         let Some(throttle) = &self.connections.limits.throttle else {
             return Ok(Throttled::No);
         };
+
         let (granted, throttled) =
             match self.ask_throttle(throttle, state, frame, end, permit.take()) {
                 Verdict::Run(granted) => (granted, Throttled::No),
@@ -217,6 +227,7 @@ impl<'a> BatchFlow<'a> {
             Phase::New => OpCode::CREATE_SESSION,
             _ => jute::from_slice::<RequestHeader>(frame).map_or(OpCode(0), |header| header.op),
         };
+
         let mut request = Arrival {
             op,
             age: Duration::ZERO,
@@ -228,6 +239,7 @@ impl<'a> BatchFlow<'a> {
             request.is_peer_gone = waited.is_peer_gone;
             granted = granted.or_else(|| waited.permit.take());
         }
+
         throttle.judge(&request, granted, &self.context.stats.metrics)
     }
 

@@ -112,6 +112,7 @@ impl BufferBudget {
         let mut oldest_first: Vec<_> = by_conn.map(|(conn, one)| (one.ticket, *conn)).collect();
         drop(holders);
         oldest_first.sort_unstable();
+
         let average = self.account.used() / oldest_first.len().max(1);
         for (_, conn) in oldest_first {
             if !self.is_exceeded() {
@@ -180,6 +181,7 @@ impl BufferCharge {
             });
             holder.reservation.resize(bytes);
         }
+
         self.budget.wake_waiters(guard);
     }
 }

@@ -29,12 +29,14 @@ impl ConnectionThrottle {
     /// Takes the tokens for a session, if the session is admitted. `random` is in `0.0..1.0`.
     pub fn admit(&mut self, is_new: bool, now: SessionTime, random: f64) -> bool {
         self.fill(now);
+
         if let Some(freeze) = self.settings.freeze {
             self.change_chance(freeze, now);
             if random < self.drop_chance {
                 return false;
             }
         }
+
         let needed = if is_new {
             self.settings.new_session_tokens
         } else {
@@ -72,6 +74,7 @@ impl ConnectionThrottle {
             return;
         }
         self.changed_at = now;
+
         let settings = &self.settings;
         let few = (settings.tokens_max as f64 * settings.decrease_ratio).round();
         if self.tokens == 0 {

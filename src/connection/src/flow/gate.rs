@@ -76,9 +76,11 @@ impl Gate {
             self.leased_at.store(self.clock.now(), Ordering::Release);
         }
         self.contact.store(contact, Ordering::Release);
+
         let age_max = self.contact_age.load(Ordering::Relaxed) + AGE_STEP;
         let age = (self.clock.now() - contact).min(age_max);
         self.contact_age.store(age, Ordering::Relaxed);
+
         self.wake_all();
     }
 
@@ -154,6 +156,7 @@ impl Gate {
     }
 
     pub(crate) fn poll_open(&self, conn: ConnId, timeout: Duration, waker: &Waker) -> Poll<()> {
+        // The gate is checked under the lock, so that `wake_all` cannot run between the check and the registration.
         let mut waiters = self.waiters.lock();
         if self.is_open(timeout, self.clock.now()) {
             return Poll::Ready(());

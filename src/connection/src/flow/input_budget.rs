@@ -88,11 +88,13 @@ impl Waiter {
         if !queue.waiters.poll_head(self.position, waker) {
             return Poll::Pending;
         }
+
         // One request always passes, even if `jute.maxbuffer` allows more than the account.
         if queue.permits > 0 && account.used() + self.bytes > account.limit() {
             budget.is_contended.store(true, Ordering::Relaxed);
             return Poll::Pending;
         }
+
         queue.permits += 1;
         Poll::Ready(Permit {
             budget: budget.clone(),

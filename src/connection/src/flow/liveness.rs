@@ -106,11 +106,13 @@ impl Liveness {
         now: SessionTime,
     ) -> Option<SessionTime> {
         let next_tick = now + self.tick;
-        if connection.is_some_and(|connection| {
+        let may_have_missed_ping = connection.is_some_and(|connection| {
             connection.is_kept_waiting() || may_have_unread_ping(connection, session, now)
-        }) {
+        });
+        if may_have_missed_ping {
             return Some(next_tick);
         }
+
         let mut lost = self.paused_since(session.silent_since(), is_attached);
         if is_attached {
             lost += disk_stall();
@@ -211,7 +213,11 @@ impl PollWatermark {
         let now = now.max(EARLIEST);
         let asked_at = &self.asked_at;
         let is_first = asked_at.compare_and_set(SessionTime::ZERO, now, Ordering::AcqRel);
-        let waker = is_first.then(|| self.waker.lock().take()).flatten();
+        if !is_first {
+            return;
+        }
+
+        let waker = self.waker.lock().take();
         if let Some(waker) = waker {
             waker.wake();
         }

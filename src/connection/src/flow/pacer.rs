@@ -33,6 +33,7 @@ impl Limits {
             settings.outstanding_max,
             settings.memory.outstanding.clone(),
         );
+
         Limits {
             input: InputBudget::new(settings.memory.input.clone()),
             admission: Arc::new(admission),
@@ -106,6 +107,7 @@ impl Pacer {
     pub fn end_batch(&mut self, took: Duration, consumed: usize) {
         let grants = &mut self.grants;
         self.scheduler.charge(&mut self.debt, grants.cpu, took);
+
         if consumed > 0 {
             self.input = None;
             grants.admission = None;

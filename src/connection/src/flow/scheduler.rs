@@ -98,6 +98,7 @@ impl Scheduler {
         let excess = took.saturating_sub(TimeSlice::BRIEF).min(TimeSlice::BRIEF);
         debt.time = debt.time / 2 + excess;
         debt.round = self.round;
+
         let was_used_up = self.is_slice_used_up();
         if !excess.is_zero() || share == CpuShare::Granted {
             self.spent += took;

@@ -68,15 +68,18 @@ impl RequestThrottle {
             metrics.stale_requests_dropped.add(1);
             return Verdict::Stale;
         }
+
         let Some(permit) = granted.or_else(|| self.try_enter()) else {
             metrics.request_throttle_wait_count.add(1);
             return Verdict::Wait;
         };
+
         if is_stale {
             metrics.stale_requests.add(1);
         }
         let queue_time = &metrics.request_throttle_queue_time_ms;
         queue_time.record(age.millis_i64());
+
         if self.is_too_late(op, age) {
             Verdict::TooLate(permit)
         } else {
@@ -103,9 +106,9 @@ impl RequestThrottle {
     /// client is gone.
     fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
         let settings = &self.settings;
-        op != OpCode::CLOSE_SESSION
-            && (settings.stale_connection_check && peer_gone
-                || settings.stale_latency_check && age > timeout)
+        let is_abandoned = settings.stale_connection_check && peer_gone;
+        let has_timed_out = settings.stale_latency_check && age > timeout;
+        op != OpCode::CLOSE_SESSION && (is_abandoned || has_timed_out)
     }
 
     /// Whether the request has waited for longer than `throttled_op_wait_time`. Exempts requests that open, keep alive
@@ -142,6 +145,7 @@ impl Waiter {
             self.acquiring = None;
             return Poll::Ready(permit);
         }
+
         ready!(self.next_check.as_mut().poll(cx));
         let next = tokio::time::Instant::now() + self.interval;
         self.next_check.as_mut().reset(next);
@@ -250,6 +254,7 @@ impl LargeRequests {
 
     #[cold]
     fn enter_large(&self, len: usize) -> Result<Option<Large>, OverBudget> {
+        // If the request does not fit, dropping this share subtracts its bytes again.
         let large = Large {
             bytes: len,
             all: self.bytes.clone(),

@@ -38,7 +38,11 @@ impl WaitQueue {
         let was_head = self.is_head(position);
         let removed = self.waiters.remove(&position);
         assert!(removed.is_some(), "a waiter left its queue twice");
-        was_head.then(|| self.take_head_waker()).flatten()
+        if was_head {
+            self.take_head_waker()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn take_head_waker(&mut self) -> Option<Waker> {

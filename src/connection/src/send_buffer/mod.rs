@@ -198,6 +198,7 @@ impl SendBuffer {
         if !self.is_sendable() {
             return None;
         }
+
         self.status = SendStatus::Sending;
         if let Some(xids) = &mut self.xid64 {
             self.unsent.widen(xids);
@@ -212,6 +213,7 @@ impl SendBuffer {
             self.sent_bytes += progress.bytes as u64;
             self.idle_since = None;
         }
+
         let has_remainder = remainder.len() > 0;
         if has_remainder {
             if let Some(xids) = &mut self.xid64 {
@@ -219,13 +221,16 @@ impl SendBuffer {
             }
             self.unsent.prepend(remainder);
         }
+
+        let must_yield = has_remainder || (sends >= SENDS_MAX && !self.is_empty());
         self.status = if progress.is_full {
             SendStatus::Full
-        } else if has_remainder || sends >= SENDS_MAX && !self.is_empty() {
+        } else if must_yield {
             SendStatus::Yielded
         } else {
             SendStatus::Idle
         };
+
         if has_remainder || self.charge.bytes() > 0 {
             self.update_charge();
         }
