@@ -116,6 +116,7 @@ impl DiskSpace {
         if left >= self.reserved.load(Ordering::Relaxed) {
             return false;
         }
+
         match op {
             Write::CloseSession => false,
             Write::Delete | Write::TryRemove | Write::RemoveRecursive | Write::CreateSession => {
@@ -157,6 +158,7 @@ impl DiskSpace {
         let tree_bytes = tree_bytes.unwrap_or_else(|| self.tree_bytes.load(Ordering::Relaxed));
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
         let grown = tree_bytes.saturating_sub(self.reserved_tree_bytes.load(Ordering::Relaxed));
+
         let mut left = log.left();
         left.bytes -= backlog_bytes as i64;
         match log.state_disk_headroom() {
@@ -172,13 +174,16 @@ impl DiskSpace {
         let mut reserved = left.reserved;
         let mut step = poll_step(left);
         if let Some(state) = for_state {
+            // Raise the reserve, so that writes are refused as soon as either disk reaches its own reserve.
             reserved = reserved.max(left.bytes - (state.bytes - state.reserved));
             step = step.min(poll_step(state));
         }
+
         self.reserved.store(reserved, Ordering::Relaxed);
         self.left.store(left.bytes, Ordering::Relaxed);
         self.poll_below.store(left.bytes - step, Ordering::Relaxed);
         self.poll_at.store(now + POLL_INTERVAL, Ordering::Relaxed);
+
         if let Some(relief) = self.note_shortages(now, left, for_state) {
             tracing::warn!("{relief}");
         }
@@ -193,6 +198,7 @@ impl DiskSpace {
     ) -> Option<&'static str> {
         let for_log = self.on_log_disk.note(now, left, "dataLogDir");
         let for_state = for_state.is_some_and(|left| self.on_state_disk.note(now, left, "dataDir"));
+
         let lows = (self.on_log_disk.is_low(), self.on_state_disk.is_low());
         (for_log || for_state).then_some(match lows {
             (false, false) => "there is room on the disk again: accepting writes",
@@ -229,6 +235,7 @@ impl Shortage {
         if bytes < reserved {
             self.refused_at.store(now, Ordering::Relaxed);
         }
+
         // Hysteresis, so that the state does not flap.
         let was_low = self.is_low();
         let lingers = was_low && now < self.refused_at.load(Ordering::Relaxed) + RECOVERY;
@@ -236,6 +243,7 @@ impl Shortage {
         if is_low == was_low {
             return false;
         }
+
         self.is_low.store(is_low, Ordering::Relaxed);
         if is_low {
             tracing::error!(

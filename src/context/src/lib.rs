@@ -65,13 +65,16 @@ impl Context {
         let stats = Box::<Stats>::default();
         rules.metrics = stats.metrics.clone();
         rules.tree_limit = TreeLimit::new(settings.memory.tree.clone());
+
         let sessions = Sessions::new(settings.tick, settings.session_id_byte, WallTime::now());
         for (id, timeout) in tree.sessions() {
             sessions.track(id, timeout, SessionTime::ZERO);
         }
+
         let clock = Clock::start();
         let events = Arc::new(Events::default());
         events.record(ServerEvent::Started);
+
         Context {
             slow_log: SlowLog::default(),
             hot_paths: HotPaths::default(),

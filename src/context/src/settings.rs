@@ -105,11 +105,13 @@ pub fn rules(config: &Config) -> Result<Rules, AuthConfigError> {
         ensemble_names: auth.ensemble_names.clone(),
         let_any_sasl_user_do: auth.let_any_sasl_user_do.clone(),
     };
+
     let providers = Providers::new(settings)?;
     providers.set_super_users(super_users(&config.reloadable));
     if !config.reloadable.enforced_schemes.is_empty() {
         providers.check_enforced_schemes(&config.reloadable.enforced_schemes)?;
     }
+
     Ok(Rules {
         providers,
         extended_types: config.extended_types_enabled,
