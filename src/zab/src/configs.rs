@@ -126,6 +126,7 @@ impl Configs {
         if !self.reconfig_enabled || config.version <= self.committed().version {
             return false;
         }
+
         let was_observer = self.is_observer();
         let committed = config.version;
         disk.write(Write::CommittedConfig(config.clone()), out);
@@ -134,6 +135,7 @@ impl Configs {
             .newer
             .take()
             .filter(|newer| newer.membership.version > committed);
+
         self.announce(out);
         was_observer != self.is_observer()
     }

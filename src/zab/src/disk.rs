@@ -58,6 +58,8 @@ impl Disk {
             durable.delivered,
             durable.log
         );
+
+        let has_no_history = durable.current_epoch == Epoch(0) && last == Zxid::ZERO;
         Disk {
             accepted_epoch: durable.accepted_epoch,
             current_epoch: durable.current_epoch,
@@ -67,8 +69,7 @@ impl Disk {
             committed: durable.delivered,
             after_delivery: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
-            is_empty: durable.record.is_imported
-                || (durable.current_epoch == Epoch(0) && last == Zxid::ZERO),
+            is_empty: durable.record.is_imported || has_no_history,
             restored: durable.is_restored.then_some(last),
             has_tree: true,
             is_outgrown: false,
@@ -104,6 +105,7 @@ impl Disk {
     ) {
         let mut record = self.record.clone();
         change(&mut record);
+
         self.is_record_provisional &= record.has_lost_data;
         if self.is_record_provisional {
             self.record = record;
@@ -277,6 +279,7 @@ impl Disk {
             }
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }
+
         self.pending.push_back(write.mark());
         out.push(Output::Persist(write));
     }
@@ -298,6 +301,7 @@ impl Disk {
         if std::mem::take(&mut self.is_record_provisional) {
             self.write(Write::Record(Box::new(self.record.clone())), out);
         }
+
         // A snapshot without the transactions after it must neither win an election nor hold one up.
         let end_copy = |record: &mut MemberRecord| {
             if record.copy_of.take().is_some() && record.has_lost_data {
@@ -305,6 +309,7 @@ impl Disk {
             }
         };
         self.update_record(end_copy, out);
+
         self.write(Write::Snapshot { link, zxid }, out);
     }
 
@@ -317,12 +322,14 @@ impl Disk {
             self.has_tree |= matches!(mark, Mark::Snapshot(_) | Mark::DropSnapshot(_));
             return;
         };
+
         let covered = |pending: &Mark| matches!(pending, Mark::Log(last) if *last <= zxid);
         assert!(
             self.pending.front().is_some_and(covered),
             "log durable up to {zxid}, while {:?} was to be written",
             self.pending.front()
         );
+
         while self.pending.front().is_some_and(covered) {
             self.pending.pop_front();
         }
@@ -336,6 +343,7 @@ impl Disk {
             zxid <= self.committed || self.log.contains(zxid),
             "{zxid} is committed and not in the log"
         );
+
         while let Some((after, response)) =
             pop_if(&mut self.after_delivery, |(after, _)| *after <= zxid)
         {
@@ -343,6 +351,7 @@ impl Disk {
             assert_eq!(after, self.committed, "a delivery overtook a sync response");
             out.push(response);
         }
+
         self.deliver(zxid, out);
     }
 

@@ -14,7 +14,9 @@ pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> O
     // An epoch serves only once it is the current epoch of a quorum, and no voter of the new leader's quorum is ahead
     // of that leader. So no epoch has served since the leader's current one, unless voters have forgotten.
     let after_current = ctx.disk.current_epoch().next();
-    let since = if counting == Counting::IntactVoters && ctx.disk.record().copy_of.is_none() {
+    let is_nothing_forgotten =
+        counting == Counting::IntactVoters && ctx.disk.record().copy_of.is_none();
+    let since = if is_nothing_forgotten {
         ctx.disk.fenced_since.unwrap_or(after_current)
     } else {
         epoch

@@ -65,10 +65,12 @@ impl Follower {
                 if let Some(config) = ctx.see(&txn) {
                     *reconfig = Some((zxid, config));
                 }
+
                 let is_new = zxid > ctx.disk.log().last();
-                if let Some(observers) = observers.as_mut().filter(|_| is_new) {
+                if is_new && let Some(observers) = observers.as_mut() {
                     observers.proposed(&txn);
                 }
+
                 take(txn, self.epoch, ctx).map_err(End::Look)?;
                 self.unacked.push_back(zxid);
                 // A proposal that is already durable is acknowledged immediately.
@@ -88,10 +90,12 @@ impl Follower {
                 let zxid = packet.zxid;
                 let activated = packet.designated_leader();
                 let (designated, _) = activated.map_err(|error| End::Look(error.to_string()))?;
+
                 commit(zxid, ctx)?;
                 if let Some(observers) = observers {
                     observers.forward(Some((zxid, designated)), ctx);
                 }
+
                 let config = reconfig.take().filter(|(of, _)| *of == zxid);
                 let config = config.map(|(_, config)| config);
                 return activate(designated, leader, config, ctx);

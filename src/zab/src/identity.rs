@@ -108,6 +108,7 @@ pub(super) fn choose(
         is_confirmed: false,
         predecessor: None,
     });
+
     ctx.disk
         .update_record(|record| record.identity = Some(chosen), ctx.out);
 }
@@ -117,6 +118,7 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) 
     let Some(own) = ctx.disk.record().identity else {
         return;
     };
+
     if !own.is_confirmed && ctx.configs.met(has_stored) {
         tracing::info!("the identity of this ensemble is {}", own.id);
         let identity = Identity {
@@ -135,8 +137,10 @@ pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
         is_confirmed: false,
         ..own
     };
+
     let reached = leader.map(|trailer| trailer.record.reached.clone());
     ctx.disk.set_reached(reached.unwrap_or_default());
+
     let of_leader = leader.and_then(|trailer| trailer.record.identity);
     ctx.disk.update_record(
         |record| record.identity = of_leader.or(record.identity.map(tentative)),
@@ -154,6 +158,7 @@ pub(super) fn check_greeting(
     let Some(other) = foreign(&ctx.disk.trailer(), greeting.trailer().as_ref()) else {
         return Ok(());
     };
+
     ctx.out.push(Output::Foreign(server, other));
     // The trailer tells the learner why. The packet offers no epoch.
     let response = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid::ZERO, PROTOCOL_VERSION);

@@ -176,6 +176,7 @@ impl LearnerLink {
             position,
             by_snapshot: self.phase == Phase::Receiving,
         };
+
         let zxid = Zxid::new(epoch, 0);
         let config = config.to_string().into_bytes();
         let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
@@ -194,7 +195,10 @@ impl LearnerLink {
         if let Some(line) = self.deferred_log_line.take() {
             tracing::info!("{line}");
         }
-        if let Some(heartbeat) = heartbeat.filter(|_| self.lessee().is_some()) {
+
+        if let Some(heartbeat) = heartbeat
+            && self.lessee().is_some()
+        {
             let lease = Lease {
                 interval_ms: heartbeat.interval.millis_i64(),
                 responses: 0,
@@ -202,8 +206,10 @@ impl LearnerLink {
             };
             ctx.send(link, lease.to_packet());
         }
+
         let packet = QuorumPacket::new(PacketKind::UPTODATE, Zxid::NONE);
         ctx.send(link, self.stamped(packet, ctx.disk));
+
         if heartbeat.is_some() {
             let greeting = leases::Greeting {
                 server: self.server,
@@ -229,6 +235,7 @@ impl LearnerLink {
         let Some(heartbeat) = ctx.config.heartbeat else {
             return false;
         };
+
         let before = self.responded_at.replace(ctx.now);
         let is_waiting = self.lessee().is_some()
             && before.is_none_or(|at| ctx.now >= at + SILENT_INTERVALS * heartbeat.interval);
@@ -252,6 +259,7 @@ impl LearnerLink {
         if self.trailer.is_none() || is_known {
             return packet;
         }
+
         self.record_sent = disk.record_changes();
         let mut trailer = disk.trailer();
         add(&mut trailer);
@@ -316,12 +324,11 @@ impl LearnerLink {
     /// Whether this is a live follower that takes early commits, and forms a quorum with this server alone.
     pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
         let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
+        let is_one_of_both = |id: ServerId| id == ctx.config.id || self.is_follower(id);
         ctx.config.early_commits
             && self.is_live()
             && self.trailer.as_ref().is_some_and(has_asked)
-            && ctx
-                .configs
-                .met(|id| id == ctx.config.id || self.is_follower(id))
+            && ctx.configs.met(is_one_of_both)
     }
 
     /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is alive.
@@ -384,7 +391,11 @@ pub(super) fn decided_id_conflicts(
         let (since, greeting) = learner.conflict_since.clone()?;
         let older = of_server(links, learner.server);
         let is_undecided = older.is_some() && now < since + config.tick;
-        (!is_undecided).then_some(IdConflict {
+        if is_undecided {
+            return None;
+        }
+
+        Some(IdConflict {
             link: *link,
             greeting,
             older: older.map(|(link, _)| link),

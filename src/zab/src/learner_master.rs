@@ -85,6 +85,7 @@ pub(super) trait LearnerMaster {
             }
             self.disconnect(older, REPLACED, ctx);
         }
+
         if let Some(learner) = self.links_mut().get_mut(&link) {
             learner.greeted(server, greeting);
         }
@@ -97,6 +98,7 @@ pub(super) trait LearnerMaster {
             let why = "another server with its id is running: two have the same myid";
             return self.disconnect(conflict.link, why, ctx);
         }
+
         if let Some(older) = conflict.older {
             self.disconnect(older, REPLACED, ctx);
         }
@@ -129,12 +131,14 @@ pub(super) trait LearnerMaster {
                 "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
             ));
         }
+
         let line = format!("{learner} joins, and {}", plan.told(end));
         if learner.trailer.is_none() && matches!(plan, SyncPlan::Diff { .. }) {
             learner.deferred_log_line = Some(line);
         } else {
             tracing::info!("{line}");
         }
+
         let (packet, after) = match plan {
             SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
             SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),

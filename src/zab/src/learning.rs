@@ -28,11 +28,14 @@ pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), Stri
         // Logging the transaction would wrongly prove that its epoch was entered.
         return Err(format!("a proposal {next} in epoch {epoch}"));
     }
+
     if log.continues_with(next) {
         ctx.disk.append(vec![txn], ctx.out);
         return Ok(());
     }
-    if log.contains(next) || next <= log.base() {
+
+    let is_duplicate = log.contains(next) || next <= log.base();
+    if is_duplicate {
         Ok(())
     } else {
         Err(format!(
@@ -79,6 +82,7 @@ pub(super) fn activate(
     if !ctx.config.reconfig_enabled {
         return Ok(());
     }
+
     let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
     if changed_part || designated != leader {
         Err(End::Designated(designated))

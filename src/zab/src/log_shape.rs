@@ -71,6 +71,7 @@ impl LogShape {
         if last < first || last.epoch() != first.epoch() {
             return gap(first, last);
         }
+
         match self.runs.last_mut() {
             Some(run) if run.last.epoch() == first.epoch() => run.last = last,
             _ => self.runs.push(Run { first, last }),
@@ -89,6 +90,7 @@ impl LogShape {
             Some((first, _)) if *first <= state => first.previous(),
             _ => state,
         };
+
         let mut shape = LogShape::starting_at(base);
         for (first, last) in runs {
             shape.append_run(first, last)?;

@@ -36,6 +36,7 @@ impl Observer {
                 let activated = packet.designated_leader();
                 let (designated, bytes) =
                     activated.map_err(|error| End::Look(error.to_string()))?;
+
                 let zxid = packet.zxid;
                 let txn = Txn { zxid, bytes };
                 let config = ctx.see(&txn);

@@ -86,6 +86,7 @@ impl ObserverMaster {
             self.activated = activated;
             self.disconnect_stale_observers(at, ctx);
         }
+
         let durable = ctx.disk.durable();
         self.tell(ctx);
         self.recent.commit(self.told);
@@ -130,6 +131,7 @@ impl ObserverMaster {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
         };
+
         let in_log = self.recent_after.min(up_to);
         let from_memory = observer.send_from_log(link, after, in_log, HistoryForm::Inform, ctx);
         for txn in self.recent.between(from_memory, up_to) {
@@ -152,6 +154,7 @@ impl ObserverMaster {
             return;
         };
         observer.heard = ctx.now;
+
         let result = match observer.phase {
             Phase::Connected => self.greeted(link, &packet, ctx),
             Phase::Promising => self.promised(link, &packet, ctx),
@@ -176,6 +179,7 @@ impl ObserverMaster {
             // Of these phases only Receiving occurs here, because observers need not wait for a quorum.
             Phase::Greeted | Phase::Promised(_) | Phase::Receiving | Phase::Synced { .. } => Ok(()),
         };
+
         if let Err(why) = result {
             self.disconnect(link, &why, ctx);
         }
@@ -191,6 +195,7 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
+
         let zxid = packet.zxid;
         let end = self.told;
         let Some(observer) = self.links.get(&link) else {
@@ -210,8 +215,13 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACK || packet.zxid != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
+
         if let Some(observer) = self.links.get_mut(&link) {
-            let heartbeat = ctx.config.heartbeat.filter(|_| ctx.detector.is_leased);
+            let heartbeat = if ctx.detector.is_leased {
+                ctx.config.heartbeat
+            } else {
+                None
+            };
             self.next_heartbeat = heartbeat.map(|_| ctx.now);
             observer.send_up_to_date(link, heartbeat, ctx);
             observer.phase = Phase::Live {
@@ -219,15 +229,18 @@ impl ObserverMaster {
                 ack_due: None,
             };
         }
+
         self.inform(link, position, self.told, ctx);
         Ok(())
     }
 
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) {
         self.heartbeat(ctx);
+
         if ctx.now < self.next_pass {
             return;
         }
+
         self.next_pass = ctx.now + ctx.config.half_tick();
         self.disconnect_silent(ctx);
         for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
@@ -288,6 +301,7 @@ impl LearnerMaster for ObserverMaster {
         if packet.kind != PacketKind::OBSERVERINFO {
             return Err(format!("{}: only observers are served here", packet.kind));
         }
+
         let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
         let server = match info {
             Some(info) => {
@@ -299,6 +313,7 @@ impl LearnerMaster for ObserverMaster {
                 ServerId(self.anonymous)
             }
         };
+
         identity::check_greeting(link, server, packet, ctx)?;
         if self.admit(link, server, packet, ctx)
             && let Some(observer) = self.links.get_mut(&link)
@@ -313,6 +328,7 @@ impl LearnerMaster for ObserverMaster {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
         };
+
         let end = self.told;
         let form = HistoryForm::Committed;
         let from_memory =
@@ -320,6 +336,7 @@ impl LearnerMaster for ObserverMaster {
         for txn in self.recent.between(from_memory, end) {
             ctx.send_committed(link, txn, form);
         }
+
         // Java observers activate this configuration. One that is only proposed follows when it is committed.
         let config = ctx.configs.committed();
         ctx.send(link, observer.new_leader(self.epoch, config, end, ctx.disk));

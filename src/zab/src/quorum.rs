@@ -99,6 +99,7 @@ impl Group {
             .map(|(id, weight)| (reached(*id), *weight))
             .collect();
         weighed.sort_unstable_by(|a, b| b.cmp(a));
+
         let mut weight = 0;
         let enough = weighed.iter().find(|(_, of_voter)| {
             weight += i128::from(*of_voter);
@@ -118,6 +119,7 @@ fn groups(membership: &Membership) -> Vec<Group> {
         if weight != 0 {
             counted.insert(number);
         }
+
         let weight = weight.max(0);
         let group = groups.entry(number).or_insert(Group {
             voters: Vec::new(),
@@ -128,6 +130,7 @@ fn groups(membership: &Membership) -> Vec<Group> {
             group.voters.push((id, weight));
         }
     }
+
     groups
         .into_iter()
         .filter_map(|(number, group)| counted.contains(&number).then_some(group))

@@ -34,6 +34,7 @@ pub fn recovered(
             predecessor: own.map(|own| own.id).or(predecessor),
         },
     };
+
     MemberRecord {
         identity: Some(identity),
         is_recovering: true,
@@ -64,9 +65,12 @@ pub fn joined(recovered: Identity) -> MemberRecord {
 pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) -> Result<(), End> {
     let own = disk.record();
     let is_other = own.identity.is_some_and(|own| own.id != recovered.id);
-    if !is_other || own.is_recovering || !disk.has_tree() || disk.log().last() > unused_at {
+    let is_unused = disk.log().last() <= unused_at;
+    let may_yield = is_other && is_unused && !own.is_recovering && disk.has_tree();
+    if !may_yield {
         return Ok(());
     }
+
     disk.assume_data_lost(joined(recovered));
     End::look(format!(
         "ensemble {} replaces this one, in which no client has changed a znode",

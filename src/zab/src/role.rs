@@ -56,6 +56,7 @@ impl Ctx<'_> {
         {
             return SyncPlan::Trunc { to };
         }
+
         self.plan_for_any_learner(learner, end)
     }
 
@@ -74,7 +75,8 @@ impl Ctx<'_> {
     /// leader's history.
     pub(super) fn plan_first_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
         let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
-        if has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
+        let may_truncate = !self.config.always_snapshot && !self.disk.is_from_backup(end);
+        if has_tail && may_truncate {
             SyncPlan::Trunc { to: end }
         } else {
             self.plan_sync(link, learner, end)
@@ -163,6 +165,7 @@ pub(super) fn reconfig_of(txn: &Txn) -> Option<Membership> {
     if txn.bytes.get(TYPE_AT)? != OpCode::RECONFIG.0.to_be_bytes() {
         return None;
     }
+
     let mut bytes = &txn.bytes[..];
     let _: TxnHeader = jute::read(&mut bytes).ok()?;
     let record: SetDataTxn<'_> = jute::read(&mut bytes).ok()?;

@@ -43,6 +43,7 @@ pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u
         SyncPlan::Trunc { to } => to,
         SyncPlan::Snap => return SyncPlan::Snap,
     };
+
     if log.count_after(after) - log.count_after(end) > history_max {
         SyncPlan::Snap
     } else {
@@ -54,7 +55,8 @@ pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u
 /// learner's log after that entry is committed. The base does not qualify, because the base may be a restored backup.
 pub fn fork_point(learner: Zxid, log: &LogShape, end: Zxid) -> Option<Zxid> {
     let floor = log.floor(learner.min(end))?;
-    (log.base() < floor && floor < learner && learner.counter() != 0).then_some(floor)
+    let has_tail = floor < learner && learner.counter() != 0;
+    (log.base() < floor && has_tail).then_some(floor)
 }
 
 fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
@@ -64,6 +66,7 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
     if learner <= end && log.contains(learner) {
         return SyncPlan::Diff { after: learner };
     }
+
     let Some(floor) = log.floor(learner.min(end)) else {
         return SyncPlan::Snap;
     };
@@ -78,9 +81,11 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
             SyncPlan::Snap
         };
     }
+
     // Within an epoch, proposals reach a learner without gaps. So a learner with a later zxid of the same epoch has
     // `floor`. If the epochs differ, nothing is certain. A zxid with counter 0 is not a transaction.
-    if floor == end && floor.epoch() == learner.epoch() && floor.counter() != 0 {
+    let learner_has_floor = floor.epoch() == learner.epoch() && floor.counter() != 0;
+    if floor == end && learner_has_floor {
         SyncPlan::Trunc { to: floor }
     } else {
         SyncPlan::Snap

@@ -37,6 +37,7 @@ impl PlainLeases {
             }
             _ => return None,
         };
+
         let mut out = Vec::new();
         let mut ctx = Context {
             now: SessionTime::from_millis(now.as_millis()),
@@ -46,6 +47,7 @@ impl PlainLeases {
             out: &mut out,
         };
         self.machine.step(input, &mut ctx);
+
         let packets = out.into_iter().filter_map(|action| match (action, output) {
             (leases::Output::Lease(link, lease), _) => Some((link, lease.to_packet())),
             (leases::Output::Update(link, update), _) => Some((link, update.to_packet())),

@@ -36,19 +36,31 @@ impl Election {
         let id = self.settings.id;
         let copy_end = self.trailer.as_ref()?.copy_end?;
         let others = &round.lost_voters;
-        if self.best_copy(round) != Some(id) || round.initial.leader != id || others.may_be_ahead()
-        {
+
+        // A copy keeps the committed writes only if no voter that this server hears may have more (P2).
+        let has_best_copy = self.best_copy(round) == Some(id);
+        let is_candidate = round.initial.leader == id;
+        if !has_best_copy || !is_candidate || others.may_be_ahead() {
             return None;
         }
-        self.counting = if self.configs.enough(|voter| others.is_intact(voter)) {
-            others
-                .all_intact_defer()
-                .then_some(Counting::IntactVoters)?
+
+        let has_intact_quorum = self.configs.enough(|voter| others.is_intact(voter));
+        let counting = if has_intact_quorum {
+            // A voter that does not defer may have taken writes since a restore, which the copy would displace.
+            if !others.all_intact_defer() {
+                return None;
+            }
+            Counting::IntactVoters
         } else {
-            let mut voters = self.configs.voters().into_iter();
-            let has_all = voters.all(|voter| voter == id || others.looking.contains_key(&voter));
-            has_all.then_some(Counting::AllVoters)?
+            // Without an intact quorum, any absent voter may be the only one that has kept a committed write (P2).
+            let is_present = |voter: ServerId| voter == id || others.looking.contains_key(&voter);
+            if !self.configs.voters().into_iter().all(is_present) {
+                return None;
+            }
+            Counting::AllVoters
         };
+
+        self.counting = counting;
         self.is_lossless = !self.is_quorum_lost(round);
         Some(Vote {
             zxid: copy_end,
@@ -68,6 +80,7 @@ impl Election {
             Deferral::Until(due) if now < due => before,
             Deferral::Until(_) => Deferral::Expired,
         };
+
         if round.deferral.is_waiting() != before.is_waiting() {
             round.keep_asking(now);
             self.propose(round, out);
@@ -103,10 +116,12 @@ impl Election {
             .clone()
             .filter_map(|(voter, trailer)| Some((voter, trailer?)))
             .max_by_key(|(voter, trailer)| rank(*voter, trailer))?;
+
+        let is_copy = copy.record.copy_of.is_some();
         let mut trailers = all.map(|(_, trailer)| trailer);
-        let can_lead = copy.record.copy_of.is_some()
-            && self.configs.quorums[0].has_weight(best)
-            && trailers.all(|other| other.is_some_and(|other| is_comparable(copy, other)));
+        let are_all_comparable =
+            trailers.all(|other| other.is_some_and(|other| is_comparable(copy, other)));
+        let can_lead = is_copy && self.configs.quorums[0].has_weight(best) && are_all_comparable;
         can_lead.then_some(best)
     }
 
@@ -118,10 +133,11 @@ impl Election {
     fn expects_invitation(&self, round: &Round) -> bool {
         let others = &round.lost_voters;
         let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);
-        self.best_copy(round).is_some_and(is_candidate)
-            && self.configs.is_voter(self.settings.id)
-            && round.initial.zxid != Vote::LOST_DATA
-            && round.initial.peer_epoch == self.epoch_at_start
+
+        let has_vote =
+            self.configs.is_voter(self.settings.id) && round.initial.zxid != Vote::LOST_DATA;
+        let has_entered_epoch = round.initial.peer_epoch != self.epoch_at_start;
+        self.best_copy(round).is_some_and(is_candidate) && has_vote && !has_entered_epoch
     }
 }
 

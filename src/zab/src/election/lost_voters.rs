@@ -144,6 +144,7 @@ impl Election {
         if said.state != PeerState::Looking {
             return looking.remove(&from).is_some();
         }
+
         let theirs = said.trailer.as_ref();
         let data = if !self.has_lost_data(from, said) {
             VoterData::Intact
@@ -152,6 +153,7 @@ impl Election {
         } else {
             VoterData::Lost
         };
+
         let before = looking.insert(from, (data, said.clone()));
         before.is_none_or(|(before, _)| before != data)
     }
@@ -161,7 +163,8 @@ impl Election {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
-        said.state == PeerState::Looking && (said.zxid == Vote::LOST_DATA || (is_empty && had_data))
+        let is_lost = said.zxid == Vote::LOST_DATA || (is_empty && had_data);
+        said.state == PeerState::Looking && is_lost
     }
 
     /// A voter that has lost data takes no part in the rounds, but has to be known to be present. One with a copy
@@ -174,8 +177,13 @@ impl Election {
     ) -> bool {
         let their_round = said.election_epoch;
         let has_copy = said.trailer.as_deref().is_some_and(has_copy);
-        (has_copy || (round.initial.zxid == Vote::LOST_DATA && said.zxid != Vote::LOST_DATA))
-            && round.lost_voters.told.insert(from, their_round) != Some(their_round)
+        let is_only_this_lost =
+            round.initial.zxid == Vote::LOST_DATA && said.zxid != Vote::LOST_DATA;
+        if !has_copy && !is_only_this_lost {
+            return false;
+        }
+
+        round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
 
     /// Discards any vote that was cast by or for a voter before its loss was known.
@@ -191,12 +199,14 @@ impl Election {
             // The voter does not know yet, and learns of the loss from any notification.
             self.tell(from, self.announced(round), PeerState::Looking, out);
         }
+
         round.received.remove(&from);
         round.established.remove(&from);
         if round.proposal.leader == from {
             // The proposal names a history that is gone, and would beat every history that is left.
             self.reject_stale_vote(round, round.proposal, out);
         }
+
         round.keep_asking(now);
         self.settle_if_enough(now, round);
     }
@@ -207,9 +217,11 @@ impl Election {
         let Some(own) = &self.trailer else {
             return true;
         };
+
         if has_copy(theirs) && theirs.record.origin() == own.record.origin() {
             return rank(from, theirs) > rank(self.settings.id, own);
         }
+
         // Interim stores are empty.
         let reached = theirs.record.reached.get(&from).copied();
         theirs.record.is_imported || (theirs.is_empty && reached > Some(end(own)))
@@ -220,12 +232,15 @@ impl Election {
         let proposal = looking(round.proposal);
         let agrees = supporters(&round.received, &proposal);
         let is_present = |id| agrees(id) || round.lost_voters.contains(id);
+
         let id = self.settings.id;
         let vote = round.proposal;
         let can_lead =
             vote.leader == id && vote.has_history() && self.configs.quorums[0].has_weight(id);
         let own = self.trailer.as_ref();
-        if can_lead && own.is_some_and(|own| own.record.is_recovering) {
+        let is_recovering = own.is_some_and(|own| own.record.is_recovering);
+
+        if can_lead && is_recovering {
             self.configs
                 .enough(is_present)
                 .then_some(Counting::AnyQuorum)

@@ -158,8 +158,8 @@ impl Configs {
     /// for a candidate with a log as long as its own. Entries that only such a server has are not committed.
     fn is_better(&self, vote: &Vote, than: &Vote) -> bool {
         let can_win = |vote: &Vote| self.quorums[0].has_weight(vote.leader);
-        can_win(vote)
-            && (than.leader == Vote::NOBODY || !can_win(than) || vote.is_better_than(than))
+        let is_unopposed = than.leader == Vote::NOBODY || !can_win(than);
+        can_win(vote) && (is_unopposed || vote.is_better_than(than))
     }
 
     /// An unlisted server is a non-voting participant.
@@ -288,6 +288,7 @@ impl Election {
     ) {
         self.clock = self.clock.saturating_add(1);
         self.counting = Counting::IntactVoters;
+
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
         let yielding = self
@@ -310,6 +311,7 @@ impl Election {
                 candidacy.current_epoch
             },
         };
+
         let resend_interval = self.settings.min_notification;
         let mut round = Round {
             initial,
@@ -330,6 +332,7 @@ impl Election {
             heard: BTreeSet::new(),
             wake: Wake::Repeat(now + resend_interval),
         };
+
         self.propose(&mut round, out);
         self.settle_if_enough(now, &mut round);
         self.phase = Phase::Looking(Box::new(round));
@@ -351,10 +354,9 @@ impl Election {
     pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Notification) -> bool {
         let is_first_round = matches!(self.phase, Phase::Looking(_)) && self.clock == 1;
         let is_java_voter = said.trailer.is_none() && self.configs.is_voter(from);
-        is_first_round
-            && is_java_voter
-            && said.state == PeerState::Looking
-            && said.election_epoch > self.clock
+        let is_in_later_round =
+            said.state == PeerState::Looking && said.election_epoch > self.clock;
+        is_first_round && is_java_voter && is_in_later_round
     }
 
     /// Whether `voter` supported the winner of this server's last election.
@@ -389,12 +391,14 @@ impl Election {
 
     /// To be called when [`Election::deadline`] is reached.
     pub fn on_time(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Option<Outcome> {
+        // A server that has yielded for long enough starts a new round, in which it may be a candidate again.
         if let Phase::Looking(round) = &self.phase
             && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= now)
         {
             self.look(now, yielding.own, None, out);
         }
+
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => {
                 election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
@@ -404,16 +408,19 @@ impl Election {
             Wake::Repeat(at) if now >= at => {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
-                } else if election.abstains
-                    || round.deferral.is_waiting()
-                    || round.founds_beside_data(&round.proposal)
-                {
-                    round.resend_interval = (round.resend_interval * 2).min(ABSTAINING_RESEND_MAX);
                 } else {
-                    round.resend_interval =
-                        (round.resend_interval * 2).min(election.settings.max_notification);
+                    let is_holding_back = election.abstains
+                        || round.deferral.is_waiting()
+                        || round.founds_beside_data(&round.proposal);
+                    let interval_max = if is_holding_back {
+                        ABSTAINING_RESEND_MAX
+                    } else {
+                        election.settings.max_notification
+                    };
+                    round.resend_interval = (round.resend_interval * 2).min(interval_max);
                 }
                 round.wake = Wake::Repeat(now + round.resend_interval);
+
                 election.propose(round, out);
                 election.forget_silent_voters(now, round);
                 election.defer_to_copy(now, round, out);
@@ -435,6 +442,7 @@ impl Election {
         if let Some(config) = self.newer_config(notification) {
             return Some(Outcome::NewerConfig(config));
         }
+
         if !self.configs.is_voter(from) {
             // New servers and observers only want to learn who the leader is. Their votes are ignored.
             if self.answers_non_voter(notification) {
@@ -443,6 +451,7 @@ impl Election {
             }
             return None;
         }
+
         match self.phase {
             Phase::Waiting => None,
             Phase::Settled(state) => {
@@ -454,22 +463,23 @@ impl Election {
             Phase::Looking(_) => self.with_round(|election, round| {
                 round.hear(now, from, election.settings.min_notification);
                 election.note_data(now, round, from, notification);
-                if election.note_report(round, from, notification)
-                    && round.lost_voters.contains(from)
-                {
+
+                let has_changed = election.note_report(round, from, notification);
+                if has_changed && round.lost_voters.contains(from) {
                     election.discard_votes(now, round, from, notification, out);
                 }
                 if invitation(from, notification).is_none() {
                     election.defer_to_copy(now, round, out);
                 }
-                // A non-voter must not respond here: the sender would respond in turn, forever.
-                if notification.state == PeerState::Looking
+
+                let needs_response = notification.state == PeerState::Looking
                     && (election.must_report_presence(round, from, notification)
-                        || notification.election_epoch < election.clock)
-                    && election.configs.is_voter(election.settings.id)
-                {
+                        || notification.election_epoch < election.clock);
+                // A non-voter must not respond here: the sender would respond in turn, forever.
+                if needs_response && election.configs.is_voter(election.settings.id) {
                     election.tell(from, election.announced(round), PeerState::Looking, out);
                 }
+
                 let decided = election.weigh(now, round, from, notification, out);
                 decided.or_else(|| election.lead_from_copy(round))
             }),
@@ -500,22 +510,26 @@ impl Election {
             self.phase = phase;
             return None;
         };
+
         let Some(vote) = work(self, &mut round) else {
             self.phase = Phase::Looking(round);
             return None;
         };
+
         let id = self.settings.id;
         let status = match self.configs.role(id) {
             _ if vote.leader == id => Status::Leading,
             Role::Participant => Status::Following(vote.leader),
             Role::Observer => Status::Observing(vote.leader),
         };
+
         let all = round.received.iter().chain(&round.established);
         let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
         self.decided_by = agreeing.map(|(voter, _)| *voter).collect();
+
         self.vote = vote;
-        self.invites =
-            self.counting != Counting::IntactVoters || (vote.leader == id && self.has_copy());
+        let leads_from_copy = vote.leader == id && self.has_copy();
+        self.invites = self.counting != Counting::IntactVoters || leads_from_copy;
         self.has_lost_voters = self.invites || !round.lost_voters.is_empty();
         self.phase = Phase::Settled(peer_state(status));
         Some(Outcome::Decided(status))
@@ -524,10 +538,12 @@ impl Election {
     /// The notification's configuration, if this server has to adopt it. An unparsable one is ignored.
     fn newer_config(&self, notification: &Notification) -> Option<Membership> {
         let is_looking = !matches!(self.phase, Phase::Settled(_));
+        let may_adopt = is_looking && self.settings.reconfig_enabled;
         let text = notification.config.as_ref()?;
-        if !is_looking || !self.settings.reconfig_enabled || *text == self.configs.text {
+        if !may_adopt || *text == self.configs.text {
             return None;
         }
+
         let config = config_of(notification)?;
         (config.version > self.configs.committed.version).then_some(config)
     }
@@ -545,6 +561,7 @@ impl Election {
             trailer.counts_lost_voters = self.invites && state == PeerState::Leading;
             trailer.is_lossless = trailer.counts_lost_voters && self.is_lossless;
         }
+
         let notification = Notification {
             state,
             leader: vote.leader,
@@ -565,11 +582,13 @@ impl Election {
         for voter in voters.iter().filter(|voter| **voter != id) {
             self.tell(*voter, self.announced(round), PeerState::Looking, out);
         }
-        if self.configs.is_voter(id) && self.configs.is_voter(round.proposal.leader) {
-            let counts = round.proposal.zxid != Vote::LOST_DATA;
-            if counts && round.initial.zxid != Vote::LOST_DATA {
-                round.received.insert(id, looking(round.proposal));
-            }
+
+        let are_both_voters =
+            self.configs.is_voter(id) && self.configs.is_voter(round.proposal.leader);
+        let are_both_intact =
+            round.proposal.zxid != Vote::LOST_DATA && round.initial.zxid != Vote::LOST_DATA;
+        if are_both_voters && are_both_intact {
+            round.received.insert(id, looking(round.proposal));
         }
     }
 
@@ -590,20 +609,27 @@ impl Election {
             yielding.voter_looks(now);
             is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
+
+        // A lost voter may have acknowledged what only an absent voter still has. So a vote by that voter, or for
+        // it, could elect a leader that lacks a committed write (P2).
         if round.lost_voters.contains(from) {
             return None;
         }
-        is_refused |=
+        let is_for_lost_voter =
             notification.state == PeerState::Looking && round.lost_voters.contains(vote.leader);
-        if is_refused || !self.configs.is_voter(vote.leader) {
+        if is_refused || is_for_lost_voter || !self.configs.is_voter(vote.leader) {
             return None;
         }
+
+        // An invitation needs no quorum of votes, because the leader checks its rule again in discovery.
         if let Some((counting, is_lossless)) = invitation(from, notification) {
             self.clock = vote.round;
             self.counting = counting;
             self.is_lossless = is_lossless;
             return Some(vote);
         }
+
+        // Once a quorum agrees, a vote that is no better does not reopen the election.
         if let Wake::Settle(_) = round.wake
             && !self.configs.is_better(&vote, &round.proposal)
         {
@@ -615,6 +641,7 @@ impl Election {
             round.wake = Wake::Settle(now + self.finalize_delay(round));
             return None;
         }
+
         round.keep_asking(now);
         let joined = match notification.state {
             PeerState::Looking => {
@@ -625,6 +652,7 @@ impl Election {
             PeerState::Following | PeerState::Leading => self.join(round, from, vote, notification),
             PeerState::Observing => None,
         };
+
         if joined.is_none() {
             self.settle_if_enough(now, round);
         }
@@ -641,10 +669,12 @@ impl Election {
         if round.initial.zxid == Vote::LOST_DATA || self.abstains {
             return;
         }
+
         // A server without a candidate announces no round, and so adopts the round of any server that has one.
         if vote.round < self.clock && round.proposal.leader != Vote::NOBODY {
             return;
         }
+
         let is_other_round = vote.round != self.clock;
         let rival = if is_other_round {
             round.initial
@@ -656,10 +686,12 @@ impl Election {
             self.reject_stale_vote(round, vote, out);
             return;
         }
+
         if !is_other_round && !is_better {
             self.correct(round, from, vote, out);
             return;
         }
+
         if is_other_round {
             self.clock = vote.round;
             round.received.clear();
@@ -718,6 +750,7 @@ impl Election {
                 return Some(vote);
             }
         }
+
         round.established.insert(from, heard);
         if self.is_established(&round.established, &heard) {
             self.clock = vote.round;
@@ -737,6 +770,7 @@ impl Election {
         if leader == self.settings.id {
             return heard.vote.round == self.clock && self.supported(votes, heard);
         }
+
         let leads = |said: &Received| said.state == PeerState::Leading;
         votes.get(&leader).is_some_and(leads)
             && self.configs.quorums[0].met(supporters(votes, heard))
@@ -765,14 +799,16 @@ impl Election {
             said.is_some_and(|said| said.vote == round.proposal) || round.lost_voters.contains(*id)
         };
         let voters = self.configs.voters();
+        let is_unanimous = voters
+            .iter()
+            .all(|id| round.lost == Some(*id) || agrees(id));
+
         let candidate = round.established.get(&round.proposal.leader);
         let leads =
             |said: &Received| said.state == PeerState::Leading && said.vote.round == self.clock;
-        if candidate.is_some_and(leads)
-            || voters
-                .iter()
-                .all(|id| round.lost == Some(*id) || agrees(id))
-        {
+        let has_begun_to_lead = candidate.is_some_and(leads);
+
+        if has_begun_to_lead || is_unanimous {
             Duration::ZERO
         } else {
             self.settings.finalize_wait

@@ -25,8 +25,10 @@ impl Election {
         let Phase::Looking(round) = &self.phase else {
             return None;
         };
-        let first = round.voters_with_data.keys().next().copied();
-        first.filter(|_| round.founds_beside_data(&round.proposal))
+        if !round.founds_beside_data(&round.proposal) {
+            return None;
+        }
+        round.voters_with_data.keys().next().copied()
     }
 
     /// A newcomer notes whether a voter's notification shows data.
@@ -44,10 +46,12 @@ impl Election {
             && !self.is_declared_new;
         // An empty voter may pass on another's vote.
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
-        if !is_newcomer || is_empty || !Vote::of(said).has_history() {
+        let shows_data = !is_empty && Vote::of(said).has_history();
+        if !is_newcomer || !shows_data {
             round.voters_with_data.remove(&from);
             return;
         }
+
         round
             .voters_with_data
             .insert(from, now + ABSTENTION_TIMEOUT);

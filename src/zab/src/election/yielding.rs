@@ -57,6 +57,7 @@ impl Election {
         if failures <= FAILURES_TOLERATED || is_quorum_alone {
             return;
         }
+
         let longest = 2 * config.init_limit.max(config.connect_limit);
         let ticks = 1 << (failures - FAILURES_TOLERATED).min(16);
         tracing::warn!(

@@ -84,6 +84,7 @@ impl FailureDetector {
     ) {
         self.is_leased = is_leased;
         self.role_timed_out = false;
+
         if self.leader.replace(leader) != Some(leader) {
             self.gap = (Duration::ZERO, now);
         }

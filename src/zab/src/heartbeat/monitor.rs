@@ -90,6 +90,7 @@ impl Monitor {
     /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its clients read.
     pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
         self.is_mixed = lease.is_mixed;
+
         let last = ctx.disk.log().last();
         while pop_if(&mut self.announced, |(zxid, _)| *zxid <= last).is_some() {}
         let behind = self
@@ -112,6 +113,8 @@ impl Monitor {
         if now < self.check_at {
             return Ok(());
         }
+
+        // The time by which this check is late is no silence, because this server did not listen.
         let silence = self.check_at - self.silent_since;
         self.silent_since = now - silence;
         let timeout = if self.is_silence_shared {
@@ -119,9 +122,11 @@ impl Monitor {
         } else {
             self.timeout.max(2 * ctx.detector.gap(now))
         };
+
         // A check that is very late is followed by one more, so that the sockets are read first.
         let has_listened = now < self.check_at + self.interval;
-        if silence >= timeout && has_listened && !self.is_mixed {
+        let suspects_leader = silence >= timeout && has_listened && !self.is_mixed;
+        if suspects_leader {
             ctx.detector.suspicion = Some(Suspicion {
                 leader,
                 epoch,
@@ -133,11 +138,13 @@ impl Monitor {
                 silence.as_millis()
             ));
         }
+
         // A large packet may delay the pings. The leader still needs the sessions, and a sign of life.
         if now >= self.reported_at + 2 * self.interval {
             self.reported_at = now;
             ctx.out.push(Output::AnswerPing(link, Zxid::NONE));
         }
+
         let left = timeout.checked_sub(silence).filter(|left| !left.is_zero());
         self.check_at = now + left.map_or(self.interval, |left| left.min(self.interval));
         Ok(())

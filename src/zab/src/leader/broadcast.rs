@@ -20,6 +20,7 @@ impl Leader {
         if !self.may_commit() || !txns.first().is_some_and(is_of_mine) {
             return Ok(());
         }
+
         let is_used_up = drop_unusable(&mut txns, ctx.config.counter_end);
         if let Some(first) = txns.first() {
             let last = self.proposals.last().max(Zxid::new(self.epoch, 0));
@@ -29,16 +30,19 @@ impl Leader {
                 ctx.disk.log().last(),
                 "the leader logs exactly what it proposes"
             );
+
             self.proposals.propose(&txns);
             for link in links_where(&self.links, |one| one.is_live() && !one.is_observer) {
                 let packets = txns.iter().map(|txn| with_txn(PacketKind::PROPOSAL, txn));
                 ctx.out
                     .extend(packets.map(|packet| Output::Send(link, packet)));
             }
+
             self.see_config(&txns, ctx);
             ctx.disk.append(txns, ctx.out);
             self.disconnect_laggards(ctx);
         }
+
         if is_used_up {
             End::look("the epoch's zxid counter is exhausted")
         } else {
@@ -59,17 +63,20 @@ impl Leader {
         if zxid > self.proposals.last() {
             return Err(format!("it acknowledged {zxid}, which was not proposed"));
         }
+
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
         };
         let LinkPhase::Live { acked, ack_due } = &mut learner.phase else {
             return Ok(());
         };
+
         if zxid > *acked {
             // What earlier epochs have left in the log is covered by the ACK of NEWLEADER.
             if zxid.epoch() != self.epoch {
                 return Err(format!("it acknowledged {zxid}, which was not proposed"));
             }
+
             *acked = zxid;
             ack_due.take_if(|(received, _)| *received <= zxid);
             if !learner.is_observer {
@@ -116,6 +123,7 @@ impl Leader {
             .quorum()
             .highest_reached(|id| self.reached(id, ctx))??;
         let to = self.with_old_members(logged.min(self.proposals.last()), ctx);
+
         match (&self.reconfig, ctx.configs.newer_quorum()) {
             (Some((at, _)), Some(newer)) if to >= *at => {
                 let is_logged = newer.met(|id| self.reached(id, ctx) >= Some(*at));
@@ -177,6 +185,7 @@ impl Leader {
         let known = self
             .committed_for(link)
             .min(learner.acked().unwrap_or_default());
+
         for txn in self
             .proposals
             .between(self.proposals.committed().max(known), to)
@@ -204,6 +213,7 @@ impl Leader {
             oldest.is_some_and(|txn| txn.zxid.follows(from)),
             "the proposal after {from} was dropped before its commit"
         );
+
         self.syncs.respond_before(None, to, ctx);
         self.proposals.commit(to);
         ctx.disk.commit(to, ctx.out);

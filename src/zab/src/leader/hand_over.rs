@@ -135,6 +135,7 @@ impl Leader {
         if to == Some(self.id) {
             return;
         }
+
         match self.begin_hand_over(to, Some(requester), ctx) {
             Ok(()) => tracing::info!("handing leadership over, on request"),
             Err(why) => {
@@ -185,19 +186,23 @@ impl Leader {
         if let Some(to) = to {
             self.check_successor(to, ctx)?;
         }
+
         let quorum = ctx.configs.quorum();
         let is_java_voter = |learner: &LearnerLink| {
             learner.is_greeted() && learner.trailer.is_none() && quorum.is_voter(learner.server)
         };
-        let phase = if !self.links.values().any(is_java_voter) {
+        let has_java_voter = self.links.values().any(is_java_voter);
+        let is_request_for_any = to.is_none() && requester.is_some();
+        let phase = if !has_java_voter {
             self.offer(to, ctx)?
-        } else if to.is_some() || requester.is_none() {
+        } else if !is_request_for_any {
             return Err(Refusal::JAVA_VOTER);
         } else if self.has_quorum_without_self(ctx) {
             drain(None, ctx)
         } else {
             return Err(Refusal::TOO_FEW_FOLLOWERS);
         };
+
         self.hand_over = Some(HandOver::new(requester, phase, ctx));
         Ok(())
     }
@@ -224,15 +229,16 @@ impl Leader {
     fn offer(&self, to: Option<ServerId>, ctx: &mut Ctx<'_>) -> Result<Phase, Refusal> {
         let mut candidates = BTreeMap::new();
         for (link, learner) in &self.links {
-            if learner.is_live()
+            let is_candidate = learner.is_live()
                 && to.is_none_or(|to| to == learner.server)
-                && self.check_successor(learner.server, ctx).is_ok()
-            {
+                && self.check_successor(learner.server, ctx).is_ok();
+            if is_candidate {
                 candidates.insert(learner.server, false);
                 let offer = HandOverMessage::Offer(attempt(ctx.now));
                 ctx.send(*link, offer.to_packet());
             }
         }
+
         if candidates.is_empty() {
             return Err(Refusal::TOO_FEW_FOLLOWERS);
         }
@@ -265,6 +271,7 @@ impl Leader {
         let Some(mut hand_over) = self.hand_over.take() else {
             return Ok(());
         };
+
         let is_late = ctx.now >= hand_over.deadline;
         let next = match hand_over.phase {
             Phase::Announced(successor) => {
@@ -284,13 +291,16 @@ impl Leader {
                 if is_late {
                     hand_over.deadline = limit;
                 }
+
                 let has_waited = ctx.now >= hand_over.since + STRAGGLER_WAIT;
                 let has_accepted = |id| candidates.get(&id) == Some(&true);
                 let may_choose = !hand_over.needs_quorum || ctx.configs.met(has_accepted);
-                match self
-                    .choose(zxid, candidates, has_waited)
-                    .filter(|_| may_choose)
-                {
+                let chosen = if may_choose {
+                    self.choose(zxid, candidates, has_waited)
+                } else {
+                    None
+                };
+                match chosen {
                     Some(successor) => Ok(Some(drain(Some(successor), ctx))),
                     None if candidates.is_empty() => Err(Refusal::NOT_CONNECTED),
                     None if ctx.now >= limit => Err(Refusal::LAGS),
@@ -308,6 +318,7 @@ impl Leader {
                 (Ok(false), _) => Ok(None),
             },
         };
+
         match next {
             Ok(None) => self.hand_over = Some(hand_over),
             Ok(Some(phase)) => {
@@ -348,9 +359,11 @@ impl Leader {
             None if !self.has_quorum_without_self(ctx) => return Err(Refusal::TOO_FEW_FOLLOWERS),
             None => !self.links.values().any(|learner| learner.is_behind(last)),
         };
+
         // Counter 0 marks the start of an epoch, not a transaction.
         let is_proposed = prepared.is_some_and(|zxid| zxid.counter() == 0 || zxid <= last);
-        Ok(is_logged && is_proposed && ctx.disk.committed() >= last && self.syncs.is_empty())
+        let has_responded = ctx.disk.committed() >= last && self.syncs.is_empty();
+        Ok(is_logged && is_proposed && has_responded)
     }
 
     /// The learners close their links when they have read the packet. Closing the links here could discard the packet.
@@ -360,6 +373,7 @@ impl Leader {
             self.forget(link);
             ctx.out.push(Output::Close(link));
         }
+
         for link in self.links.keys() {
             ctx.send(*link, HandOverMessage::Designate(successor).to_packet());
         }

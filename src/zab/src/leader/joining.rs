@@ -59,6 +59,7 @@ impl LearnerMaster for Leader {
                 ServerId(self.anonymous)
             }
         };
+
         identity::check_greeting(link, server, packet, ctx)?;
         let accepted = packet.zxid.epoch();
         if accepted.0 >= i64::from(i32::MAX) {
@@ -67,9 +68,11 @@ impl LearnerMaster for Leader {
         if let Some(info) = &info {
             check_versions(info, ctx)?;
         }
+
         if !self.admit(link, server, packet, ctx) {
             return Ok(());
         }
+
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(accepted.next());
             if self.counting.includes(is_observer) {
@@ -78,6 +81,7 @@ impl LearnerMaster for Leader {
         } else if self.phase != Phase::AcceptingEpoch {
             self.leader_info(link, ctx);
         }
+
         if info.is_some_and(|info| info.config_version == ctx.configs.committed().version) {
             self.knows_config(server, ctx);
         }
@@ -90,12 +94,14 @@ impl LearnerMaster for Leader {
         let Some(learner) = self.links.get_mut(&link) else {
             return;
         };
+
         let form = HistoryForm::Committed;
         let from_memory = learner.send_from_log(link, after, readable, form, ctx);
         // These are early commits, or not yet durable on the leader's disk. A learner that has them must not drop them.
         for txn in self.proposals.between(from_memory, end) {
             ctx.send_committed(link, txn, form);
         }
+
         // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
         // configuration is left out here and follows as a proposal.
         let config = match self.phase {
@@ -139,8 +145,10 @@ impl Leader {
         let Some(learner) = self.links.get(&link) else {
             return Ok(());
         };
+
         let is_voter = learner.is_greeted() && ctx.configs.quorum().is_voter(learner.server);
-        if is_voter && accepted > self.epoch && self.phase != Phase::CollectingEpochs {
+        let is_epoch_fixed = self.phase != Phase::CollectingEpochs;
+        if is_voter && is_epoch_fixed && accepted > self.epoch {
             Err(End::Outdated(accepted))
         } else {
             Ok(())
@@ -166,25 +174,36 @@ impl Leader {
         }
         let current = packet.number().map_err(|error| error.to_string())?;
         let zxid = packet.zxid;
+
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
         };
         learner.phase = LinkPhase::Promised(zxid);
-        if self.phase == Phase::CollectingPromises && current != -1 {
+
+        // A learner sends -1 if it had accepted this epoch before, perhaps from another leader. Counting that promise
+        // could give the epoch two leaders (P1).
+        let is_first_promise = current != -1;
+        if self.phase == Phase::CollectingPromises && is_first_promise {
+            let reports_history = zxid != Zxid::NONE;
             // The current epoch of a voter that has lost data stands for no history.
-            let is_excused = zxid == Zxid::NONE && self.counting != Counting::IntactVoters;
-            if !is_excused && (Epoch(current.into()), zxid) > self.credentials {
+            let is_excused = !reports_history && self.counting != Counting::IntactVoters;
+            let is_ahead = (Epoch(current.into()), zxid) > self.credentials;
+            if is_ahead && !is_excused {
                 // This learner will never count towards this epoch, and would win an election.
                 let quorum = ctx.configs.quorum();
                 let id = learner.server;
-                if zxid != Zxid::NONE && quorum.is_voter(id) && quorum.has_weight(id) {
+                let could_lead = reports_history && quorum.is_voter(id) && quorum.has_weight(id);
+                if could_lead {
                     self.newer_history_at.get_or_insert(ctx.now);
                 }
                 return Err(format!(
                     "its history, {current} {zxid}, is more recent than the leader's"
                 ));
             }
-            if self.counting.includes(learner.is_observer) && (is_excused || zxid != Zxid::NONE) {
+
+            // A learner that reports no history may have, or have had, a committed write that this leader lacks (P2).
+            let may_count = reports_history || is_excused;
+            if may_count && self.counting.includes(learner.is_observer) {
                 self.promises_from.insert(learner.server);
                 let brought = learner
                     .trailer
@@ -194,6 +213,7 @@ impl Leader {
                     .extend(brought.map(|identity| (learner.server, identity)));
             }
         }
+
         if matches!(self.phase, Phase::Synchronising | Phase::Serving) {
             self.begin_sync(link, zxid, ctx)?;
         }
@@ -203,7 +223,8 @@ impl Leader {
     /// The ensemble that this leader's copy continues, so that the absent members can rejoin. That is safe in an unused
     /// epoch. A copy that owes its quorum to empty voters continues none, so that the absent members keep their data.
     pub(super) fn continued_ensemble(&self, ctx: &Ctx<'_>) -> Option<EnsembleId> {
-        let own = ctx.disk.record().copy_of;
+        let own = ctx.disk.record().copy_of?;
+
         let copy_of = |id| {
             of_server(&self.links, id)?
                 .1
@@ -212,8 +233,10 @@ impl Leader {
                 .record
                 .copy_of
         };
-        let has_copy = |id| id == self.id || copy_of(id) == own;
-        own.filter(|_| self.counting == Counting::AllVoters || ctx.configs.quorum().met(has_copy))
+        let has_copy = |id| id == self.id || copy_of(id) == Some(own);
+        let may_continue =
+            self.counting == Counting::AllVoters || ctx.configs.quorum().met(has_copy);
+        may_continue.then_some(own)
     }
 
     /// A Ferrokeeper learner stores the identity before it acknowledges NEWLEADER.
@@ -230,8 +253,10 @@ impl Leader {
     /// Notes how far each voter's disk has the committed history. The next ping tells the learners.
     pub(super) fn note_positions(&self, ctx: &mut Ctx<'_>) {
         let Some(epoch) = self.serving() else { return };
+
         let followers = self.links.values().filter(|learner| !learner.is_observer);
         let acked = followers.filter_map(|follower| Some((follower.server, follower.acked()?)));
+
         let mut reached = ctx.disk.record().reached.clone();
         for (id, durable) in acked.chain([(self.id, ctx.disk.durable())]) {
             reached.insert(
@@ -260,10 +285,12 @@ impl Leader {
         let Some(learner) = self.links.get(&link) else {
             return Ok(());
         };
+
         let plan = match self.phase {
             Phase::Serving => ctx.plan_sync(learner, zxid, end),
             _ => ctx.plan_first_sync(learner, zxid, end),
         };
+
         let trailer = learner.trailer.as_ref();
         let is_serving = self.phase == Phase::Serving;
         identity::check_sync(learner.server, trailer, is_serving, &ctx.disk.trailer())?;
@@ -283,6 +310,7 @@ impl Leader {
         let LinkPhase::Syncing { position, .. } = learner.phase else {
             return Ok(());
         };
+
         if packet.kind != PacketKind::ACK {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
@@ -295,10 +323,12 @@ impl Leader {
                 Err(format!("it acknowledged {zxid}, which was not sent to it"))
             };
         }
+
         learner.phase = LinkPhase::Synced { position };
         self.links_changed = true;
         // Observers are added as well, because a newer configuration may make them voters.
         self.history_at.insert(learner.server);
+
         if self.phase == Phase::Serving {
             self.note_positions(ctx);
             self.go_live(link, ctx);
@@ -317,6 +347,7 @@ impl Leader {
         let LinkPhase::Synced { position } = learner.phase else {
             return;
         };
+
         learner.phase = LinkPhase::Live {
             acked: position,
             ack_due: None,
@@ -326,6 +357,7 @@ impl Leader {
         learner.send_up_to_date(link, ctx.config.heartbeat, ctx);
         // The learner's clients wait for a lease, which needs a ping.
         self.next_heartbeat = self.next_heartbeat.and(Some(ctx.now));
+
         let is_observer = learner.is_observer;
         let form = if is_observer {
             HistoryForm::Inform
@@ -337,6 +369,7 @@ impl Leader {
         for txn in self.proposals.between(from_memory, committed) {
             ctx.send_committed(link, txn, form);
         }
+
         if !is_observer {
             let last = self.proposals.last();
             for txn in self.proposals.between(position.max(committed), last) {

@@ -27,10 +27,12 @@ impl Leader {
         let Some((heartbeat, due)) = ctx.config.heartbeat.zip(due) else {
             return Ok(());
         };
+
         let since_last_ping = (ctx.now - due) + heartbeat.interval;
         if since_last_ping >= heartbeat.timeout {
             self.silent_at = Some(ctx.now);
         }
+
         self.next_heartbeat = Some(ctx.now + heartbeat.interval);
         ctx.tell_leases(leases::Input::Heartbeat);
         self.ping(LearnerLink::is_live, ctx);
@@ -68,29 +70,33 @@ impl Leader {
             let mut links = self.links.values();
             id == self.id || links.any(|learner| learner.is_follower(id) && is_heard(learner))
         };
+
         let is_mixed = self
             .links
             .values()
             .any(|one| one.is_live() && one.lessee().is_none());
-        if is_mixed || self.successor.is_some() || ctx.configs.met(is_present) {
+        // A mixed ensemble detects silence only by `syncLimit`. Once there is a successor, followers leave as planned.
+        let is_exempt = is_mixed || self.successor.is_some();
+        if is_exempt || ctx.configs.met(is_present) {
             self.heartbeats_without_quorum = 0;
             return Ok(());
         }
+
         let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
         let is_quorum_connected = ctx.configs.met(is_connected);
+        let is_recent = |at: PeerTime| ctx.now <= at + heartbeat.timeout;
         if is_quorum_connected {
             self.silent_at = Some(ctx.now);
-        } else if self
-            .silent_at
-            .is_some_and(|at| ctx.now <= at + heartbeat.timeout)
-        {
+        } else if self.silent_at.is_some_and(is_recent) {
             return End::no_contact("too few followers are left");
         }
+
         // Heartbeats are counted instead of time, so that a pause of this process counts as one interval.
         self.heartbeats_without_quorum += 1;
         if self.heartbeats_without_quorum * heartbeat.interval <= heartbeat.timeout {
             return Ok(());
         }
+
         if is_quorum_connected {
             ctx.detector.role_timed_out = true;
             // The followers may hear this server, and would vote for it again.
@@ -107,6 +113,7 @@ impl Leader {
             Phase::Serving => last.max(Zxid::new(self.epoch, 0)),
             _ => last,
         };
+
         for (link, learner) in self.links.iter_mut().filter(|(_, learner)| whom(learner)) {
             // The learner's response says how much it has received, up to this zxid.
             let sent = match learner.phase {
@@ -164,6 +171,7 @@ impl Leader {
         if self.phase != Phase::Serving || !self.passes.is_multiple_of(2) {
             return Ok(());
         }
+
         let is_alive = |id: ServerId| {
             let mut links = self.links.values();
             id == self.id
@@ -171,6 +179,7 @@ impl Leader {
                     .any(|learner| learner.is_follower(id) && learner.is_alive(ctx.now, ctx.config))
         };
         let have_quorum = ctx.configs.met(is_alive);
+
         match self.successor {
             None if !have_quorum => End::no_contact("too few followers are left"),
             // Followers normally disconnect by themselves. Any that remain find the new leader through an election.

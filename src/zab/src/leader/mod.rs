@@ -129,14 +129,19 @@ impl Leader {
             .disk
             .copy_end()
             .map_or(ctx.disk.current_epoch(), Zxid::epoch);
+
         // The leader's own promise counts like that of a learner.
         let counts = counting != Counting::IntactVoters || ctx.disk.copy_end().is_none();
         let own = BTreeSet::from_iter(counts.then_some(id));
-        let skipped = if counting == Counting::AllVoters || ctx.disk.record().copy_of.is_some() {
+
+        let may_have_forgotten_epochs =
+            counting == Counting::AllVoters || ctx.disk.record().copy_of.is_some();
+        let skipped = if may_have_forgotten_epochs {
             FORGOTTEN_EPOCHS_MAX
         } else {
             0
         };
+
         Leader {
             id,
             phase: Phase::CollectingEpochs,
@@ -236,6 +241,7 @@ impl Leader {
             return Ok(());
         };
         learner.heard = ctx.now;
+
         let result = match learner.phase {
             LinkPhase::Connected => {
                 let result = self.greeted(link, &packet, ctx);
@@ -256,11 +262,11 @@ impl Leader {
                 | PacketKind::REVALIDATE
                 | PacketKind::PING
                 | PacketKind::SESSIONS => {
-                    let kind = packet.kind;
                     let zxid = packet.zxid;
-                    ctx.out.push(Output::Forwarded(link, packet));
                     // A PING without a zxid is not a ping response. It only reports live sessions.
-                    if kind == PacketKind::PING && zxid != Zxid::NONE {
+                    let is_response = packet.kind == PacketKind::PING && zxid != Zxid::NONE;
+                    ctx.out.push(Output::Forwarded(link, packet));
+                    if is_response {
                         self.received(link, zxid, ctx.now);
                         self.heartbeat_response(link, ctx);
                         self.ping_answered(link, ctx);
@@ -270,6 +276,7 @@ impl Leader {
                 _ => Ok(()),
             },
         };
+
         if let Err(why) = result {
             self.disconnect(link, &why, ctx);
         }
@@ -320,6 +327,7 @@ impl Leader {
             }
             _ => {}
         }
+
         self.advance(ctx);
         self.end()
     }
@@ -348,6 +356,7 @@ impl Leader {
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::StoringRecord, ctx);
                 ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
+
                 let continued = self.continued_ensemble(ctx);
                 identity::choose(self.identities.values().copied(), continued, ctx);
                 let enter = |record: &mut MemberRecord| {
@@ -355,6 +364,7 @@ impl Leader {
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);
+
                 self.advance(ctx);
             }
             Phase::StoringRecord if ctx.disk.is_idle() => self.enter_epoch(ctx),
@@ -403,13 +413,16 @@ impl Leader {
             ctx.disk.current_epoch(),
             "a leader serves in its current epoch"
         );
+
         ctx.disk.commit(history, ctx.out);
         self.confirm_identity(ctx);
+
         if let Some(config) = ctx.configs.newer().cloned() {
             let designated = self.designated(history, &config, ctx);
             ctx.configs.commit(config, ctx.disk, ctx.out);
             self.hand_over(designated, ctx);
         }
+
         self.note_positions(ctx);
         self.start_heartbeats(ctx);
         let epoch = self.epoch;
@@ -417,6 +430,7 @@ impl Leader {
             epoch,
             upstream: None,
         });
+
         for link in links_where(&self.links, LearnerLink::is_synced) {
             self.go_live(link, ctx);
         }
@@ -427,21 +441,26 @@ impl Leader {
         if gives_up_at.is_some_and(|at| at <= ctx.now) {
             return End::look("too few servers have joined in time");
         }
+
         self.heartbeat(ctx)?;
         if ctx.now >= self.next_pass {
             self.next_pass = ctx.now + ctx.config.half_tick();
             self.passes += 1;
+
             self.disconnect_silent(ctx);
             self.disconnect_laggards(ctx);
             self.resolve_id_conflicts(ctx)?;
+
             self.confirm_identity(ctx);
             self.note_positions(ctx);
             self.ping(|_| true, ctx);
+
             self.check_quorum(ctx)?;
             self.check_overlap(ctx)?;
             self.ask_for_later_proposal(ctx.out);
             self.check_zxid_counter(ctx);
         }
+
         self.advance(ctx);
         self.end()
     }

@@ -54,6 +54,7 @@ impl Leader {
         if !ctx.config.reconfig_enabled {
             return;
         }
+
         let of = |txn: &Txn| Some((txn.zxid, reconfig_of(txn)?));
         if let Some((zxid, config)) = txns.iter().find_map(of) {
             assert!(self.reconfig.is_none(), "only one reconfig at a time");
@@ -64,6 +65,7 @@ impl Leader {
 
     /// Commits and activates a configuration.
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
+        // The successor and the overlap depend on the old configuration, so they are determined before the commit.
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
         self.overlap = (last > at).then(|| Overlap {
@@ -74,6 +76,7 @@ impl Leader {
             since: ctx.now,
         });
         ctx.configs.commit(config, ctx.disk, ctx.out);
+
         let txn = self.proposals.between(at.previous(), at).next().cloned();
         let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
@@ -81,6 +84,7 @@ impl Leader {
             // This learner got the old configuration in NEWLEADER.
             self.disconnect(link, "the configuration changed while it joined", ctx);
         }
+
         for (link, learner) in &self.links {
             if learner.is_live() {
                 self.syncs.respond_before(Some(*link), at, ctx);
@@ -93,6 +97,7 @@ impl Leader {
                 ctx.out.push(Output::Send(*link, packet));
             }
         }
+
         self.committed(at, ctx);
         self.hand_over(designated, ctx);
     }
@@ -104,6 +109,7 @@ impl Leader {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
         };
+
         let reached = |id: ServerId| {
             if overlap.informed.contains(&id) {
                 Some(overlap.last)
@@ -113,6 +119,7 @@ impl Leader {
         };
         let of_old = overlap.old.highest_reached(reached).flatten();
         let acked = of_old.map_or(overlap.acked, |zxid| zxid.max(overlap.acked));
+
         overlap.acked = acked;
         self.overlap = (acked < overlap.last).then_some(overlap);
         to.min(acked)

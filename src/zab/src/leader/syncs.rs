@@ -66,6 +66,7 @@ impl Syncs {
         let Some(queue) = self.0.get_mut(&source) else {
             return;
         };
+
         while let Some(sync) = pop_if(queue, &is_due) {
             match source {
                 Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
@@ -100,12 +101,15 @@ impl Leader {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
         };
+
+        // A partner and this leader are a quorum, so no ping is needed, and the partner itself waits for the zxid (P9).
         if let Some(link) = source
             && self.links[&link].is_partner(ctx)
             && !self.syncs.has_pending(link)
         {
             return ctx.send(link, simple(PacketKind::SYNC, after));
         }
+
         let queue = self.syncs.0.entry(source).or_default();
         let ping = self.pinged + 1;
         queue.push_back(SyncRequest { after, ping });
@@ -133,13 +137,16 @@ impl Leader {
         if self.syncs.is_empty() {
             return;
         }
+
         let answered = self.answered_by_quorum(ctx);
         let committed = self.proposals.committed();
         for source in std::iter::once(None).chain(self.links.keys().copied().map(Some)) {
             let is_due = |sync: &SyncRequest| sync.after <= committed && sync.ping <= answered;
             self.syncs.respond_while(source, is_due, ctx);
         }
-        if answered >= self.pinged_for_syncs && self.syncs.need_ping_after(self.pinged) {
+
+        let is_ping_in_flight = answered < self.pinged_for_syncs;
+        if !is_ping_in_flight && self.syncs.need_ping_after(self.pinged) {
             self.ping(|learner| learner.is_live() && !learner.is_observer, ctx);
             self.pinged_for_syncs = self.pinged;
         }

@@ -17,10 +17,12 @@ impl Learner {
             ctx.out.push(Output::Close(link));
             return;
         }
+
         self.link = Some(link);
         self.redial_at = None;
         self.heard_at = ctx.now;
         self.phase = Phase::Greeting;
+
         let info = LearnerInfo {
             serverid: ctx.config.id,
             protocol_version: PROTOCOL_VERSION,
@@ -33,6 +35,7 @@ impl Learner {
         };
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
         let greeting = QuorumPacket::with_data(kind, accepted, info.encode());
+
         let mut trailer = ctx.disk.trailer();
         trailer.takes_early_commits =
             ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
@@ -93,6 +96,7 @@ impl Learner {
         let is_from_backup = ctx.disk.is_from_backup(last);
         let prefers_snapshot = self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup;
         self.wants_snapshot = ctx.disk.may_have_lost_data() || (prefers_snapshot && !may_count);
+
         let last = if self.wants_snapshot {
             Zxid::NONE
         } else {
@@ -130,6 +134,7 @@ pub(super) fn begin_sync(
         "the leader sends {} to zxid {zxid}, this server is at {last}",
         packet.kind
     );
+
     match packet.kind {
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
             return End::look(format!("invalid SNAP zxid {zxid} in epoch {epoch}"));
@@ -156,6 +161,7 @@ pub(super) fn begin_sync(
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
             return Err(End::Resync("TRUNC would discard the whole log".to_owned()));
         }
+        // The tree cannot undo a transaction, so only entries that were not applied may be cut.
         PacketKind::TRUNC if zxid >= ctx.disk.committed() && ctx.disk.log().contains(zxid) => {
             ctx.disk.write(Write::Truncate(zxid), ctx.out);
         }
@@ -166,6 +172,7 @@ pub(super) fn begin_sync(
         }
         _ => return packet_out_of_place(packet, "waiting for DIFF, TRUNC or SNAP"),
     }
+
     // What remains of the log is part of the leader's history. It becomes committed at UPTODATE.
     Ok(Phase::Syncing(Sync::new(epoch, ctx.disk.log().last())))
 }

@@ -18,7 +18,12 @@ impl Learner {
     /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only what has arrived.
     pub(super) fn monitor_packet(&mut self, packet: &mut QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
         let is_lease = packet.kind == PacketKind::LEASE;
-        let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
+        let lease = if is_lease {
+            Lease::from_packet(packet)
+        } else {
+            None
+        };
+
         let is_ping = packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_));
         let pinged = packet.zxid;
         let last = ctx.disk.log().last();
@@ -27,6 +32,7 @@ impl Learner {
         if is_ahead {
             packet.zxid = last;
         }
+
         if let Some(monitor) = &mut self.monitor {
             monitor.heard(ctx);
             if let Some(lease) = lease {
@@ -41,11 +47,14 @@ impl Learner {
             let both = ctx.config.heartbeat.zip(lease);
             self.monitor = both.map(|(own, lease)| Monitor::new(own, lease, ctx.now));
         }
+
         !is_lease && !is_ahead && packet.kind != PacketKind::SESSIONS
     }
 
     pub(crate) fn unread(&mut self, link: LinkId, now: PeerTime) {
-        if let Some(monitor) = self.monitor.as_mut().filter(|_| self.link == Some(link)) {
+        if self.link == Some(link)
+            && let Some(monitor) = &mut self.monitor
+        {
             monitor.restart_silence(now);
         }
     }
@@ -82,6 +91,7 @@ impl Learner {
         if deadline.is_none_or(|at| ctx.now < at) {
             return Ok(());
         }
+
         match (self.serving(), self.link, &mut self.monitor) {
             (Some(epoch), Some(link), Some(monitor)) => monitor.tick(link, self.leader, epoch, ctx),
             _ => {

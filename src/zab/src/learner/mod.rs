@@ -197,6 +197,7 @@ impl Learner {
             Some(at) if at <= ctx.now => return End::no_contact("nothing heard from the leader"),
             _ => {}
         }
+
         self.check_heartbeats(ctx)?;
         self.redial_if_due(ctx);
         if let Some(observers) = &mut self.observers {
@@ -214,19 +215,19 @@ impl Learner {
     }
 
     pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        if self.link == Some(link) {
-            self.drop_snapshot(ctx.disk, ctx.out);
-            self.link = None;
-            if self.schedule_redial(ctx) {
-                return Ok(());
-            }
-            End::no_contact("the connection to the leader is lost")
-        } else {
+        if self.link != Some(link) {
             if let Some(observers) = &mut self.observers {
                 observers.forget(link);
             }
-            Ok(())
+            return Ok(());
         }
+
+        self.drop_snapshot(ctx.disk, ctx.out);
+        self.link = None;
+        if self.schedule_redial(ctx) {
+            return Ok(());
+        }
+        End::no_contact("the connection to the leader is lost")
     }
 
     /// Closes the links to the leader and to observers.
@@ -257,21 +258,28 @@ impl Learner {
             }
             return Ok(());
         }
+
         if self.monitor_packet(&mut packet, ctx) {
             self.heard_at = ctx.now;
         }
+
+        // The driver passes in the packet after SNAP only once the snapshot is complete.
         if let Phase::Receiving(epoch, snapshot) = self.phase {
             self.received(link, epoch, snapshot, ctx);
         }
-        if matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING)
-            && matches!(
-                self.phase,
-                Phase::Entering(_) | Phase::Acknowledged(_) | Phase::Serving(_)
-            )
+
+        let may_update_record = matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING);
+        let has_leaders_history = matches!(
+            self.phase,
+            Phase::Entering(_) | Phase::Acknowledged(_) | Phase::Serving(_)
+        );
+        if may_update_record
+            && has_leaders_history
             && let Some(trailer) = packet.trailer()
         {
             identity::learn(Some(&trailer), ctx);
         }
+
         match &mut self.phase {
             Phase::Dialling | Phase::Promising(_) | Phase::Receiving(..) => {
                 packet_out_of_place(&packet, "the leader should be waiting for this server")
@@ -310,6 +318,7 @@ impl Learner {
         if let (Phase::Dialling, Mark::CommittedConfig(_)) = (&self.phase, mark) {
             dial_once_config_is_durable(self.leader, ctx);
         }
+
         let Some(link) = self.link else { return Ok(()) };
         match (&mut self.phase, mark) {
             (Phase::Promising(epoch), Mark::AcceptedEpoch(accepted)) if *epoch == accepted => {

@@ -19,7 +19,8 @@ impl Learner {
         let elapsed = ctx.now - self.began;
         let is_early = matches!(self.phase, Phase::Greeting) && elapsed < REDIAL_MAX;
         // No leader waits for an observer.
-        if is_early && !self.is_observer && ctx.config.heartbeat.is_some() {
+        let may_redial = !self.is_observer && ctx.config.heartbeat.is_some();
+        if is_early && may_redial {
             self.phase = Phase::Dialling;
             self.redial_at = Some(ctx.now + elapsed.max(PAUSE_MIN));
         }

@@ -59,6 +59,7 @@ impl Learner {
             self.phase = Phase::Syncing(Sync::new(epoch, snapshot));
             return;
         }
+
         self.phase = Phase::Comparing(Comparison {
             epoch,
             snapshot,
@@ -85,12 +86,13 @@ impl Learner {
             self.phase = phase;
             return Ok(());
         };
+
         let log = ctx.disk.log();
         let is_kept = |common: &Zxid| {
-            snapshot < log.last()
-                && *common >= ctx.disk.committed()
-                && !ctx.disk.may_have_lost_data()
-                && !ctx.disk.is_from_backup(*common)
+            let covers_delivered = *common >= ctx.disk.committed();
+            let is_log_trusted =
+                !ctx.disk.may_have_lost_data() && !ctx.disk.is_from_backup(*common);
+            snapshot < log.last() && covers_delivered && is_log_trusted
         };
         let committed = match common.filter(is_kept) {
             Some(common) => {
@@ -112,6 +114,7 @@ impl Learner {
                 snapshot
             }
         };
+
         self.phase = Phase::Syncing(Sync::new(epoch, committed));
         for packet in packets {
             self.sync_packet(link, packet, ctx)?;
@@ -130,6 +133,7 @@ impl Learner {
         else {
             return Ok(());
         };
+
         let result = match packet.kind {
             PacketKind::PROPOSAL => {
                 let txn = txn_of(&packet)?;
@@ -152,11 +156,13 @@ impl Learner {
             PacketKind::UPTODATE => return self.up_to_date(link, ctx),
             _ => Ok(()),
         };
+
         if let Phase::Syncing(sync) = &mut self.phase {
             // The ACK of NEWLEADER covers everything that was committed before it.
             let committed = sync.committed;
             sync.unacked.retain(|zxid| *zxid > committed);
         }
+
         result.map_err(|reason| {
             if self.wants_snapshot {
                 End::Look(reason)
@@ -177,6 +183,7 @@ impl Learner {
         if packet.zxid != Zxid::new(sync.epoch, 0) {
             return End::look("NEWLEADER of another epoch");
         }
+
         let text = packet.data_or_empty();
         if !text.is_empty() {
             let Some(config) = membership(text) else {
@@ -185,9 +192,11 @@ impl Learner {
             ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
         }
+
         let trailer = packet.trailer();
         identity::learn(trailer.as_ref(), ctx);
         ctx.disk.fenced_since = trailer.and_then(|trailer| trailer.fenced_since);
+
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a crash.
         ctx.disk.update_record(MemberRecord::mark_intact, ctx.out);
         // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
@@ -204,8 +213,10 @@ impl Learner {
         };
         let epoch = sync.epoch;
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
+
         ctx.disk.commit(sync.committed, ctx.out);
         ctx.disk.has_caught_up();
+
         // Java leaders may also send an uncommitted configuration, which is only activated when its transaction
         // commits. The initial configuration has no transaction, and one from an earlier epoch became active with this
         // epoch.
@@ -219,10 +230,12 @@ impl Learner {
             let version = config.version;
             let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
             let is_in_force = ctx.configs.committed().version == version && version > old.version;
-            if changed_part || (is_in_force && !leads_on) {
+            let changes_leader = is_in_force && !leads_on;
+            if changed_part || changes_leader {
                 return End::look("the new configuration changes the leader or this server's role");
             }
         }
+
         ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
         ctx.detector
             .joined(self.leader, epoch, self.monitor.is_some(), ctx.now);
@@ -235,6 +248,7 @@ impl Learner {
             epoch,
             upstream: Some(link),
         });
+
         self.phase = Phase::Serving(if self.is_observer {
             Broadcast::Observer(Observer::new(epoch))
         } else {

@@ -50,6 +50,7 @@ impl Peer {
     ) {
         let durable = self.disk.durable();
         let committed = self.disk.committed();
+
         match self.disk_lag {
             _ if durable >= committed => self.disk_lag = DiskLag::None,
             DiskLag::Stalled => {}
@@ -63,6 +64,7 @@ impl Peer {
                 let gap_max = age_max.min(BLOCKING_MAX) / 2;
                 *age += gap_max.min(now - *checked_at);
                 *checked_at = now;
+
                 if *age >= age_max {
                     self.give_up_on_disk(now, out);
                 }
@@ -86,11 +88,14 @@ impl Peer {
             (Role::AwaitingDisk(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
             _ => {}
         }
+
         self.disk_lag = DiskLag::Stalled;
     }
 
     pub(super) fn leave_if_stalled(&self) -> Result<(), End> {
-        if self.is_disk_stalled() && self.serving().is_some() && !self.is_handing_over() {
+        let must_leave =
+            self.is_disk_stalled() && self.serving().is_some() && !self.is_handing_over();
+        if must_leave {
             End::look(STALLED)
         } else {
             Ok(())

@@ -24,10 +24,12 @@ impl Peer {
         if let Some((successor, _)) = self.superseded_by {
             return Some(Exclusion::Superseded(successor));
         }
+
         let quorum = self.configs.quorum();
         if self.serving().is_some() || quorum.met(|id| !self.is_foreign(id)) {
             return None;
         }
+
         let voters = quorum.voters().iter().copied();
         let foreign: Vec<ServerId> = voters.filter(|id| self.is_foreign(*id)).collect();
         let forks = foreign.iter().map(|id| match self.why_foreign(*id)? {
@@ -68,6 +70,7 @@ impl Peer {
         if is_asking && foreign.is_some() {
             out.push(Output::Notify(from, self.refusal()));
         }
+
         if let Some((why, other)) = foreign.zip(trailer) {
             base::hooks::reached("foreign member");
             out.push(Output::Foreign(from, why));
@@ -80,6 +83,7 @@ impl Peer {
             }
             return Ok(false);
         }
+
         self.foreign.remove(&from);
         // A notification that is not foreign shows that the server with this id is no clone.
         self.end_abstention_if(|server, _| server == from, now, out);
@@ -138,6 +142,7 @@ impl Peer {
         if !is_news && !begins_to_abstain {
             return Ok(());
         }
+
         match &self.role {
             Role::Looking => self.look(now, out),
             Role::Leading(_) if abstains => return End::look(why.describe(server)),

@@ -40,11 +40,13 @@ impl Peer {
     /// A successor that needs this server for its quorum would gain nothing.
     pub(super) fn hand_over_before_stop(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         self.is_stopping = true;
+
         let is_ours = matches!(&self.role, Role::Learning(own) if own.is_upstream_ferrokeeper());
-        let upstream = self.upstream().filter(|_| is_ours);
+        let upstream = if is_ours { self.upstream() } else { None };
         for link in self.synced_ferrokeepers().into_keys().chain(upstream) {
             out.push(Output::Send(link, HandOverMessage::Stopping.to_packet()));
         }
+
         if let (Role::Leading(leader), mut ctx) = self.role(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
@@ -61,6 +63,7 @@ impl Peer {
         out: &mut Vec<Output>,
     ) {
         self.data_dir = health;
+
         if health == DataDirHealth::Hangs
             && let Some(pause) = step_down_cooldown(self.stepped_down, now)
             && let (Role::Leading(leader), mut ctx) = self.role(now, out)
@@ -81,12 +84,14 @@ impl Peer {
         let Some(message) = HandOverMessage::from_packet(packet) else {
             return Ok(());
         };
+
         if self.upstream() == Some(link) {
             return self.upstream_message(link, message, out);
         }
         if !self.synced_ferrokeepers().contains_key(&link) {
             return Ok(());
         }
+
         match (message, &mut self.role) {
             (HandOverMessage::Request { to, ticket }, _) => {
                 let link = Some(link);
@@ -145,6 +150,7 @@ impl Peer {
         if self.successor_deadline().is_some_and(|at| at <= now) {
             return End::look("the successor of a hand-over has not started an epoch in time");
         }
+
         match self.role(now, out) {
             (Role::Leading(leader), mut ctx) if leader.is_handing_over() => {
                 leader.advance_hand_over(&mut ctx)

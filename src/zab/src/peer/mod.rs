@@ -148,6 +148,7 @@ impl Peer {
             config.committed.clone(),
             config.last_seen.clone(),
         );
+
         let settings = ElectionSettings {
             id: config.id,
             min_notification: config.min_notification,
@@ -162,6 +163,7 @@ impl Peer {
             configs.newer(),
         );
         election.is_declared_new = is_declared_new;
+
         Peer {
             config,
             disk,
@@ -204,14 +206,17 @@ impl Peer {
         let taken = self.take(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
         self.watch_disk_lag(now, self.config.sync_limit, out);
+
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             if let Role::Learning(learner) = &self.role {
                 self.leader_silence = learner.silence(now, &self.config);
             }
             self.end_role(end, out);
         }
+
         self.proceed_once_disk_is_idle(now, out);
         self.disk.assert_order();
+
         if self.config_versions() != versions {
             self.tell_election();
         }
@@ -220,6 +225,7 @@ impl Peer {
         {
             out.push(Output::Synced(self.synced_followers()));
         }
+
         if let Some(epoch) = self.serving() {
             self.election.joined(epoch);
             self.attempts = 0;
@@ -238,15 +244,18 @@ impl Peer {
                 if !self.screen(now, from, &mut notification, out)? {
                     return Ok(());
                 }
+
                 let looks = notification.state == PeerState::Looking;
                 let vote = Vote::of(&notification);
                 self.heard(now, from, notification, out);
+
                 if looks && self.configs.quorum().is_voter(from) {
                     let is_later_round = vote.round > self.election.vote().round;
                     if let (Role::Learning(learner), ctx) = self.role(now, out) {
                         learner.other_voter_looks(is_later_round, &ctx);
                     }
                 }
+
                 if looks && self.election.was_decided_by(from) {
                     let is_taken_back = vote != self.election.vote();
                     let (role, ctx) = self.role(now, out);
@@ -304,6 +313,7 @@ impl Peer {
         let Some(pause) = step_down_cooldown(self.stepped_down, now) else {
             return Ok(());
         };
+
         let (role, ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
@@ -316,6 +326,7 @@ impl Peer {
 
     fn tick(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         self.end_abstention_if(|_, until| until <= now, now, out);
+
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.tick(&mut ctx),
@@ -337,6 +348,7 @@ impl Peer {
         if let Mark::Snapshot(_) = mark {
             self.trees.tree_replaced();
         }
+
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.persisted(mark, &mut ctx),
@@ -357,6 +369,7 @@ impl Peer {
         if let Input::Down(link) = input {
             ctx.tell_leases(leases::Input::Left(link));
         }
+
         match (role, input) {
             (Role::Leading(leader), Input::Accepted(link)) => leader.accepted(link, ctx),
             (Role::Leading(leader), Input::Packet(link, packet)) => {
@@ -417,6 +430,7 @@ impl Peer {
             self.election.pause();
             self.role = Role::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
         }
+
         if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
             // will resend its notification.
@@ -425,10 +439,12 @@ impl Peer {
             }
             return;
         }
+
         self.hear_who_had_data(from, &said, out);
         // A reply carries this server's latest member record.
         self.election.set_trailer(self.disk.trailer());
         let mut outcome = self.election.on_notification(now, from, &said, out);
+
         if let Some(Outcome::NewerConfig(config)) = outcome {
             let before = self.configs.committed().clone();
             self.configs.commit(config, &mut self.disk, out);
@@ -438,9 +454,11 @@ impl Peer {
                 self.election.reset();
                 self.look(now, out);
             }
+
             // The vote in this notification still counts. The sender would resend the vote only after a backoff.
             outcome = self.election.on_notification(now, from, &said, out);
         }
+
         self.decide(now, outcome, out);
     }
 
@@ -481,10 +499,12 @@ impl Peer {
         assert!(self.disk.has_tree(), "a new role without a tree");
         self.status = status;
         out.push(Output::Became(status));
+
         let floor = self.accepted_elsewhere;
         let attempts = self.attempts;
         let counting = self.election.counting();
         self.attempts = attempts.saturating_add(u32::from(status == Status::Leading));
+
         let (_, mut ctx) = self.role(now, out);
         let role = match status {
             Status::Leading => {
@@ -511,6 +531,7 @@ impl Peer {
         if let (Role::Leading(_), End::Look(_) | End::NoContact(_)) = (&role, &end) {
             self.election.failed_to_lead(self.attempts, &self.config);
         }
+
         let next = match (&role, end) {
             (Role::Learning(learner), End::Resync(_)) => Next::Resync(learner.leader()),
             (_, End::Look(_) | End::NoContact(_) | End::Resync(_)) => {
@@ -543,12 +564,14 @@ impl Peer {
             (_, End::Designated(leader)) => Next::Designated(leader),
             (_, End::HandedOver(leader)) => Next::HandedOver(leader),
         };
+
         out.push(Output::Leases(leases::Input::RoleEnded));
         match role {
             Role::Leading(leader) => leader.close(out),
             Role::Learning(learner) => learner.close(&mut self.disk, out),
             _ => {}
         }
+
         self.disk.drop_sync_responses();
         self.trees.role_ended();
         self.status = Status::Looking;
@@ -564,12 +587,15 @@ impl Peer {
         {
             self.role = Role::AwaitingDisk(Next::Look, std::mem::take(deferred));
         }
+
         let Role::AwaitingDisk(..) = &self.role else {
             return;
         };
+        // Votes and promises must rest only on what is durable, so the backlog is written first (P1 and P2).
         if !self.disk.is_idle() || !self.recover_epoch(out) {
             return;
         }
+
         let role = std::mem::replace(&mut self.role, Role::Stopped);
         let Role::AwaitingDisk(next, deferred) = role else {
             return;
@@ -600,16 +626,19 @@ impl Peer {
                 self.join(now, leader, false, out);
             }
         }
+
         for (from, said) in deferred {
             self.heard(now, from, said, out);
         }
     }
 
     fn status_under(&self, leader: ServerId) -> Status {
-        match leader == self.config.id {
-            true => Status::Leading,
-            false if self.configs.is_observer() => Status::Observing(leader),
-            false => Status::Following(leader),
+        if leader == self.config.id {
+            Status::Leading
+        } else if self.configs.is_observer() {
+            Status::Observing(leader)
+        } else {
+            Status::Following(leader)
         }
     }
 
@@ -633,13 +662,14 @@ impl Peer {
         if last <= disk.current_epoch() || disk.may_have_lost_data() {
             return true;
         }
+
         if last <= disk.accepted_epoch() {
             disk.write(Write::CurrentEpoch(last), out);
             return false;
         }
+
         let accepted = disk.accepted_epoch();
         self.role = Role::Stopped;
-
         out.push(Output::Stop(format!(
             "the log ends in epoch {last}, and no epoch above {accepted} was accepted"
         )));

@@ -105,6 +105,7 @@ impl TreeChecker {
         if !self.may_repair || now < self.next_attempt {
             return false;
         }
+
         let pause = first_pause.saturating_mul(1 << self.attempts.min(16));
         self.next_attempt = now + pause.min(RETRY_MAX);
         self.attempts = self.attempts.saturating_add(1);
@@ -132,10 +133,12 @@ impl Peer {
     ) -> Result<(), End> {
         self.trees.may_repair = may_repair;
         self.count_digests(now, out)?;
+
         if let Some(committed) = self.commit_point()
             && let Role::Leading(leader) = &self.role
             && self.trees.poll.is_none()
         {
+            // A partner may have applied early commits, and no member can measure a zxid that it has passed.
             let zxid = committed.max(leader.last_commit_sent());
             self.trees.poll = Some(Poll {
                 zxid,
@@ -158,10 +161,12 @@ impl Peer {
         if self.serving().is_none() {
             return Ok(());
         }
+
         self.trees.own = Some((zxid, digest));
         let Some(upstream) = self.upstream() else {
             return self.count_digests(now, out);
         };
+
         let response = TreeCheck::Response(digest).to_packet(zxid);
         out.push(Output::Send(upstream, response));
         self.apply_tally(now, out)
@@ -178,6 +183,7 @@ impl Peer {
         let is_from_upstream = self.upstream() == Some(link);
         let is_not_passed =
             |committed: Zxid| committed <= zxid && committed.epoch() == zxid.epoch();
+
         match TreeCheck::from_packet(packet) {
             Some(TreeCheck::Request)
                 if is_from_upstream && self.commit_point().is_some_and(is_not_passed) =>
@@ -219,29 +225,37 @@ impl Peer {
         let Some(poll) = &mut self.trees.poll else {
             return Ok(());
         };
+
         let zxid = poll.zxid;
         let is_overdue = now >= poll.deadline;
         let Some((_, own)) = self.trees.own.filter(|(at, _)| *at == zxid) else {
-            self.trees.poll.take_if(|_| is_overdue);
+            if is_overdue {
+                self.trees.poll = None;
+            }
             return Ok(());
         };
+
         poll.digests.insert(self.config.id, own);
         let has_quorum = |digest: &&u64| {
             self.configs
                 .met(|id| poll.digests.get(&id) == Some(*digest))
         };
         let quorum = poll.digests.values().find(has_quorum).copied();
-        if quorum.is_none() && !poll.awaited.is_empty() && !is_overdue {
+        let awaits_responses = !poll.awaited.is_empty() && !is_overdue;
+        if quorum.is_none() && awaits_responses {
             return Ok(());
         }
+
         let has_dissent = poll.digests.values().any(|digest| *digest != own);
         self.trees.poll = None;
         self.trees.judge(zxid, own, quorum, has_dissent);
+
         let tally = Tally {
             sender: own,
             quorum,
         };
         self.send_to_learners(TreeCheck::Tally(tally), zxid, out);
+
         if quorum.is_some_and(|digest| digest != own) {
             return self.step_down(now, OUTVOTED, out);
         }
@@ -256,14 +270,18 @@ impl Peer {
         let Some((_, tally)) = self.trees.tally.take_if(|(at, _)| *at == zxid) else {
             return Ok(());
         };
+
         let was_wrong = self.trees.is_wrong();
         self.trees
             .judge(zxid, own, tally.quorum, tally.sender != own);
         let is_wrong = self.trees.is_wrong();
+
         let is_sender_right = tally.quorum == Some(tally.sender);
-        if is_wrong && is_sender_right && self.trees.begin_attempt(now, self.config.sync_limit) {
+        let is_repairable = is_wrong && is_sender_right;
+        if is_repairable && self.trees.begin_attempt(now, self.config.sync_limit) {
             return Err(End::Resync(OUTVOTED.to_owned()));
         }
+
         // Serving starts and stops only with a role.
         match (was_wrong, is_wrong) {
             (false, true) => End::look(OUTVOTED),

@@ -37,6 +37,7 @@ impl Peer {
         if !self.configs.lists(from) {
             return;
         }
+
         let known = &trailer.record.had_data;
         // A current epoch that is being written follows a leader's complete history.
         let is_empty = self.disk.is_empty()
@@ -45,6 +46,7 @@ impl Peer {
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
         let is_recovered = self.has_history_reached_quorum(from, trailer);
+
         let configs = &self.configs;
         self.disk.update_record(
             |record| {
@@ -55,6 +57,7 @@ impl Peer {
             },
             out,
         );
+
         if !has_voted || matches!(self.role, Role::Stopped) {
             return;
         }
@@ -68,6 +71,7 @@ impl Peer {
         } else {
             return;
         };
+
         // Also ends an election, and the read-only mode.
         self.end_role(End::Look(reason), out);
     }
@@ -85,13 +89,13 @@ impl Peer {
     fn is_stale(&self, witness: ServerId, said: &Trailer) -> bool {
         let quorum = self.configs.quorum();
         let position = said.record.reached.get(&self.config.id);
-        vote::is_stale(
+        let is_behind = vote::is_stale(
             self.disk.history(),
             position,
             said.history.unwrap_or_default(),
-        ) && quorum.is_voter(witness)
-            && quorum.has_weight(witness)
-            && self.serving().is_none()
+        );
+        let could_witness_lead = quorum.is_voter(witness) && quorum.has_weight(witness);
+        is_behind && could_witness_lead && self.serving().is_none()
     }
 
     /// Spreads what a completed write has changed. Members that have a leader send no notifications otherwise.
@@ -110,6 +114,7 @@ impl Peer {
                 out,
             );
         }
+
         match mark {
             Mark::Record => {}
             Mark::CurrentEpoch(_) if was_empty => {}
@@ -117,6 +122,7 @@ impl Peer {
             Mark::CommittedConfig(_) => {}
             _ => return,
         }
+
         self.election.set_trailer(self.disk.trailer());
         self.election.announce(out);
     }
