@@ -49,9 +49,11 @@ impl Leases {
         let Some(interval) = ctx.settings.interval else {
             return;
         };
+
         if self.leads() {
             self.update_leaders_contact(ctx);
         }
+
         let contact = self.contact;
         for (link, learner) in &mut self.learners {
             if learner.greeting.is_leased() && is_due(&learner.grant, contact) {
@@ -78,10 +80,12 @@ impl Leases {
                         .any(|one| one.greeting.server == id && one.grant.confirmed_at >= *at)
             })
         };
+
         // A member that is a quorum by itself cannot be replaced.
         let is_sole_voter = is_confirmed(&SessionTime::MAX);
         self.is_leased = !is_sole_voter && ctx.settings.interval.is_some();
         self.is_mixed = self.learners.values().any(|one| !one.greeting.is_leased());
+
         self.contact = if is_sole_voter {
             ctx.now
         } else {
@@ -96,10 +100,12 @@ impl Leases {
         let Role::Learning { responses, .. } = &mut self.role else {
             return;
         };
+
         if lease.is_mixed && !self.is_mixed {
             self.mixed_at = now;
         }
         self.is_mixed = lease.is_mixed;
+
         if let Some(sent_at) = responses.cover(lease.responses) {
             self.contact = self.contact.max(sent_at);
         }
@@ -119,6 +125,7 @@ impl Grant {
         now: SessionTime,
     ) -> SessionTime {
         self.confirmed_at = self.pending.pop_front().unwrap_or(self.confirmed_at);
+
         if is_leased {
             self.uncovered.push_back(now);
         }
@@ -153,6 +160,7 @@ impl Responses {
     fn cover(&mut self, responses: i64) -> Option<SessionTime> {
         let index = usize::try_from(responses.checked_sub(self.covered + 1)?).ok()?;
         let sent_at = *self.uncovered.get(index)?;
+
         self.uncovered.drain(..=index);
         self.covered = responses;
         Some(sent_at)

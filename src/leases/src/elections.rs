@@ -31,10 +31,13 @@ impl Leases {
         let confirmed_at = self.confirmed_at(ctx);
         hear_own_touches(ctx);
         repeat_touches(confirmed_at, ctx);
+
+        // The silences are taken first, because the list is empty once the knowledge is reset.
         let own = self.silences(ctx);
         self.role = Role::Leading { since: ctx.now };
         self.knowledge = Knowledge::Incomplete;
         self.update_leaders_contact(ctx);
+
         if self.is_leased {
             self.knowledge = Knowledge::Collecting {
                 from: BTreeSet::new(),
@@ -49,6 +52,7 @@ impl Leases {
         if terms.is_follower && terms.is_leased {
             self.send_silences(upstream, ctx);
         }
+
         self.role = Role::Learning {
             upstream,
             responses: Responses::default(),
@@ -83,6 +87,7 @@ impl Leases {
             ages_ms: None,
         };
         self.learners.insert(link, learner);
+
         if !greeting.is_leased() {
             if !self.is_mixed {
                 self.mixed_at = ctx.now;
@@ -105,16 +110,21 @@ impl Leases {
         let Knowledge::Collecting { from, outage } = &mut self.knowledge else {
             return;
         };
+
         if !ids.is_last_part() {
             return merge_silences(silences, ids, Ord::max, ctx);
         }
+
+        // Only a quorum is sure to know every touch on which an earlier lease rests (P5).
         from.insert(server);
         if !ctx.voters.is_quorum(&|id| from.contains(&id)) {
             return merge_silences(silences, ids, Ord::max, ctx);
         }
+
         let now = ctx.now;
         let credit = |own: SessionTime, other| (own.max(other) + *outage).min(now).max(own);
         merge_silences(silences, ids, credit, ctx);
+
         self.knowledge = Knowledge::Complete;
         ctx.out.push(Output::ContinueTimeouts);
         self.spread_silences(ctx);
@@ -156,6 +166,7 @@ impl Leases {
                 ..SessionUpdate::default()
             }
         };
+
         let silences = self.silences(ctx);
         let mut rest = &silences[..];
         let mut ids = IdRange::ALL;
@@ -166,6 +177,7 @@ impl Leases {
             ids.first = next.session_id;
             rest = tail;
         }
+
         parts.push(part(rest, ids));
         parts
     }
@@ -176,6 +188,7 @@ impl Leases {
         if self.is_mixed || self.knowledge != Knowledge::Complete {
             return Vec::new();
         }
+
         ctx.sessions
             .all()
             .iter()
@@ -211,6 +224,7 @@ fn merge_silences(
         if !(ids.first..=ids.last).contains(&id) {
             return combine(own, own);
         }
+
         let at = silences.binary_search_by_key(&id, |one| one.session_id);
         let silent_ms = at.map_or(0, |at| silences[at].silent_ms);
         combine(own, now - millis(silent_ms))

@@ -258,16 +258,20 @@ impl Leases {
             Role::Leading { since } => since,
             Role::Looking | Role::Learning { .. } => return None,
         };
+
+        // Without the silences of a quorum this leader may lack a touch, so timeouts count from the election (P5).
         let is_informed = self.knowledge == Knowledge::Complete;
         let heard_at = if is_informed {
             session.heard_at
         } else {
             session.heard_at.max(since)
         };
+
         // Without a quorum, the client has had nobody to turn to.
         if self.is_leased && self.contact < bounds::due_at(heard_at, session.timeout) {
             return None;
         }
+
         // Any member may have a lease from an earlier leader.
         let earlier = LastReport {
             complete_until: SessionTime::MIN,
@@ -294,6 +298,7 @@ impl Leases {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.observers = update.observers;
             learner.ages_ms = update.ages_ms.0;
+
             let server = learner.greeting.server;
             if let Some(silences) = update.silences {
                 self.collect_silences(server, &silences, ids, ctx);

@@ -25,6 +25,7 @@ impl Leases {
     pub(crate) fn report(&mut self, is_response: bool, ctx: &mut Context<'_>) {
         let touches = self.take_touches(ctx);
         let (touches, ages_ms) = split_ages(self.send_earlier_parts(&touches, ctx));
+
         if let Role::Learning {
             upstream,
             responses,
@@ -44,12 +45,14 @@ impl Leases {
                 });
                 update.observers = ages.collect();
             }
+
             if update != SessionUpdate::default() {
                 ctx.out.push(Output::Update(*upstream, update));
             }
         } else if is_response {
             self.answered_at = ctx.now;
         }
+
         ctx.out.push(Output::Report(touches));
     }
 
@@ -62,6 +65,7 @@ impl Leases {
         let Role::Learning { upstream, .. } = self.role else {
             return touches;
         };
+
         let mut parts = touches.chunks(ctx.settings.entries_max);
         let last = parts.next_back().unwrap_or_default();
         for (touches, ages_ms) in parts.map(split_ages) {
@@ -74,6 +78,7 @@ impl Leases {
             }
             ctx.out.push(Output::Touches(upstream, touches));
         }
+
         last
     }
 
@@ -85,8 +90,10 @@ impl Leases {
     ) {
         let learner = self.learners.get_mut(&link);
         let ages_ms = learner.and_then(|learner| learner.ages_ms.take());
+
         for (touch, age) in with_ages(touches, ages_ms) {
             ctx.sessions.hear(link, touch, age, ctx.now);
+
             // A follower's table has the timeout of the newest connection. But an observer that comes from another
             // follower may have a session that is not applied here.
             let at = ctx.now - age;
@@ -101,11 +108,13 @@ impl Leases {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
+
         let is_leased = learner.greeting.is_leased();
         let asked_at = learner.grant.responded(is_waiting, is_leased, now);
         let Some(lessee) = learner.greeting.lessee else {
             return;
         };
+
         let own = ReportAge {
             lessee,
             asked_ms: 0,
@@ -116,6 +125,7 @@ impl Leases {
                 complete_until: asked_at - millis(age.asked_ms),
                 arrived_at: now - millis(age.arrived_ms),
             };
+
             let last = self.reports.entry(age.lessee);
             let last = last.or_insert(report);
             last.complete_until = last.complete_until.max(report.complete_until);
@@ -128,6 +138,7 @@ impl Leases {
         if !self.leads() {
             return;
         }
+
         for chunk in self.take_touches(ctx).chunks(ctx.settings.entries_max) {
             let (touched, ages_ms) = split_ages(chunk);
             let update = SessionUpdate {
