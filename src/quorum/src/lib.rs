@@ -118,6 +118,7 @@ impl QuorumPeer {
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
+
         let clock = Clock::since(pipeline.context().started_at());
         let ran_out_of_space = stores.ran_out_of_space;
         let (records, durable) = Records::open(config, id, pipeline, stores)?;
@@ -126,6 +127,7 @@ impl QuorumPeer {
         if ran_out_of_space {
             peer.log_is_outgrown();
         }
+
         let links = Links::new(&settings, pipeline.context(), records.log.clone());
         let member = Arc::new_cyclic(|member| {
             let feed = DriverHandle::new(member.clone());
@@ -148,6 +150,7 @@ impl QuorumPeer {
                 leaving: AtomicBool::new(false),
             }
         });
+
         let log = member.records.log.clone();
         pipeline.join(member.clone(), member.forwarding.clone(), log);
         pipeline.serve_hand_overs(Box::new(member.hand_overs.clone()));

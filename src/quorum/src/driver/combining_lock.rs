@@ -31,20 +31,24 @@ impl<T> CombiningLock<T> {
     ) -> bool {
         let mut is_own = true;
         let mut slice = None;
+
         loop {
             let Some(mut doing) = self.doing.try_lock() else {
                 return false;
             };
+
             loop {
                 swap(&mut doing);
                 if doing.is_empty() {
                     break;
                 }
+
                 // Most threads find only their own work, and need not read the clock.
                 if !std::mem::take(&mut is_own) {
                     slice
                         .get_or_insert_with(|| TimeSlice::new(Instant::now(), TimeSlice::STANDARD));
                 }
+
                 while let Some(next) = doing.pop_front() {
                     do_one(next);
                 }
@@ -52,6 +56,9 @@ impl<T> CombiningLock<T> {
                     return true;
                 }
             }
+
+            // Look again after unlocking. A thread that queued work after the last swap may have found the lock taken,
+            // and that work would be stranded.
             drop(doing);
             if !is_more_left() {
                 return false;

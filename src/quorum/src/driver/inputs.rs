@@ -31,6 +31,7 @@ impl QuorumPeer {
         let alarms = &self.context.alarms;
         loop {
             let (from, notification) = inbox.recv().await;
+
             let successor = recovery::successor(&self.core.lock().peer, from, &notification);
             // The state machine does not know the tree.
             if let Some(recovered) = successor
@@ -38,6 +39,7 @@ impl QuorumPeer {
             {
                 self.input(Input::Recovered(recovered, unused_at));
             }
+
             duplicates.check(&self.core.lock().peer, alarms, from, &notification);
             self.election.learn_addresses(from, &notification);
             self.input(Input::Notification(from, notification));
@@ -101,10 +103,12 @@ impl Quorum for QuorumPeer {
         let Some((txns, proposal)) = replica.take_proposal() else {
             return;
         };
+
         self.ask_for_syncs(&mut core);
         if let Role::Leading { acks, .. } = &mut core.role {
             acks.proposed(&txns);
         }
+
         let mut proposal = Some(proposal);
         let execute = |core: &mut Core, output| match output {
             Output::Persist(Write::Append(_)) => {
@@ -147,6 +151,7 @@ impl Events for FromLearner {
         {
             self.0.input(Input::FarBehind(last.zxid));
         }
+
         keep_last_acks(packets);
         self.0.packets(link, packets);
         Ok(())
@@ -206,6 +211,7 @@ impl Events for FromLeader {
                 ))
             })?;
         }
+
         if self.member.forwarding.upstream_id() == Some(link.id) {
             let metrics = &self.member.context.stats.metrics;
             let skew = self.heard.lock().packets(packets, WallTime::now(), metrics);
@@ -213,6 +219,7 @@ impl Events for FromLeader {
                 self.warn_of_clock_skew(ms);
             }
         }
+
         let has_features = |kind| matches!(kind, PacketKind::UPTODATE | PacketKind::PING);
         if let Some(last) = packets.iter().rfind(|packet| has_features(packet.kind)) {
             let mut guard = self.member.core.lock();
@@ -220,6 +227,7 @@ impl Events for FromLeader {
             core.extensions.learn(&core.peer, &mut core.outbox, last);
             self.member.finish(guard);
         }
+
         self.member.sync.read_announcement(packets);
         self.member.packets(link, packets);
         Ok(())
@@ -237,9 +245,8 @@ impl Events for FromLeader {
         let backlog = self.member.replica.backlog();
         // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
         let serves = self.member.context.role() == context::Role::Learner;
-        (serves || backlog.bytes <= JOINING_BYTES_MAX)
-            && !backlog.is_full
-            && !self.member.sync.awaits_release()
+        let is_within_limit = serves || backlog.bytes <= JOINING_BYTES_MAX;
+        is_within_limit && !backlog.is_full && !self.member.sync.awaits_release()
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {

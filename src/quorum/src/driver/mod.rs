@@ -139,20 +139,24 @@ impl QuorumPeer {
     ) {
         let input = self.forwarding.addressed(input);
         let mut outputs = std::mem::take(&mut core.outputs);
+
         let greeted = self.observe(core, &input);
         let has_left = matches!(input, Input::Down(_));
         let passed_on = self.passed_on(core, &input);
+
         core.now = now;
         core.peer.step(now, input, &mut outputs);
         if let Some((metric, began)) = passed_on {
             metric.record(began.elapsed().millis_i64());
         }
+
         if let Some(link) = greeted {
             self.learner_greeted(core, link);
         }
         if greeted.is_some() || has_left {
             core.extensions.update(&core.peer, &mut core.outbox);
         }
+
         for output in outputs.drain(..) {
             core.order.check(&output);
             execute(core, output);
@@ -164,6 +168,7 @@ impl QuorumPeer {
     fn observe(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
         let peer = &core.peer;
         let outbox = &mut core.outbox;
+
         match input {
             Input::Persisted(Mark::Log(zxid)) => {
                 core.order.durable(*zxid);
@@ -203,6 +208,7 @@ impl QuorumPeer {
     /// time.
     fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
         self.settings.observer_master_port?;
+
         let metrics = &self.context.stats.metrics;
         let metric = match input {
             Input::Packet(_, packet) => match packet.kind {
@@ -212,6 +218,7 @@ impl QuorumPeer {
             },
             _ => return None,
         };
+
         let serves = core.peer.serving().is_some();
         let follows = serves && matches!(core.peer.status(), Status::Following(_));
         follows.then(|| (metric, Instant::now()))
@@ -285,18 +292,21 @@ impl QuorumPeer {
     /// Sends a packet of the handshake or a heartbeat, which the parts add to or take note of.
     fn send_control(&self, core: &mut Core, link: LinkId, mut packet: QuorumPacket) {
         core.extensions.announce(link, &mut packet);
+
         match packet.kind {
             PacketKind::DIFF | PacketKind::TRUNC => core.monitor.sends_diff(&core.peer),
             PacketKind::UPTODATE => {
                 if let Some(learner) = self.links.get(link) {
                     learner.mark_served();
                     core.outbox.send(link, &packet);
+                    // A learner ignores heartbeats before UPTODATE, so none may overtake that packet.
                     learner.pin_queued();
                     return self.learner_joined(core, link);
                 }
             }
             _ => {}
         }
+
         core.sessions.send(&mut core.outbox, link, &packet);
     }
 
@@ -318,6 +328,7 @@ impl QuorumPeer {
             Write::Snapshot { zxid, .. } => self.replica.reset_to(zxid),
             _ => {}
         }
+
         let member = self.feed.member();
         core.outbox.log_job(move |log| {
             let mark = write.mark();
@@ -342,6 +353,7 @@ impl QuorumPeer {
         core.outbox.submit_appends();
         let proposal_bytes = core.peer.proposal_bytes();
         core.proposals_charge.resize_in_steps(proposal_bytes);
+
         let unflushed = std::mem::take(&mut core.outbox.unflushed);
         let deadline = core.peer.deadline();
         let sooner = match (deadline, core.wake_at) {
@@ -350,10 +362,12 @@ impl QuorumPeer {
         };
         let has_deferred = !core.outbox.deferred.is_empty();
         drop(core);
+
         for link in &unflushed {
             link.flush();
         }
         self.links.enforce_budget();
+
         if sooner {
             self.timer.notify_one();
         }

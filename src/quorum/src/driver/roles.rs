@@ -29,8 +29,10 @@ impl QuorumPeer {
     pub fn begin(self: &Arc<Self>, inbox: ElectionInbox, listeners: impl Listeners + 'static) {
         let first = self.listeners.set(Box::new(listeners)).is_ok();
         assert!(first, "a quorum peer is started only once");
+
         self.records.report_lost_data(&self.core.lock().peer);
         self.apply_committed();
+
         self.feed.spawn(self.clone().read_notifications(inbox));
         self.restart_read_only_timer(&mut self.core.lock());
         self.input(Input::Tick);
@@ -55,6 +57,7 @@ impl QuorumPeer {
         if let Some(end) = end {
             core.monitor.recorder.role_ended(end);
         }
+
         // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration makes this server a
         // voter.
         self.wait_for_the_disk(core, true);
@@ -63,10 +66,12 @@ impl QuorumPeer {
         if status == Status::Looking {
             self.election.net.drop_stale_messages();
         }
+
         // This ends the tasks of the previous role, and so closes its port.
         core.role = Role::new(status, &self.settings, &self.context);
         self.listen(core);
         self.restart_read_only_timer(core);
+
         core.outbox.defer(Deferred::Became(status));
         if let Some(silence) = silence {
             core.outbox.defer(Deferred::BackdateOutage(silence));
@@ -80,6 +85,7 @@ impl QuorumPeer {
             Status::Following(leader) => tracing::info!("FOLLOWING server {leader}"),
             Status::Observing(leader) => tracing::info!("OBSERVING server {leader}"),
         }
+
         self.forwarding.stop();
         self.hold_clients();
         self.context.rules.tree_limit.set_lowest_of_voters(None);
@@ -96,10 +102,12 @@ impl QuorumPeer {
             && peer.exclusion().is_none()
             && !peer.withholds_tree()
             && !peer.is_disk_stalled();
+
         if peer.role_timed_out() {
             self.replica.extend_hold(self.settings.sync_limit);
         }
         drop(core);
+
         let clients = if holds { Clients::Hold } else { Clients::Close };
         self.replica.set_role(NewRole::Looking(clients));
     }
@@ -140,15 +148,18 @@ impl QuorumPeer {
         let (Role::Following { dialing, .. } | Role::Observing { dialing }) = &mut core.role else {
             unreachable!("only a learner dials");
         };
+
         *dialing = None;
         let Some(destination) = self.links.destination(&core.peer, leader) else {
             tracing::warn!("server {leader} leads, but is not in the configuration");
             return self.feed.input_later(Input::Unreachable(leader));
         };
+
         // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
         // see the new tree, and their watches would miss the changes in between.
         let (done, last_role_ends) = oneshot::channel();
         core.outbox.defer(Deferred::Barrier(done));
+
         let member = self.feed.member();
         let delay = self.links.dial_delay(&core.peer);
         let events = Arc::new(FromLeader {
@@ -157,6 +168,7 @@ impl QuorumPeer {
             server: matches!(destination, Destination::Leader(_)).then_some(leader),
             heard: Default::default(),
         });
+
         *dialing = Some(Task(self.feed.spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = last_role_ends.await;
@@ -173,12 +185,14 @@ impl QuorumPeer {
         let Some((server, learner)) = learner_on(&core.peer, link) else {
             return;
         };
+
         let metrics = &self.context.stats.metrics;
         if let Role::Leading { acks, .. } = &mut core.role
             && !learner.is_observer
         {
             acks.greeted(link, server, metrics);
         }
+
         if let Some(link) = self.links.get(link) {
             link.belongs_to(server);
             link.measure(Box::new(LearnerQueueMetrics::new(server, metrics)));
@@ -199,6 +213,7 @@ impl QuorumPeer {
 
     pub(super) fn serve(&self, core: &mut Core, epoch: Epoch, upstream: Option<LinkId>) {
         core.left_at = None;
+
         if let Some(link) = upstream
             && core.peer.is_observer()
             && self.links.end_visit()
@@ -209,16 +224,19 @@ impl QuorumPeer {
         if core.peer.withholds_tree() {
             return tracing::warn!("not serving clients: most members have another tree");
         }
+
         let status = core.peer.status();
         let leader = core.peer.leader().unwrap_or(self.settings.id);
         self.hand_overs.serves(leader, epoch);
         self.check_exclusion(core);
         core.monitor.serves(&core.peer, epoch);
+
         if matches!(status, Status::Observing(_)) {
             self.wait_for_the_disk(core, false);
         }
         core.extensions.serve(&core.peer, &mut core.outbox);
         self.listen(core);
+
         let peer = &core.peer;
         let outbox = &mut core.outbox;
         outbox.defer(Deferred::ServingPeriod(ServingPeriod {
@@ -236,13 +254,16 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.show_configuration();
         self.publish_members();
+
         self.core.lock().sessions.restore_gate();
         self.replica.set_role(NewRole::Leading(epoch));
+
         if let Some(ending) = self.records.end_restored_sessions()
             && let Role::Leading { restored, .. } = &mut self.core.lock().role
         {
             *restored = Some(ending);
         }
+
         self.log_serving("the leader");
     }
 
@@ -250,10 +271,12 @@ impl QuorumPeer {
         self.records.tree_is_exact();
         self.forwarding.start(status, upstream);
         self.show_configuration();
+
         self.core.lock().sessions.restore_gate();
         self.replica.set_role(NewRole::Learner(epoch));
         // The leader's sessions now apply, not those from the backup.
         self.records.forget_restore();
+
         let role = match self.core.lock().peer.status() {
             Status::Following(leader) => format!("a follower of server {leader}"),
             Status::Observing(leader) => format!("an observer of server {leader}"),
@@ -310,10 +333,13 @@ impl QuorumPeer {
         if let Role::Looking { read_only_timer } = &mut core.role
             && let Some(grace) = self.settings.read_only_after
         {
-            let timed_out_at = core.left_at.filter(|_| core.peer.role_timed_out());
-            let until_sync_limit = timed_out_at.map_or(Duration::ZERO, |at| {
-                self.settings.sync_limit.saturating_sub(at.elapsed())
-            });
+            let until_sync_limit = match core.left_at {
+                Some(at) if core.peer.role_timed_out() => {
+                    self.settings.sync_limit.saturating_sub(at.elapsed())
+                }
+                _ => Duration::ZERO,
+            };
+
             let member = self.feed.member();
             *read_only_timer = Some(Task(self.feed.spawn(async move {
                 tokio::time::sleep(until_sync_limit + grace).await;
@@ -331,11 +357,12 @@ impl QuorumPeer {
             .epochs
             .read(Epochs::committed)
             .max(self.records.unmarked_log_end);
+
         let mut core = self.core.lock();
-        if !core.peer.has_tree()
+        let is_tree_unusable = !core.peer.has_tree()
             || core.peer.exclusion().is_some()
-            || core.peer.voter_with_data().is_some()
-        {
+            || core.peer.voter_with_data().is_some();
+        if is_tree_unusable {
             // The tree is still being loaded after an interrupted snapshot, is foreign, or is empty beside a voter with
             // data, so try again later.
             self.restart_read_only_timer(&mut core);
@@ -345,6 +372,7 @@ impl QuorumPeer {
             }
             core.outbox.defer(Deferred::ServeReadOnly);
         }
+
         self.finish(core);
     }
 
@@ -359,10 +387,12 @@ impl QuorumPeer {
             );
             return;
         }
+
         self.replica.set_role(NewRole::ReadOnly);
         if self.context.role() != context::Role::ReadOnly {
             return;
         }
+
         tracing::info!("Read-only server started");
         self.log_serving("a read-only server, as there is no leader");
     }
@@ -371,7 +401,8 @@ impl QuorumPeer {
     /// server is empty beside a voter with data.
     pub(super) fn check_exclusion(&self, core: &mut Core) {
         let is_foreign = core.monitor.report_exclusion(&core.peer);
-        if (is_foreign || core.peer.voter_with_data().is_some())
+        let is_tree_unusable = is_foreign || core.peer.voter_with_data().is_some();
+        if is_tree_unusable
             && self.context.role() == context::Role::ReadOnly
             && core.peer.status() == Status::Looking
         {

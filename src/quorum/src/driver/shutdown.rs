@@ -40,6 +40,7 @@ impl QuorumPeer {
         let began = Instant::now();
         let mut core = self.core.lock();
         self.timer.notify_one();
+
         let mut behind = self.followers_behind(&core);
         for server in &behind {
             tracing::info!("waiting for server {server} to log what is committed");
@@ -51,6 +52,7 @@ impl QuorumPeer {
         for server in &behind {
             tracing::warn!("server {server} has not logged all that is committed; stopping anyway");
         }
+
         // The core is still locked, so nothing more has been committed.
         for link in self.links.all() {
             link.close();
@@ -94,6 +96,7 @@ impl QuorumPeer {
         if !self.context.settings.seamless_elections {
             return;
         }
+
         self.input(Input::Stopping);
         let began = Instant::now();
         while self.core.lock().peer.is_handing_over() && began.elapsed() < HAND_OVER_LIMIT {

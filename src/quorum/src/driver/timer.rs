@@ -52,6 +52,7 @@ impl QuorumPeer {
         if self.leaving.load(Ordering::Relaxed) {
             return;
         }
+
         let now = self.clock.now();
         if core.peer.is_contact_overdue(core.sessions.contact(), now) {
             for link in self.links.with_unread_input() {
@@ -60,10 +61,12 @@ impl QuorumPeer {
                 self.feed.spawn(async {});
             }
         }
+
         self.step_at(now, &mut core, Input::Tick);
         if core.peer.serving().is_none() {
             self.check_exclusion(&mut core);
         }
+
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 
@@ -94,9 +97,13 @@ impl QuorumPeer {
         let core = &mut *guard;
         core.now = self.clock.now();
         core.step_leases(leases::Input::Sweep);
+
         let pinged_at = core.sessions.pinged_at;
         let is_due = pinged_at.is_none_or(|at| at.elapsed() >= tick);
-        if let Some(link) = upstream.filter(|link| is_due && self.links.get(*link).is_some()) {
+        if let Some(link) = upstream
+            && is_due
+            && self.links.get(link).is_some()
+        {
             core.answer_ping(link, Zxid::NONE);
         }
         self.finish_with(guard, QuorumPeer::run_deferred_later);
@@ -107,6 +114,7 @@ impl QuorumPeer {
     pub fn compare_trees(&self) {
         let may_repair = self.sync.may_repair();
         self.input(Input::CompareTrees { may_repair });
+
         let has_mismatches = {
             let tree = self.context.tree.read();
             tree.digest().is_some_and(|digest| digest.differs())
@@ -115,6 +123,7 @@ impl QuorumPeer {
         let verdict = core.peer.tree_verdict();
         let status = core.peer.status();
         drop(core);
+
         let text = alarm_text(verdict, status, may_repair, has_mismatches);
         self.context.alarms.set(AlarmKind::TreesDiffer, text);
     }
@@ -133,6 +142,7 @@ impl QuorumPeer {
     /// Called periodically. Persists the zxid up to which the log is known to be committed, and the end of a restore.
     pub fn store_progress(&self) {
         self.records.note_committed();
+
         let is_restored = self.records.epochs.read(Epochs::is_restored);
         if is_restored && self.context.role() == context::Role::Leading {
             let sessions = match &self.core.lock().role {

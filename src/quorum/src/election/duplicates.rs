@@ -69,6 +69,7 @@ impl Duplicates {
         self.suspects.retain(|other, known| {
             now - known.last < QUIET && (*other != id || known.bond == bond)
         });
+
         let suspect = self.suspects.entry(id).or_insert(Suspect {
             bond,
             first: now,
@@ -77,6 +78,7 @@ impl Duplicates {
         });
         suspect.last = now;
         suspect.notifications = suspect.notifications.saturating_add(1);
+
         suspect.notifications >= NOTIFICATIONS_MIN && now - suspect.first >= self.link_limit
     }
 }

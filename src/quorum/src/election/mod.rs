@@ -46,6 +46,7 @@ impl ElectionPort {
         let started =
             ElectionNet::start(election_config(config, settings.id, security, auth)).await;
         let (net, inbox) = started.map_err(|e| JoinError::Ensemble(e.to_string()))?;
+
         let own = ClientAddresses {
             plain: config.client_address.clone(),
             secure: config.secure_client_address.clone(),
@@ -64,8 +65,9 @@ impl ElectionPort {
 
     pub(crate) fn learn_addresses(&self, from: ServerId, notification: &Notification) {
         let mut others = self.others.lock();
+        let has_space = others.len() < SERVERS_MAX || others.contains_key(&from);
         if let Some(trailer) = &notification.trailer
-            && (others.len() < SERVERS_MAX || others.contains_key(&from))
+            && has_space
         {
             let told = Announcement {
                 clients: trailer.clients.clone(),

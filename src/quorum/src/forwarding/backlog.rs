@@ -67,11 +67,13 @@ impl Backlog {
             self.in_flight.pop_front();
             self.in_flight_bytes -= bytes;
         }
+
         let limit = share.min(self.in_flight_bytes + SLICE_BYTES);
         let mut taken = Vec::new();
         if self.is_paused() {
             return taken;
         }
+
         while self.in_flight_bytes < limit
             && let Some(packet) = self.waiting.pop_front()
         {
@@ -145,6 +147,7 @@ impl Forwarding {
                 feed.poll_backlog(id);
             }
         });
+
         Backlog {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -174,10 +177,12 @@ impl Forwarding {
             if let Some(handled) = self.handle(link, &taken, upstream) {
                 backlog.stop(taken.split_off(handled));
             }
+
             let (_, last) = self.positions(upstream);
             let bytes = taken.iter().map(bytes_of).sum();
             backlog.in_flight.push_back((last, bytes));
         }
+
         backlog.update_charge();
     }
 
@@ -212,11 +217,13 @@ impl Forwarding {
         if !account.is_exceeded() {
             return;
         }
+
         let backlogs = self.backlogs.lock();
         // A single request may be larger than the account.
         let candidates = backlogs.iter().filter(|(_, one)| one.waiting.len() > 1);
         let largest = candidates.map(|(id, one)| (one.waiting_bytes, *id)).max();
         drop(backlogs);
+
         if let Some((bytes, id)) = largest
             && let Some(link) = self.links.get(id)
             && link.close()

@@ -144,12 +144,14 @@ impl Forwarding {
 
     /// Handles or queues packets that are not part of ZAB.
     pub(crate) fn receive(&self, id: LinkId, mut packets: Vec<QuorumPacket>) {
+        // The backlog is removed first, so that it is dropped if its link is gone.
         let backlog = self.backlogs.lock().remove(&id);
         let Some(link) = self.links.get(id) else {
             return;
         };
         let upstream = self.upstream();
         let upstream = upstream.as_deref();
+
         // `window` is the byte limit of admission, and `share` is what one learner may have in flight. No learner's
         // window is larger, so a learner within its window never waits for its share on a leader. Below this load,
         // requests bypass the backlog.
@@ -162,10 +164,12 @@ impl Forwarding {
             }
             Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
         };
+
         let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
         let is_prep_paused = self.replica.is_prep_paused();
         let share = if is_prep_paused { 0 } else { share };
         let is_loaded = is_prep_paused || load + new > window;
+
         let mut backlog = match backlog {
             Some(backlog) => backlog,
             None if is_loaded => self.new_backlog(id),
@@ -173,12 +177,15 @@ impl Forwarding {
                 let Some(handled) = self.handle(&link, &packets, upstream) else {
                     return;
                 };
+
+                // The time slice is used up, so the rest goes into a backlog that starts paused.
                 packets.drain(..handled);
                 let mut backlog = self.new_backlog(id);
                 backlog.stop(Vec::new());
                 backlog
             }
         };
+
         backlog.extend(packets);
         self.drain_backlog(&mut backlog, share, &link, upstream);
         if is_loaded || !backlog.is_idle() {
@@ -207,6 +214,7 @@ impl Forwarding {
             }
             _ => self.process_all(link, packets, upstream.is_some()),
         };
+
         taken.unwrap_or_else(|e| {
             tracing::warn!("closing the connection to {link}: {e}");
             link.close();
@@ -222,6 +230,7 @@ impl Forwarding {
     ) -> Result<Option<usize>, PacketError> {
         let mut taken = 0;
         let mut time_left = TIME_SLICE;
+
         while let rest @ [first, ..] = &packets[taken..] {
             // Consecutive writes go through prep as one batch.
             let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
@@ -230,6 +239,7 @@ impl Forwarding {
                 taken += 1;
                 continue;
             }
+
             taken += self
                 .replica
                 .prepare_forwarded(link.id, writes, &mut time_left)?;
@@ -260,10 +270,12 @@ impl Forwarding {
                     None if response.is_valid => Validity::Valid,
                     None => Validity::Ended,
                 };
+
                 let observer = self.replica.revalidated(session, validity);
                 if response.is_valid {
                     self.cancel_writes_left_behind(session, observer);
                 }
+
                 if let Some(observer) = observer.and_then(|link| self.links.get(link)) {
                     observer.send(packet);
                     observer.flush();
@@ -297,6 +309,7 @@ impl Forwarding {
             Validity::Ended => false,
             Validity::Contested => return Ok(Contested { session_id }.to_packet()),
         };
+
         let response = Revalidated {
             session_id,
             is_valid,

@@ -42,9 +42,11 @@ impl LearnerPort {
             (Status::Following(_), Some(port)) if peer.serving().is_some() => Some(port),
             _ => return,
         };
+
         let Some(own) = peer.own_line() else { return };
         let mut addresses = addresses(own, port);
         addresses.dedup();
+
         if self.addresses != addresses {
             self.tasks.clear();
             for (host, port) in &addresses {
@@ -110,6 +112,7 @@ impl Links {
             );
             return Ok(());
         };
+
         let learner = self.inbound.enter(remote)?;
         drop(slot);
         let limits = settings.link_limits;
@@ -130,6 +133,7 @@ impl Links {
         if let Some(auth) = &self.settings.auth {
             received = auth.ask(&mut stream, received, remote).await?;
         }
+
         if received.is_empty() && stream.read_buf(&mut received).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -44,12 +44,15 @@ impl Links {
     pub(crate) fn destination(&self, peer: &Peer, leader: ServerId) -> Option<Destination> {
         let committed = peer.committed_config();
         let leader = committed.servers.get(&leader)?;
+
         let port = self.settings.observer_master_port;
         let mut masters = self.masters.lock();
         masters.visits_leader = std::mem::take(&mut masters.visits_next) && peer.is_observer();
-        if port.is_none() || !peer.is_observer() || masters.visits_leader {
+        let dials_leader = port.is_none() || !peer.is_observer() || masters.visits_leader;
+        if dials_leader {
             return Some(Destination::Leader(addresses(leader, None)));
         }
+
         let voters = committed.voter_ids().collect();
         let order = masters.next(&voters, random_below).iter();
         let followers = order.map(|id| addresses(&committed.servers[id], port));
@@ -78,6 +81,7 @@ impl Links {
             }
             Destination::Followers(masters) => self.connect_to_one(masters).await?,
         };
+
         // A separate task, because the link outlives the connection attempt.
         tokio::spawn(async move {
             let transport = &self.transport;
@@ -100,12 +104,14 @@ impl Links {
                 links.connect_once(&addresses).await.inspect_err(log).ok()
             }
         };
+
         let jitter_max = self.settings.observer_reconnect_max;
         let first = first_to_accept(masters.len(), jitter_max, attempt);
         if let Ok((index, connected)) = timeout(self.settings.dialling.limit, first).await {
             self.masters.lock().chose(index);
             return Ok(connected);
         }
+
         self.masters.lock().visits_next = true;
         let why = "no follower serves observers";
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
@@ -163,12 +169,14 @@ where
 {
     let mut attempts = JoinSet::new();
     let mut running = BTreeSet::new();
+
     loop {
         for index in 0..count {
             if running.insert(index) {
                 let attempt = attempt(index);
                 attempts.spawn(async move { (index, attempt.await) });
             }
+
             while running.contains(&index)
                 && let Ok(Some(Ok((ended, result)))) =
                     timeout(HEAD_START, attempts.join_next()).await
@@ -179,6 +187,7 @@ where
                 running.remove(&ended);
             }
         }
+
         let next_round = Instant::now() + ROUND_PAUSE + random_delay(jitter_max);
         while let Ok(Some(Ok((ended, result)))) = timeout_at(next_round, attempts.join_next()).await
         {

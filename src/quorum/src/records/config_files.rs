@@ -41,6 +41,7 @@ impl ConfigFiles {
             let why = "reconfigEnabled=true needs a configuration file to write to";
             return Err(JoinError::Config(why.to_owned()));
         };
+
         let version = config.membership.version;
         let seen_version = config
             .last_seen
@@ -54,6 +55,7 @@ impl ConfigFiles {
             id,
             own: config.own_line().cloned(),
         };
+
         let is_kept =
             dynamic::newest_in_data_dir(&config.data_dir).is_some_and(|(_, kept)| kept == version);
         let replaced = if is_kept {
@@ -64,6 +66,7 @@ impl ConfigFiles {
         if is_kept || replaced.is_err() {
             files.files = DynamicFiles::in_data_dir(&config.data_dir, id);
         }
+
         match replaced {
             Err(error) => {
                 tracing::warn!(
@@ -83,6 +86,7 @@ impl ConfigFiles {
             }
             Ok(()) => {}
         }
+
         Ok(Some(files))
     }
 
@@ -92,6 +96,7 @@ impl ConfigFiles {
         if self.unwritten.is_some() && is_first(members) {
             return Ok(());
         }
+
         let in_force = self.unwritten.take();
         let written = in_force.map_or(Ok(()), |in_force| self.write_committed(&in_force));
         let written = written.and_then(|()| self.files.write_proposed(members));
@@ -105,6 +110,7 @@ impl ConfigFiles {
             self.unwritten = Some(members.clone());
             return Ok(());
         }
+
         self.unwritten = None;
         let written = self.write_committed(members);
         written.map_err(|error| self.failed("writing the new configuration", &error))

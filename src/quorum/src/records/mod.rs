@@ -155,6 +155,7 @@ impl Records {
         if self.files.history_without_log().is_some() {
             cause = "dataLogDir is new, as snapshot.atStop allows".to_owned();
         }
+
         Some(format!(
             "{cause}. This member leaves its files in place, and does not vote until a leader has sent a snapshot. \
              If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \

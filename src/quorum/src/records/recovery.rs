@@ -85,6 +85,7 @@ impl Records {
 
     fn tree_unused_at(&self) -> Option<Zxid> {
         let tree = self.context.tree.read();
+
         // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
         let is_unchanged = |path| {
             let stat = tree.get(path).map(|node| tree.stat(node));
@@ -92,6 +93,7 @@ impl Records {
                 (stat.mzxid, stat.pzxid, stat.aversion) == (Zxid::ZERO, Zxid::ZERO, 0)
             })
         };
+
         let is_unused = ["/", "/zookeeper", QUOTA_ROOT]
             .into_iter()
             .all(is_unchanged);

@@ -27,6 +27,7 @@ impl Records {
         let delivered = pipeline.context().tree.read().applied_zxid();
         start_as_member(&mut stores)?;
         let durable = durable(config, &mut stores, delivered)?;
+
         let records = Records {
             context: pipeline.context().clone(),
             replica: pipeline.replica(),
@@ -48,6 +49,7 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
     let epochs = &mut stores.epochs;
     let of_log = log.last().epoch();
     let current_epoch = epochs.current().unwrap_or(of_log);
+
     // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs a
     // higher version than theirs.
     let seen = config
@@ -57,6 +59,7 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
     let of_config = config.membership.version.max(seen).epoch();
     let accepted_epoch = epochs.accepted().unwrap_or(of_log);
     let accepted_epoch = accepted_epoch.max(current_epoch).max(of_log).max(of_config);
+
     let dir = &config.data_log_dir;
     let autocreate = config.db_autocreate;
     let may_have_lost_data = may_have_lost_data(dir, autocreate, epochs, &log)?;
@@ -71,6 +74,7 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
         is_declared_new: epochs.current() == Some(Epoch::ZERO) && log.last() == Zxid::ZERO,
         log,
     };
+
     // The state machine does not write an already accepted epoch, and the file must never be below the current epoch.
     if accepted_epoch > epochs.accepted().unwrap_or(Epoch::ZERO) {
         epochs.set_accepted(accepted_epoch)?;
@@ -98,6 +102,7 @@ fn may_have_lost_data(
 ) -> Result<bool, JoinError> {
     let marker = data_log_dir.join(INITIALIZE);
     let is_empty = shape.last() <= Zxid::ZERO;
+
     if epochs.current().is_none() {
         let is_new = is_empty && marker.exists();
         if is_new {
@@ -106,6 +111,7 @@ fn may_have_lost_data(
                 marker.display()
             );
         }
+
         // A formerly standalone server has data but no epoch files.
         let was_standalone = !is_empty && epochs.accepted().is_none();
         if is_new || was_standalone {
@@ -113,7 +119,9 @@ fn may_have_lost_data(
             epochs.set_current(shape.last().epoch())?;
         }
     }
+
     forget_initialize(data_log_dir)?;
+
     let is_lost = epochs.current().is_none() && !autocreate;
     if is_lost {
         let what = if is_empty {
@@ -143,6 +151,7 @@ pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     if record == *before {
         return Ok(());
     }
+
     match stores.epochs.set_record(record) {
         // A full disk must not keep a server from starting that has no ensemble to return to.
         Err(e) if !was_member => {
@@ -161,6 +170,7 @@ fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
     if record == *before {
         return Ok(());
     }
+
     if let (Some(old), Some(new)) = (before.identity, record.identity)
         && old != new
     {
@@ -171,6 +181,7 @@ fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
             new.id
         );
     }
+
     stores.epochs.set_record(record)
 }
 

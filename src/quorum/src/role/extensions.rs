@@ -136,13 +136,16 @@ impl Extensions {
         if peer.status() != Status::Leading {
             return;
         }
+
         let tree_bytes_max = self.lowest_tree_limit(peer);
         let behind_followers = self.observers.values().flatten().copied();
         let connected: Vec<Learner> = behind_followers.chain(self.learners(peer)).collect();
+
         let members = &peer.committed_config().servers;
         let last_heard = &mut self.last_heard;
         last_heard.retain(|server, _| members.contains_key(server));
         last_heard.extend(connected.iter().copied());
+
         // Check `connected` too: observers that are not members may share an id.
         let all = connected
             .iter()
@@ -153,10 +156,12 @@ impl Extensions {
             Some(Support::Extensions) => (Reach::Everywhere, false),
             Some(Support::ExtensionsAndTtl) | None => (Reach::Everywhere, true),
         };
+
         let known = &mut self.known;
         known.retain(|server| members.contains_key(server));
         known.extend(connected.iter().map(|(server, _)| server));
         let is_known = |id: &ServerId| *id == self.settings.id || known.contains(id);
+
         let served = Served {
             reach,
             others_have_ttl,
@@ -186,6 +191,7 @@ impl Extensions {
                     Reach::Nowhere
                 };
                 let all_have_ttl = rules.extended_types && self.served.others_have_ttl;
+
                 packet.append(&EnsembleFeatures {
                     reach: reach as u8,
                     all_have_ttl: is_extended && all_have_ttl,
@@ -205,6 +211,7 @@ impl Extensions {
             others_have_ttl: features.all_have_ttl,
             ..Served::default()
         });
+
         match peer.status() {
             Status::Following(leader) => {
                 if served.reach == Reach::Nowhere {
@@ -215,6 +222,7 @@ impl Extensions {
             Status::Observing(_) => self.set_served(outbox, served),
             Status::Looking | Status::Leading => return,
         }
+
         // The requests of this follower's observers reach the leader on the same link.
         let sharers = 1 + self.links.len();
         let window = features.map(|features| features.window_bytes as usize / sharers);

@@ -77,11 +77,13 @@ impl Sessions {
             sessions: &mut self.replica.session_tracker(),
             out: &mut outputs,
         };
+
         let mut leases = self.context.leases.lock();
         leases.step(input, &mut ctx);
         let contact = leases.contact();
         self.relayed_charge.resize_in_steps(leases.relayed_bytes());
         drop(leases);
+
         self.is_gate_outdated |= contact != self.contact;
         self.contact = contact;
 

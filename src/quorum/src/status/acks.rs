@@ -49,6 +49,7 @@ impl Acks {
         let (Some(every), Some(first)) = (self.every, txns.first()) else {
             return;
         };
+
         // Zxids are consecutive, so the indexes to sample follow from the first zxid.
         let skipped = (-first.zxid.0).rem_euclid(every);
         for txn in txns.iter().skip(skipped as usize).step_by(every as usize) {
@@ -56,6 +57,7 @@ impl Acks {
                 self.proposed.push_back((txn.zxid, time));
             }
         }
+
         let surplus = self.proposed.len().saturating_sub(SAMPLES_MAX);
         self.proposed.drain(..surplus);
     }
@@ -109,9 +111,11 @@ impl Acknowledger {
             return;
         };
         self.acked = Some(zxid);
+
         if proposed.back().is_none_or(|(last, _)| *last <= acked) {
             return;
         }
+
         let behind = |of: Zxid| proposed.partition_point(|(zxid, _)| *zxid <= of);
         let reached = proposed.range(behind(acked)..behind(zxid));
         if reached.len() > 0 {

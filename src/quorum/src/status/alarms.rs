@@ -51,6 +51,7 @@ impl Monitor {
                 parting(fork)
             ),
         };
+
         let alarm = Alarm::new(AlarmKind::ForeignMember, text).about(server);
         let alarms = &self.context.alarms;
         alarms.raise(alarm.lasting(FOREIGN_MEMBER_LIFETIME));
@@ -63,6 +64,7 @@ impl Monitor {
             alarms.clear(AlarmKind::ForeignData);
             return false;
         };
+
         alarms.clear(AlarmKind::ForeignMember);
         let voters = Quorum::new(peer.committed_config());
         let can_lead = peer

@@ -47,6 +47,7 @@ impl Recorder {
         let served = self.serving.take();
         let was_just_paused = self.was_just_paused();
         self.role_changed_at = Instant::now();
+
         let event = match (end, served) {
             (RoleEnd::NoContact(_), _) if was_just_paused => ServerEvent::DroppedOut,
             (RoleEnd::Successor(_), None) => return,
@@ -63,6 +64,7 @@ impl Recorder {
                 },
             },
         };
+
         self.events.record(event);
     }
 
@@ -87,6 +89,7 @@ impl Recorder {
     pub(crate) fn serves(&mut self, status: Status, epoch: Epoch) {
         self.serving = Some(status);
         self.role_changed_at = Instant::now();
+
         let event = match status {
             Status::Following(leader) | Status::Observing(leader) => {
                 self.heard_from(leader);
@@ -107,6 +110,7 @@ impl Recorder {
                 is_reload: false,
             });
         }
+
         self.committed = committed.clone();
         self.absent
             .retain(|id, _| committed.servers.contains_key(id));
@@ -139,11 +143,13 @@ impl Recorder {
         if self.serving == Some(Status::Leading) {
             return;
         }
+
         for &member in before.difference(&connected) {
             if self.committed.servers.contains_key(&member) && !self.absent.contains_key(&member) {
                 self.lost(member);
             }
         }
+
         for &member in connected.difference(&before) {
             self.heard_from(member);
             self.events.record(ServerEvent::Connected { member });

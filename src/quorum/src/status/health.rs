@@ -41,6 +41,7 @@ impl QuorumPeer {
         if self.core.lock().peer.serving().is_some() {
             return None;
         }
+
         let is_raised = |kind| self.context.alarms.is_raised(kind);
         let voter_with_data = self.core.lock().peer.voter_with_data();
         let (alarm, text) = if is_raised(AlarmKind::ForeignData) {
@@ -63,6 +64,7 @@ impl QuorumPeer {
     fn sync_progress(&self) -> Option<String> {
         let core = self.core.lock();
         let peer = &core.peer;
+
         match peer.status() {
             Status::Looking => None,
             Status::Leading => {
@@ -93,6 +95,7 @@ impl QuorumPeer {
         if core.peer.status() != Status::Leading || core.peer.serving().is_none() {
             return None;
         }
+
         let mut present = core.peer.synced_followers();
         present.push(self.settings.id);
         let missing = missing_without_spare(&Quorum::new(core.peer.committed_config()), &present)?;
@@ -112,6 +115,7 @@ impl QuorumPeer {
 
     pub fn history_report(&self) -> HistoryReport {
         let unused_at = self.records.unused_at();
+
         let peer = &self.core.lock().peer;
         let voters = peer.committed_config().voters();
         HistoryReport {

@@ -68,6 +68,7 @@ impl Heard {
         let mut commits = 0;
         let mut proposed = Ages::new(&metrics.proposal_latency);
         let mut committed = Ages::new(&metrics.commit_propagation_latency);
+
         for packet in packets {
             match packet.kind {
                 PacketKind::PROPOSAL => {
@@ -75,6 +76,7 @@ impl Heard {
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
                         self.skew.came(made, now);
                         proposed.record(now.millis_since(made));
+
                         if self.uncommitted.len() == UNCOMMITTED_MAX {
                             self.uncommitted.pop_front();
                         }
@@ -97,19 +99,25 @@ impl Heard {
                 _ => {}
             }
         }
+
         if proposals > 0 {
             metrics.learner_proposal_received_count.add(proposals);
         }
         if commits > 0 {
             metrics.learner_commit_received_count.add(commits);
         }
+
         self.skew.told(now)
     }
 
     /// The time of the oldest proposal, if this commit covers that proposal.
     fn pop_committed(&mut self, zxid: Zxid) -> Option<WallTime> {
-        self.uncommitted.front().filter(|(of, _)| *of <= zxid)?;
-        self.uncommitted.pop_front().map(|(_, made)| made)
+        let &(oldest, made) = self.uncommitted.front()?;
+        if oldest > zxid {
+            return None;
+        }
+        self.uncommitted.pop_front();
+        Some(made)
     }
 }
 

@@ -39,6 +39,7 @@ impl QuorumPeer {
         let core = self.core.lock();
         let peer = &core.peer;
         let learners = core.peer.learners();
+
         let role = match peer.status() {
             Status::Looking => None,
             Status::Leading => Some(Role::Leader),
@@ -48,6 +49,7 @@ impl QuorumPeer {
         let is_receiving = role.is_some() && !peer.has_tree();
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
         let observers = observers.map(|l| (l.server, self.links.get(l.link).map(|at| at.remote)));
+
         Position {
             role,
             is_serving: peer.serving().is_some() && !peer.withholds_tree(),
@@ -82,6 +84,7 @@ impl QuorumPeer {
         let servers = &position.membership.servers;
         let host = |server: &ServerLine| server.addresses.first().map(|at| at.host.clone());
         let own_host = servers.get(&self.settings.id).and_then(host);
+
         let view = |server: &ServerLine| {
             let learner = learners.iter().find(|l| l.server == Some(server.id));
             let host = host(server);
@@ -93,6 +96,7 @@ impl QuorumPeer {
                 None if host == own_host => None,
                 None => host.clone().zip(own_port),
             };
+
             MemberView {
                 id: server.id,
                 is_self: server.id == self.settings.id,
@@ -108,6 +112,7 @@ impl QuorumPeer {
                 },
             }
         };
+
         servers.values().map(view).collect()
     }
 

@@ -49,6 +49,7 @@ impl Monitor {
         } else if let Some(since) = self.looking.take() {
             metrics.election_time.record(since.elapsed().millis_i64());
         }
+
         let newly = peer.deserted() - std::mem::replace(&mut self.deserted, peer.deserted());
         metrics.quit_leading_due_to_disloyal_voter.add(newly);
     }
@@ -63,6 +64,7 @@ impl Monitor {
         let metrics = &self.context.stats.metrics;
         self.recorder.serves(status, epoch);
         self.report_lost_writes(peer);
+
         if let Some(since) = self.unavailable.take() {
             let ms = since.elapsed().millis_i64();
             metrics.unavailable_time.record(ms);
@@ -70,6 +72,7 @@ impl Monitor {
                 metrics.leader_unavailable_time.record(ms);
             }
         }
+
         let of_learner = match status {
             Status::Following(_) => &metrics.follower_sync_time,
             Status::Observing(_) => &metrics.observer_sync_time,

@@ -10,6 +10,7 @@ pub(crate) fn alarm_text(
     has_mismatches: bool,
 ) -> Option<String> {
     const HELP: &str = "See `ferrokeeper help alarms trees_differ`";
+
     let what = match verdict {
         TreeVerdict::Wrong(zxid) => {
             let next = match (status, may_repair) {
@@ -30,6 +31,7 @@ pub(crate) fn alarm_text(
             serving. Compare the members' trees".to_owned(),
         TreeVerdict::Unknown | TreeVerdict::Confirmed => return None,
     };
+
     Some(format!("{what}. {HELP}."))
 }
 

@@ -93,12 +93,14 @@ impl Position {
     pub fn gauges(&self, sink: &mut Sink<'_>) {
         let mut int = |name: &str, value: usize| sink(name, Value::Int(value as i64));
         int("quorum_size", self.membership.voters().count());
+
         let synced = self.learners.iter().filter(|learner| learner.is_synced);
         match (self.role, self.master.or(self.leader)) {
             (Some(Role::Leader), _) => {
                 let followers = Vec::from_iter(synced.filter(|learner| !learner.is_observer));
                 let votes = |id| self.membership.is_voter(id);
                 let non_voting = followers.iter().filter(|f| !f.server.is_some_and(votes));
+
                 int("learners", self.learners.len());
                 int("synced_followers", followers.len());
                 int("synced_non_voting_followers", non_voting.count());

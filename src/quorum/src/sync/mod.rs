@@ -92,9 +92,11 @@ impl Synchroniser {
         let reader = SnapshotReader::packet(Tree::bare(self.extended_types), self.limits);
         let previous = self.reader.lock().replace((link, reader));
         assert!(previous.is_none(), "two snapshots at once");
+
         self.awaits_release.store(true, Ordering::Relaxed);
         self.received_bytes.store(0, Ordering::Relaxed);
         self.received_nodes.store(0, Ordering::Relaxed);
+
         let sync = self.clone();
         outbox.log_job(move |_| {
             replace::release_tree(&sync.context, &sync.records.state, delivered);
@@ -125,8 +127,10 @@ impl Synchroniser {
         let Some((_, reader)) = reader.as_mut().filter(|(expected, _)| *expected == link) else {
             return Err(io::Error::other("an unexpected snapshot"));
         };
+
         let used = reader.push(bytes).map_err(io::Error::other)?;
         bytes.advance(used);
+
         self.received_bytes.fetch_add(used, Ordering::Relaxed);
         let nodes = reader.tree().node_count();
         self.received_nodes.store(nodes, Ordering::Relaxed);
@@ -148,6 +152,9 @@ impl Synchroniser {
         let Records { epochs, files, .. } = &*self.records;
         let snapshot = self.take();
         let snapshot = snapshot.expect("a snapshot is installed only after it was received");
+
+        // The flag is durable before any file is replaced. Otherwise a restart could take the snapshot for an exact
+        // tree, although the transactions that repair it have not arrived.
         epochs.write(|epochs| epochs.set_fuzzy(true))?;
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
@@ -156,11 +163,14 @@ impl Synchroniser {
         let mut install = files
             .stage(&snapshot.tree)
             .inspect_err(|_| files.fall_back_to_log())?;
+
         let diverged = self.record_divergence(verdict())?;
         if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
             install.keep_history();
         }
         self.keep_replaced_data(&install, log.last_zxid(), diverged)?;
+
+        // Read these first, because the installation clears the damage and moves the end of the log.
         let is_expected = files.history_without_log().is_some();
         let damage = files.damage().filter(|_| !is_expected);
         let is_newer = zxid > log.last_zxid();
@@ -171,6 +181,7 @@ impl Synchroniser {
             install,
             log,
         )?;
+
         if let Some(damage) = damage {
             self.record_repair(&damage)?;
         }
@@ -187,6 +198,7 @@ impl Synchroniser {
         hooks::reached("dropped snapshot");
         drop(self.take());
         tracing::info!("the snapshot is not installed: loading the tree from disk again");
+
         let Records { epochs, state, .. } = &*self.records;
         let marker = state.durable_zxid();
         let is_fuzzy = epochs.read(|epochs| epochs.is_fuzzy_at(marker));

@@ -52,8 +52,10 @@ impl Synchroniser {
         let Some(last) = self.records.files.repairs().last() else {
             return;
         };
+
         let repairs = &self.context.stats.repairs;
         repairs.store(last.count, Ordering::Relaxed);
+
         if let Some(rest) = ALARM_DURATION.checked_sub(last.age()) {
             let LastRepair { why, time, .. } = last;
             let text = format!(
@@ -75,6 +77,7 @@ impl Synchroniser {
             let is_ours = epochs.record().confirmed_identity().is_some();
             epochs.current().filter(|_| is_ours && !is_restored)
         });
+
         epoch.is_some_and(|epoch| {
             self.leader_history
                 .lock()

@@ -50,6 +50,7 @@ impl Chunks for History {
                 self.after
             )));
         };
+
         while self.after < self.up_to {
             let next = reader.next().map_err(read_failed)?;
             let goes_on = |zxid: Zxid| zxid.follows(self.after) && zxid <= self.up_to;
@@ -59,6 +60,7 @@ impl Chunks for History {
                     self.after, self.up_to
                 )));
             };
+
             match self.form {
                 HistoryForm::Committed => {
                     QuorumPacket::put(out, PacketKind::PROPOSAL, zxid, bytes);
@@ -66,11 +68,13 @@ impl Chunks for History {
                 }
                 HistoryForm::Inform => QuorumPacket::put(out, PacketKind::INFORM, zxid, bytes),
             }
+
             self.after = zxid;
             if out.len() >= hooks::scaled(CHUNK_BYTES) {
                 break;
             }
         }
+
         Ok(self.after < self.up_to)
     }
 }
@@ -96,6 +100,7 @@ impl Chunks for FilledStubs {
         // Read before the reader is created, which sees the log as of then.
         let logged = self.log.last_zxid();
         let mut reader = None;
+
         while out.len() < hooks::scaled(CHUNK_BYTES) {
             let packet = match self.waiting.take() {
                 Some(stub) => stub,
@@ -106,6 +111,7 @@ impl Chunks for FilledStubs {
                     decoded.expect("a batch holds whole packets")
                 }
             };
+
             if !is_stub(&packet) {
                 packet.encode(out);
             } else if packet.zxid <= logged {
@@ -134,6 +140,7 @@ fn put_filled(
             return Ok(());
         }
     }
+
     Err(io::Error::other(format!(
         "transaction {} was purged from the log; the learner must reconnect",
         stub.zxid
@@ -207,12 +214,14 @@ impl Snapshot {
         if self.context.installs() != self.installs {
             return Err(io::Error::other("the tree was replaced"));
         }
+
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
             let history = self.history.encode();
             QuorumPacket::put(out, PacketKind::SNAP, writer.zxid(), &history);
             writer
         });
+
         self.piece.clear();
         Ok(writer.fill(&tree, hooks::scaled(SNAPSHOT_PIECE_BYTES), &mut self.piece))
     }
