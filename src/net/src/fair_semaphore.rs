@@ -66,6 +66,7 @@ impl FairSemaphore {
         if spare.len() >= self.spare_max || spare.contains(&source) {
             return None;
         }
+
         spare.push(source);
         Some(Permit::Spare(
             self.spare.clone(),
@@ -92,6 +93,7 @@ impl FairSemaphore {
         };
         let _waiter = Waiter(self, source);
         let _first = first.lock().await;
+
         let mut shared = std::pin::pin!(self.wait());
         loop {
             if let Some(permit) = self.take_spare(source) {
@@ -116,6 +118,7 @@ impl FairSemaphore {
             Some(permit) => permit,
             None => self.wait_fairly(network(remote)).await?,
         };
+
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             work()

@@ -44,10 +44,12 @@ pub async fn check_peer(
     current
         .check_resumed(session, UnixTime::now())
         .map_err(denied)?;
+
     let chain = session.peer_certificates().unwrap_or_default();
     if chain.is_empty() || !context.checks_peers() {
         return Ok(());
     }
+
     let context = context.clone();
     let host = dialled.map(str::to_owned);
     let check = move || context.check_peer(&chain, remote, host.as_deref(), &current);

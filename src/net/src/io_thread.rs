@@ -19,6 +19,7 @@ pub fn runtime() -> io::Result<Runtime> {
     let policy = Arc::new(Mutex::new(ParkPolicy::new(Instant::now())));
     let should_spin = Arc::new(Notify::new());
     let spinner = spin(policy.clone(), should_spin.clone());
+
     let parking = policy.clone();
     let begin_idle = move || {
         if parking
@@ -28,6 +29,7 @@ pub fn runtime() -> io::Result<Runtime> {
             should_spin.notify_one();
         }
     };
+
     let runtime = Builder::new_current_thread()
         .enable_all()
         .on_thread_park(begin_idle)
@@ -58,6 +60,7 @@ pub fn worked() {
 async fn spin(policy: Arc<Mutex<ParkPolicy>>, should_spin: Arc<Notify>) {
     loop {
         should_spin.notified().await;
+
         let began = Instant::now();
         let before = WORK.get();
         let in_vain = loop {
@@ -72,6 +75,7 @@ async fn spin(policy: Arc<Mutex<ParkPolicy>>, should_spin: Arc<Notify>) {
             // Lets other threads use this core first.
             std::thread::yield_now();
         };
+
         let took = began.elapsed();
         policy.lock().record_spin(took, WORK.get(), in_vain);
     }

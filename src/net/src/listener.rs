@@ -112,10 +112,12 @@ pub fn bind(address: SocketAddr, backlog: u32, keepalive: bool) -> io::Result<Ra
         // The IPv6 wildcard also accepts IPv4, as in Java.
         socket.set_only_v6(false)?;
     }
+
     // Accepted connections inherit these two options.
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(keepalive)?;
     socket.set_nonblocking(true)?;
+
     socket.bind(&address.into())?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     Ok(socket)
@@ -127,10 +129,10 @@ pub(super) fn for_members(
     family: PreferredFamily,
 ) -> io::Result<Listener> {
     let mut addresses = PerFamily::choose(resolved, family).ok_or(io::ErrorKind::NotFound)?;
-    if addresses.preferred.ip().is_unspecified()
+    let is_dual_stack = addresses.preferred.ip().is_unspecified()
         && family != PreferredFamily::Ipv4Only
-        && has_ipv6()
-    {
+        && has_ipv6();
+    if is_dual_stack {
         addresses.preferred.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
     Listener::bind(addresses)

@@ -89,6 +89,7 @@ impl Names {
     ) -> io::Result<Vec<SocketAddr>> {
         let (patience, mut end) = self.begin(host, resolver);
         let _ = tokio::time::timeout(patience, end.changed()).await;
+
         let names = self.0.lock();
         let name = names.get(host).ok_or(io::ErrorKind::NotFound)?;
         match &name.failure {
@@ -111,6 +112,7 @@ impl Names {
         {
             names.retain(|_, name| name.asked_at > oldest);
         }
+
         let name = names.entry(host.to_owned()).or_insert(Name {
             last_addresses: Vec::new(),
             failure: None,
@@ -118,6 +120,7 @@ impl Names {
             lookup: None,
         });
         name.asked_at = now;
+
         // A runtime that shuts down drops a lookup without running it.
         name.lookup.take_if(|(_, end)| end.has_changed().is_err());
         let (began, end) = name.lookup.get_or_insert_with(|| {
@@ -129,6 +132,7 @@ impl Names {
             });
             (now, end)
         });
+
         let patience = if name.last_addresses.is_empty() {
             Duration::MAX
         } else {
@@ -145,6 +149,7 @@ impl Names {
                 name.last_addresses.retain(|last| !found.contains(last));
             }
         }
+
         let Some(name) = names.get_mut(host) else {
             return;
         };

@@ -113,17 +113,19 @@ impl ParkPolicy {
         let done = std::mem::take(&mut self.window);
         self.window.cpu = cpu;
         self.window.work = work;
+
         let cost = Cost {
             time: cpu.saturating_sub(done.cpu),
             work: work.saturating_sub(done.work),
         };
         let found_too_little = done.in_vain > IN_VAIN_MAX || cost.work == 0;
+
         match self.mode {
             Mode::Park => {
-                if now >= self.reevaluate_at
+                let is_worth_trying = now >= self.reevaluate_at
                     && done.idle_time < TRIED_BELOW * done.idle_periods
-                    && cost.work > 0
-                {
+                    && cost.work > 0;
+                if is_worth_trying {
                     self.mode = Mode::Trial(cost);
                 }
             }

@@ -64,6 +64,7 @@ impl PeerSecurity {
         let Some((context, checks)) = self.tls.as_ref().filter(|_| self.dials) else {
             return Ok(PeerStream::plain(tcp));
         };
+
         let remote = tcp.peer_addr()?;
         let current = context.current();
         let client = current.client.clone();
@@ -71,6 +72,7 @@ impl PeerSecurity {
         let ip = remote.ip();
         let host = host.trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ip.into());
+
         let stream = PeerStream::connect(tcp, client, name).await?;
         check_peer(checks, context, current, stream.tls(), ip, Some(host)).await?;
         Ok(stream)
@@ -98,6 +100,7 @@ impl PeerSecurity {
         let Some((context, checks)) = &self.tls else {
             return Ok(PeerStream::plain(tcp));
         };
+
         let remote = tcp.peer_addr()?;
         if !speaks_tls(&tcp, remote, context.settings().detection_timeout).await? {
             if self.unified {
@@ -105,6 +108,7 @@ impl PeerSecurity {
             }
             return Err(io::Error::other("Blocked insecure connection attempt"));
         }
+
         let ip = remote.ip().to_canonical();
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
@@ -132,6 +136,7 @@ async fn speaks_tls(tcp: &TcpStream, remote: SocketAddr, limit: Duration) -> io:
             }
         }
     };
+
     let found = tokio::time::timeout(limit, look).await;
     found.unwrap_or_else(|_| {
         tracing::warn!(

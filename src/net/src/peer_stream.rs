@@ -48,6 +48,7 @@ impl Raw<'_> {
                 Ok(n)
             }
         });
+
         taken.map_or(told, Ok)
     }
 }
@@ -95,6 +96,7 @@ impl PeerStream {
         let remote = tcp.peer_addr()?.ip();
         let tls = Some(session);
         let stream = PeerStream(Arc::new(Inner { tcp, tls }));
+
         loop {
             let same = stream.clone();
             let step = move || match same.tls() {

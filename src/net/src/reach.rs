@@ -75,6 +75,7 @@ async fn with_fallback<T, F: Future<Output = io::Result<T>>>(
     let began = Instant::now();
     let mut preferred = pin!(preferred);
     let mut other = pin!(other);
+
     let (first, remaining) = match tokio::time::timeout(FAMILY_DELAY, &mut preferred).await {
         Ok(first) => (first, other),
         Err(_) => tokio::select! {
@@ -83,6 +84,7 @@ async fn with_fallback<T, F: Future<Output = io::Result<T>>>(
             first = &mut other => (first, preferred),
         },
     };
+
     match first {
         Ok(connected) => Ok(connected),
         Err(refusal) if refusal.kind() == io::ErrorKind::ConnectionRefused => {
@@ -107,6 +109,7 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
             }
         }
     };
+
     tokio::select! {
         biased;
         connected = TcpStream::connect(addresses) => connected,
@@ -131,10 +134,11 @@ impl<'a, A: Address> Tries<'a, A> {
         check: Option<Duration>,
         connect_timeout: Duration,
     ) -> Self {
-        let answered = match check.filter(|_| addresses.len() > 1) {
-            Some(limit) => first_to_answer(addresses, family, limit).await,
-            None => None,
+        let answered = match check {
+            Some(limit) if addresses.len() > 1 => first_to_answer(addresses, family, limit).await,
+            _ => None,
         };
+
         let mut left = Vec::from_iter(addresses);
         let answered = answered.map(|(place, tcp)| (left.remove(place), tcp));
         Tries {
@@ -169,6 +173,7 @@ async fn first_to_answer<A: Address>(
         }
         Some((place, addresses[place].connect(family).await.ok()?))
     };
+
     let mut pending: Vec<_> = (0..addresses.len()).map(attempt).map(Box::pin).collect();
     let first = poll_fn(|cx| {
         for mut attempt in std::mem::take(&mut pending) {
@@ -184,6 +189,7 @@ async fn first_to_answer<A: Address>(
             Poll::Pending
         }
     });
+
     tokio::time::timeout(limit, first).await.ok().flatten()
 }
 

@@ -28,16 +28,19 @@ pub fn resolve(
             && Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
         return Ok(PerFamily::from(if is_dual_stack { v6 } else { v4 }));
     };
+
     let unresolved = |why: String| Unresolved {
         host: host.to_owned(),
         why,
     };
+
     // The system resolver accepts an interface name only on link-local addresses.
     if let Some((ip, Some(zone))) = with_zone(host) {
         let interface = zone.parse().ok().or_else(|| if_nametoindex(zone).ok());
         let interface = interface.ok_or_else(|| unresolved(format!("no interface {zone}")))?;
         return Ok(SocketAddr::V6(SocketAddrV6::new(ip, address.port, 0, interface)).into());
     }
+
     let resolved = (host, address.port)
         .to_socket_addrs()
         .map_err(|e| unresolved(e.to_string()))?;

@@ -60,6 +60,7 @@ impl ConnectionSlots {
             let entry = taken.by_number.remove(&number)?;
             entry.evicted.notify_one();
         }
+
         taken.clock += 1;
         let number = taken.clock;
         let evicted = Arc::new(Notify::new());
@@ -69,6 +70,7 @@ impl ConnectionSlots {
             evicted: evicted.clone(),
         };
         taken.by_number.insert(number, entry);
+
         Some(ConnectionSlot {
             places: self.clone(),
             number,
@@ -83,6 +85,7 @@ impl Taken {
         for entry in self.by_number.values() {
             *by_source.entry(entry.source).or_default() += 1;
         }
+
         let waiting = self.by_number.iter().filter_map(|(number, entry)| {
             let since = entry.waits_since?;
             Some((by_source[&entry.source], std::cmp::Reverse(since), *number))
@@ -107,6 +110,7 @@ impl ConnectionSlot {
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
             }
         };
+
         self.waits(false);
         ended.map_err(io::Error::from)?
     }

@@ -85,6 +85,7 @@ pub(super) async fn exchange(
 ) -> io::Result<String> {
     let check = config.reachability_check;
     let mut tries = Tries::begin(addresses, config.family, check, config.connect_timeout).await;
+
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     while let Some((address, connected)) = tries.next().await {
         let answer = async { converse(config, address, connected?, kind, body).await };
@@ -105,25 +106,27 @@ pub(super) async fn converse(
     body: &str,
 ) -> io::Result<String> {
     let mut opening = kind.to_vec();
+    let authenticates = config
+        .auth
+        .as_ref()
+        .is_some_and(|auth| auth.learner.is_some());
     // A member with optional SASL waits for the next byte, to see whether an authentication begins.
-    if body.is_empty()
-        && config
-            .auth
-            .as_ref()
-            .is_none_or(|auth| auth.learner.is_none())
-    {
+    if body.is_empty() && !authenticates {
         opening.push(b'\n');
     }
+
     let host = dial::host_of(address);
     let remote = tcp.peer_addr()?;
     dial::configure(&tcp, config)?;
     let securing = config.security.dialled_quietly(tcp, host);
     let mut stream = within(config.handshake_timeout, securing).await?;
+
     stream.write_all(&opening).await?;
     if let Some(auth) = &config.auth {
         auth.prove_quietly(&mut stream, host, remote).await?;
     }
     stream.write_all(body.as_bytes()).await?;
+
     let mut answer = String::new();
     let mut stream = stream.take(RESPONSE_BYTES_MAX);
     stream.read_to_string(&mut answer).await?;
@@ -141,6 +144,7 @@ pub(super) async fn answer(
     if let Some(auth) = &shared.config.auth {
         read = auth.ask_quietly(&mut stream, read, remote).await?;
     }
+
     let mut permit = None;
     let response = match (shared.about.get().cloned(), shared.executor.get()) {
         (Some(about), _) if !is_relayed => {
@@ -155,7 +159,9 @@ pub(super) async fn answer(
         }
         _ => String::new(),
     };
+
     stream.write_all(response.as_bytes()).await?;
+    // Free the response and its permit first, because the close may wait for the peer.
     drop((response, permit));
     stream.hang_up(shared.config.handshake_timeout).await;
     Ok(())

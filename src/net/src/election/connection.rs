@@ -34,11 +34,11 @@ impl RateLimit {
     /// Returns how long to pause reading.
     fn pause(&mut self, now: Instant) -> Duration {
         let passed = now - self.since;
-        let pause = match self.messages < MESSAGES_PER_SECOND_MAX {
-            true if passed < SECOND => return Duration::ZERO,
-            true => Duration::ZERO,
-            false => SECOND.saturating_sub(passed),
-        };
+        if self.messages < MESSAGES_PER_SECOND_MAX && passed < SECOND {
+            return Duration::ZERO;
+        }
+
+        let pause = SECOND.saturating_sub(passed);
         *self = RateLimit {
             since: now + pause,
             messages: 0,
@@ -58,12 +58,14 @@ pub(super) async fn run(
         // After an error, the handshake's longer timeout still applies.
         let _ = SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(RETRANSMIT_MAX));
     }
+
     let ended = tokio::select! {
         ended = read(&shared, peer, stream.clone(), read_ahead) => Some(ended),
         ended = write(&shared, peer, &worker, stream.clone()) => Some(ended),
         never = names::keep_resolved(|| shared.configs.lock().addresses(peer)) => never,
         () = worker.stop.notified() => None,
     };
+
     match &ended {
         Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             tracing::warn!("closing the election connection to server {peer}: {error}");
@@ -75,6 +77,7 @@ pub(super) async fn run(
         }
         None => tracing::debug!("election connection to server {peer} is replaced"),
     }
+
     shared.peers.lock().end_connection(peer, &worker);
     // The peer may still be running, and may have missed the last message.
     let is_cut_off = matches!(&ended, Some(Err(error)) if error.kind() == io::ErrorKind::TimedOut);
@@ -94,15 +97,18 @@ async fn read(
         since: Instant::now(),
         messages: 0,
     };
+
     loop {
         while let Some(length) = frame_length(&bytes)? {
             if bytes.len() < 4 + length {
                 bytes.reserve(4 + length - bytes.len());
                 break;
             }
+
             bytes.advance(4);
             let payload = bytes.split_to(length);
             rate_limit.messages += length.div_ceil(BYTES_PER_MESSAGE) as u32;
+
             match Notification::decode(&payload) {
                 Ok(notification) => {
                     let is_listed = shared.configs.lock().is_listed(peer);
@@ -112,11 +118,13 @@ async fn read(
                     tracing::warn!("skipping a notification of server {peer}: {error}");
                 }
             }
+
             let pause = rate_limit.pause(Instant::now());
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
         }
+
         if from.read_buf(&mut bytes).await? == 0 {
             return Ok(());
         }

@@ -71,11 +71,13 @@ pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
         tracing::warn!("no election address of server {peer} is known");
         return;
     }
+
     shared.runtime.clone().spawn(async move {
         let mut pause = tokio::time::sleep(PAUSE);
         if try_configured(&shared, peer).await || !shared.peers.lock().begin_trying(peer) {
             return;
         }
+
         let began = Instant::now();
         while began.elapsed() < TRIED_FOR {
             pause.await;
@@ -112,6 +114,7 @@ pub(super) fn at(
     addresses.truncate(ADVERTISED_ADDRESSES_MAX);
     let mut listed = shared.configs.lock().addresses(peer);
     let is_listed = !listed.is_empty();
+
     let advertised = |address: &String| {
         let is_new_name = !listed.contains(address) && address.parse::<SocketAddr>().is_err();
         Target {
@@ -122,6 +125,7 @@ pub(super) fn at(
     let mut targets: Vec<_> = addresses.iter().map(advertised).collect();
     listed.retain(|address| !addresses.contains(address));
     targets.extend(listed.into_iter().map(Target::listed));
+
     if shared.peers.lock().begin_dial(peer, is_listed) {
         shared.runtime.clone().spawn(async move {
             attempt(&shared, peer, &targets).await;
@@ -135,15 +139,18 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
     let config = &shared.config;
     let is_connected = || shared.peers.lock().is_connected(peer);
     let mut failures = Vec::new();
+
     // There may be many unlisted servers, so each gets only one socket at a time.
     let is_listed = shared.configs.lock().is_listed(peer);
     let check = config.reachability_check.filter(|_| is_listed);
     let mut tries = Tries::begin(targets, config.family, check, config.connect_timeout).await;
+
     while let Some((Target { address, .. }, connected)) = tries.next().await {
         // The peer has dialled meanwhile, and a greeting would make it close that connection.
         if is_connected() {
             return true;
         }
+
         let greeted = async { greet(shared, peer, address, connected?).await };
         match greeted.await {
             Ok(stream) if peer < shared.config.id => {
@@ -161,6 +168,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
             Err(error) => failures.push(format!("{address}: {error}")),
         }
     }
+
     let why = failures.join(", ");
     let should_log = |trouble: &mut RepeatFilter| trouble.should_log(&why, Instant::now());
     if shared.peers.lock().trouble(peer).is_some_and(should_log) {
@@ -177,10 +185,12 @@ async fn greet(
     stream: TcpStream,
 ) -> io::Result<PeerStream> {
     let mut stream = secured(&shared.config, address, stream).await?;
+
     let mut bytes = BytesMut::new();
     greeting(shared).encode(&mut bytes);
     // A single write, because Java reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
+
     // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been
     // unauthenticated, the address could be a stranger's, who must not get a response derived from the password. Java
     // never authenticates to an unlisted peer, so a member that missed the peer's reconfiguration stays out for good.

@@ -44,6 +44,7 @@ impl SharedInbox {
         } else {
             &mut arrived.unlisted
         };
+
         match queue.iter_mut().find(|(sender, _)| *sender == from) {
             Some((_, before)) => *before = notification,
             None => {
@@ -53,6 +54,7 @@ impl SharedInbox {
                 queue.push_back((from, notification));
             }
         }
+
         drop(arrived);
         self.wake.notify_one();
     }
@@ -65,10 +67,12 @@ impl ElectionInbox {
             if let Some(first) = self.next_of_members() {
                 return first;
             }
+
             if self.shared.arrived.lock().unlisted.is_empty() {
                 self.shared.wake.notified().await;
                 continue;
             }
+
             tokio::time::sleep(UNLISTED_DELAY).await;
             let member = self.next_of_members();
             let stranger = || self.shared.arrived.lock().unlisted.pop_front();

@@ -42,6 +42,7 @@ impl OwnAddress {
             } else {
                 address.election()
             };
+
             if all.iter().all(|earlier| earlier.text != text) {
                 all.push(OwnAddress {
                     text,
@@ -121,6 +122,7 @@ async fn run(shared: Arc<Shared>, listener: Listener) {
         let Some(slot) = shared.handshakes.enter(remote.ip()) else {
             continue;
         };
+
         let shared = shared.clone();
         shared.runtime.clone().spawn(async move {
             let greeting = read_greeting(&shared, stream, remote);
@@ -167,6 +169,7 @@ async fn read_greeting(
         );
         return Ok(());
     }
+
     dial::configure(&stream, &shared.config)?;
     if probe::is_rehearsal(&stream).await {
         let answered = probe::answer_rehearsal(shared, stream, remote).await;
@@ -174,6 +177,7 @@ async fn read_greeting(
             io::Error::other(format!("it would fail after a restart of this server: {e}"))
         });
     }
+
     let mut stream = shared.config.security.accepted_quietly(stream).await?;
     let mut bytes = BytesMut::with_capacity(256);
     let greeting = loop {
@@ -187,14 +191,17 @@ async fn read_greeting(
             return Err(io::Error::other("end of stream in the initial message"));
         }
     };
+
     shared.config.security.log_accepted(&stream, remote);
     tracing::debug!("{remote} identifies as server {}", greeting.server_id);
     let peer = greeting.server_id;
+
     if let Some(auth) = &shared.config.auth
         && (auth.is_required || !stays_silent(shared, peer, &mut stream, &mut bytes).await?)
     {
         bytes = auth.ask(&mut stream, bytes, remote).await?;
     }
+
     let tie = shared.peers.lock().break_tie(peer);
     match tie {
         Tie::Keep(peer) => shared.connected(peer, stream, bytes),
@@ -228,18 +235,21 @@ async fn stays_silent(
     if peer < shared.config.id {
         return Ok(false);
     }
+
     let was_silent = shared.peers.lock().mark_silent(peer, true);
     let patience = if was_silent {
         SILENCE_MAX
     } else {
         Duration::MAX
     };
+
     if read.is_empty()
         && let Ok(count) = tokio::time::timeout(patience, stream.read_buf(read)).await
         && count? == 0
     {
         return Ok(false);
     }
+
     shared.peers.lock().mark_silent(peer, false);
     Ok(read.is_empty())
 }

@@ -81,6 +81,7 @@ impl ElectionNetConfig {
         if let Some(auth) = &self.auth {
             auth.hosts.set(committed, last_seen);
         }
+
         let mut all = Addresses::new();
         let configs = std::iter::once(committed).chain(last_seen);
         for (id, line) in configs.flat_map(|config| &config.servers) {
@@ -157,11 +158,13 @@ impl ElectionNet {
         let line = line.or_else(|| last_seen?.servers.get(&config.id));
         let own = line.or(config.unlisted.as_ref());
         let own = own.ok_or(ElectionNetError::NotListed(config.id))?;
+
         let configs = Configs {
             addresses: config.adopt(committed, last_seen),
             listens: own.addresses.clone(),
         };
         let bound = listen::bind_any(&own.addresses, &config).await?;
+
         let inbox = ElectionInbox::default();
         let shared = Arc::new(Shared {
             peers: Mutex::new(Peers::new(config.id)),
@@ -179,6 +182,7 @@ impl ElectionNet {
             runtime: Handle::current(),
             config,
         });
+
         shared.accept_on(bound);
         Ok((ElectionNet { shared }, inbox))
     }
@@ -190,6 +194,7 @@ impl ElectionNet {
             shared.inbox.put(to, notification.clone(), true);
             return;
         }
+
         let is_listed = shared.configs.lock().is_listed(to);
         let has_to_dial = shared.peers.lock().post(to, frame(notification), is_listed);
         if has_to_dial {
@@ -211,8 +216,10 @@ impl ElectionNet {
     pub fn reconfigure(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let id = self.shared.config.id;
         self.shared.peers.lock().drop_stale_messages();
+
         let mut configs = self.shared.configs.lock();
         configs.addresses = self.shared.config.adopt(committed, last_seen);
+
         // A server that is no longer listed keeps its port open: others may still send queries, and the server may be
         // listed again.
         let line = committed.servers.get(&id);
@@ -250,6 +257,7 @@ impl Shared {
         if is_back {
             tracing::info!("server {peer} can be reached");
         }
+
         match worker {
             Some(worker) => {
                 let task = connection::run(self.clone(), peer, worker, stream, read_ahead);

@@ -82,9 +82,11 @@ impl Peers {
         if !is_listed && !self.slots.contains_key(&to) {
             return false;
         }
+
         let slot = self.slots.entry(to).or_default();
         slot.is_listed = is_listed;
         slot.waiting = Some(frame);
+
         match &slot.worker {
             Some(worker) => {
                 worker.wake.notify_one();
@@ -169,6 +171,7 @@ impl Peers {
         if peer > self.id {
             return Tie::Keep(peer);
         }
+
         self.slots.entry(peer).and_modify(Slot::close);
         Tie::DialBack
     }
@@ -181,10 +184,12 @@ impl Peers {
             wake: Arc::new(Notify::new()),
             stop: Arc::new(Notify::new()),
         };
+
         let slot = self.slot_for(peer, is_listed)?;
         if slot.waiting.is_none() {
             slot.waiting = slot.last.clone();
         }
+
         slot.close();
         slot.worker = Some(worker.clone());
         worker.wake.notify_one();
@@ -225,14 +230,15 @@ impl Peers {
                 self.slots.remove(&oldest);
             }
         }
+
         let slot = self.slots.entry(peer).or_default();
         slot.is_listed |= is_listed;
         Some(slot)
     }
 
     fn forget_if_unused(&mut self, peer: ServerId) {
-        let slot = self.slots.get(&peer);
-        if slot.is_some_and(|slot| !slot.is_listed && !slot.is_dialled && slot.worker.is_none()) {
+        let is_unused = |slot: &Slot| !slot.is_listed && !slot.is_dialled && slot.worker.is_none();
+        if self.slots.get(&peer).is_some_and(is_unused) {
             self.slots.remove(&peer);
         }
     }

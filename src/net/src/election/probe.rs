@@ -66,6 +66,7 @@ impl ElectionNetConfig {
         let addresses = Vec::from_iter(self.listed(member).map(PeerAddress::quorum));
         let check = self.reachability_check;
         let mut tries = Tries::begin(&addresses, self.family, check, self.connect_timeout).await;
+
         let mut best = io::Error::from(io::ErrorKind::NotFound);
         while let Some((_, connected)) = tries.next().await {
             match connected {
@@ -83,6 +84,7 @@ impl ElectionNetConfig {
         let addresses = Vec::from_iter(self.listed(member).map(PeerAddress::election));
         let check = self.reachability_check;
         let mut tries = Tries::begin(&addresses, self.family, check, self.connect_timeout).await;
+
         let mut outcome = None;
         // As in an election, one address that works is enough.
         while !matches!(outcome, Some(Ok(())))
@@ -108,6 +110,7 @@ impl ElectionNetConfig {
         if echo != REHEARSAL {
             return None;
         }
+
         let response = within(limit, ask::converse(self, address, tcp, QUESTION, "")).await;
         Some(response.and_then(|response| match &*response {
             ACCEPTED => Ok(()),
@@ -172,8 +175,10 @@ pub(super) async fn answer_rehearsal(
     let Some(next) = read_settings().await else {
         return Ok(());
     };
+
     tcp.read_exact(&mut [0; REHEARSAL.len()]).await?;
     tcp.write_all(&REHEARSAL).await?;
+
     let mut stream = next.security.accepted_quietly(tcp).await?;
     let mut read = BytesMut::with_capacity(256);
     while read.len() < QUESTION.len() && stream.read_buf(&mut read).await? > 0 {}
@@ -182,6 +187,7 @@ pub(super) async fn answer_rehearsal(
     if let Some(auth) = &next.auth {
         auth.ask_quietly(&mut stream, rest.into(), remote).await?;
     }
+
     stream.write_all(ACCEPTED.as_bytes()).await?;
     stream.hang_up(next.handshake_timeout).await;
     Ok(())

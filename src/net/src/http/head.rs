@@ -27,16 +27,19 @@ impl Head {
         if encodings.any(|encoding| !text(encoding).eq_ignore_ascii_case("chunked")) {
             return Err(StatusCode::NOT_IMPLEMENTED);
         }
+
         let is_http_10 = request.version() == Version::HTTP_10;
         if !is_http_10 && headers.get_all(HOST).iter().count() != 1 {
             return Err(StatusCode::BAD_REQUEST);
         }
+
         let path = match request.uri().path() {
             "*" if request.method() == Method::OPTIONS => "/",
             path if path.starts_with('/') => path,
             _ => return Err(StatusCode::BAD_REQUEST),
         };
         let query = request.uri().query().unwrap_or_default();
+
         let texts = headers
             .iter()
             .map(|(name, value)| (name.clone(), text(value)));
@@ -47,6 +50,7 @@ impl Head {
                     .any(|one| one.trim().eq_ignore_ascii_case(option))
             })
         };
+
         Ok(Head {
             method: request.method().clone(),
             path: decode(path, false).ok_or(StatusCode::BAD_REQUEST)?,
@@ -90,6 +94,7 @@ pub fn decode(text: &str, is_query: bool) -> Option<String> {
             other => other,
         });
     }
+
     String::from_utf8(bytes).ok().filter(|t| !t.contains('\0'))
 }
 
@@ -112,6 +117,7 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
 /// - The request line may contain quotes and angle brackets, which `curl` sends as typed. Hyper refuses them.
 pub(super) fn like_jetty(input: &[u8]) -> Vec<u8> {
     const MALFORMED: &[u8] = b"\0";
+
     let text = String::from_utf8_lossy(input).to_ascii_lowercase();
     let head = text.lines().take_while(|line| !line.is_empty());
     let lengths = head.filter(|line| {
@@ -120,6 +126,7 @@ pub(super) fn like_jetty(input: &[u8]) -> Vec<u8> {
     if lengths.count() > 1 {
         return MALFORMED.to_vec();
     }
+
     let mut output = Vec::new();
     let mut is_request_line = true;
     for &byte in input {

@@ -180,6 +180,7 @@ impl HttpPort {
         let port = Arc::new(self);
         let slots = ConnectionSlots::new(CONNECTIONS_MAX);
         let mut trouble = RepeatFilter::default();
+
         loop {
             let (tcp, remote) = listener::accept(&port.listener, "HTTP", &mut trouble).await;
             let Some(slot) = slots.enter(remote.ip()) else {
@@ -189,6 +190,7 @@ impl HttpPort {
                 );
                 continue;
             };
+
             let port = port.clone();
             tokio::spawn(async move {
                 if let Err(e) = port.serve(tcp, remote, slot).await {
@@ -209,6 +211,7 @@ impl HttpPort {
         let Some(stream) = slot.wait(limit, self.begin(tcp, remote)).await? else {
             return Ok(());
         };
+
         let chain = stream.peer_certificates().unwrap_or_default();
         let connection = Connection {
             port: self,
@@ -229,6 +232,7 @@ impl HttpPort {
         let Some(users) = self.users.clone().filter(|_| !chain.is_empty()) else {
             return Ok(Vec::new());
         };
+
         let check = move || users.check_client(&chain).map(|()| chain);
         let checked = self.checks.run(remote.ip(), check).await?;
         let untrusted = |why: &PeerError| tracing::info!(%remote, "client certificate not accepted as a user identity: {why}");
@@ -252,8 +256,10 @@ impl HttpPort {
                 context
             }
         };
+
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
+
         let checks = &self.checks;
         let ip = remote.ip();
         if let Err(why) = check_peer(checks, context, current, stream.tls(), ip, None).await {
@@ -285,6 +291,7 @@ async fn run_hyper(
         let _ = exchanges.try_send((request, responder));
         response
     });
+
     let connection = hyper::server::conn::http1::Builder::new()
         .half_close(true)
         .title_case_headers(true)
@@ -303,6 +310,7 @@ async fn run_hyper(
 async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
     let lines = String::from_iter(headers.iter().map(|(name, _)| format!("{name}:\n")));
     let request = format!("GET / HTTP/1.0\n{lines}\n");
+
     let (sender, mut exchanges) = mpsc::channel::<Exchange>(1);
     let parsed = async {
         exchanges
@@ -310,6 +318,7 @@ async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
             .await
             .map(|(request, _)| request.extensions().clone())
     };
+
     let mut input = request.as_bytes();
     let mut output = tokio::io::sink();
     let (_, extensions) = tokio::join!(run_hyper(&mut input, &mut output, sender), parsed);
@@ -340,6 +349,7 @@ impl Connection<'_> {
         let (pipe, mut input) = tokio::io::duplex(PIECE_BYTES);
         let (sender, exchanges) = mpsc::channel(1);
         let mut output = self.stream.clone();
+
         let transfer = async {
             let forwarding = forward(self.stream.clone(), pipe);
             // An error in the input only closes the pipe: the last response is still to be sent.
@@ -352,6 +362,7 @@ impl Connection<'_> {
             () = transfer => {}
             served = self.serve_all(exchanges) => served?,
         }
+
         // Lingering close, so that the last response arrives: closing with unread input makes the client lose any data
         // not read yet.
         let _ = self.stream.shutdown().await;
@@ -382,6 +393,7 @@ impl Connection<'_> {
             Ok(head) => self.answer(head, request.into_body()).await,
             Err(status) => (Response::of_status(status), false),
         };
+
         let len = match &response.content {
             Content::Bytes(bytes) => bytes.len() as u64,
             Content::File(_, len, _) => *len,
@@ -399,11 +411,13 @@ impl Connection<'_> {
         if !keeps_alive {
             builder = builder.header("connection", "close");
         }
+
         let (mut output, content) = Channel::new(1);
         let mut message = builder.body(content).map_err(io::Error::other)?;
         *message.extensions_mut() = spelling(&response.headers).await;
         // If hyper has ended, the next wait notices.
         let _ = responder.send(message);
+
         match response.content {
             _ if !with_content => Ok(()),
             Content::Bytes(bytes) => self.send(&mut output, bytes).await,
@@ -426,12 +440,14 @@ impl Connection<'_> {
             is_secure: self.stream.tls().is_some(),
             certificates: self.certificates.clone(),
         };
+
         let mut body = Body {
             connection: self,
             owes_continue: expects_continue && !incoming.is_end_stream(),
             incoming,
             permit: permits.take(self.remote.ip()),
         };
+
         let response = if request.head.method == Method::TRACE {
             Response::of_status(StatusCode::FORBIDDEN)
         } else if body.permit.is_none() && !site.is_quick(&request.head) {
@@ -440,6 +456,7 @@ impl Connection<'_> {
             site.answer(&request, &mut body).await
         };
         body.permit = None;
+
         // Without `100 Continue` the client may or may not send the body.
         if request.head.is_last || body.owes_continue {
             return (response, false);
@@ -471,6 +488,7 @@ impl Connection<'_> {
             });
             let piece;
             (file, piece) = read.await.map_err(io::Error::other)??;
+
             left -= piece.len() as u64;
             self.send(output, piece.into()).await?;
         }
@@ -498,14 +516,17 @@ impl Body<'_> {
         if self.incoming.is_end_stream() {
             return Ok(None);
         }
+
         let connection = self.connection;
         let had_permit = self.permit.take().is_some();
         self.owes_continue = false;
+
         // Yield, because a large body may arrive as fast as this task reads.
         connection.slot.pause().await?;
         let invalid = |e| io::Error::new(io::ErrorKind::InvalidData, e);
         let read = async { self.incoming.frame().await.transpose().map_err(invalid) };
         let frame = connection.wait(read).await?;
+
         if had_permit {
             self.permit = Some(connection.wait(connection.port.permits.wait()).await?);
         }

@@ -57,6 +57,7 @@ impl KerberosLearner {
                 .map(|begun| (begun, host))
         };
         let ((mut client, mut token), host) = DIALLING.run(remote, begin).await??;
+
         let last = loop {
             let challenge = match round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await {
                 // A member that was reinstalled has a new key, and would reject this ticket until it expires.
@@ -69,12 +70,14 @@ impl KerberosLearner {
                 }
                 other => other?,
             };
+
             let step = move || client.step(&challenge);
             match DIALLING.run(remote, step).await?? {
                 ClientStep::Continue(next, response) => (client, token) = (next, response),
                 ClientStep::Last(response) => break response,
             }
         };
+
         round_trip(stream, &last, QuorumAuthPacket::SUCCESS).await?;
         Ok(())
     }
@@ -105,6 +108,7 @@ impl KerberosServer {
         let own = self.clone();
         let begin = move || Server::begin(&own.acceptor, &token);
         let mut step = self.threads.run(remote, begin).await??;
+
         let (client, authorization) = loop {
             match step {
                 Step::Continue(server, challenge) => {
@@ -119,6 +123,7 @@ impl KerberosServer {
                 } => break (client, authorization),
             }
         };
+
         let name = client.to_string();
         let hosts = hosts.clone();
         if authorization.is_some_and(|other| other != name) {
@@ -126,6 +131,7 @@ impl KerberosServer {
                 "a member must not act as another principal",
             ));
         }
+
         let is_member = move || hosts.authorizes(&client);
         if self.threads.run(remote, is_member).await? {
             Ok(name)
@@ -163,6 +169,7 @@ impl MemberHosts {
             .flat_map(|config| config.servers.values())
             .map(|line| line.addresses.iter().map(|at| at.host.clone()).collect())
             .collect();
+
         let is_listed = |host: &String| lines.iter().any(|hosts| hosts.contains(host));
         self.canonical.lock().retain(|host, _| is_listed(host));
         *self.lines.lock() = lines;
@@ -202,6 +209,7 @@ impl MemberHosts {
         if let Some(known) = self.canonical.lock().get(host) {
             return known.clone();
         }
+
         let Some(found) = canonical_host(host) else {
             return host.to_owned();
         };

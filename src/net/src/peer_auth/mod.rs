@@ -105,6 +105,7 @@ impl PeerAuth {
             tracing::debug!("Skipping SASL authentication as quorum.auth.learnerRequireSasl=false");
             return Ok(());
         };
+
         let proved = match learner {
             LearnerMechanism::DigestMd5(login) => respond_to_challenge(stream, login).await,
             LearnerMechanism::Gssapi(learner) => {
@@ -113,6 +114,7 @@ impl PeerAuth {
                     .await
             }
         };
+
         if let Err(error) = proved {
             let why = format!("SASL authentication against server addr {remote} failed: {error}");
             return Err(denied(why));
@@ -130,6 +132,7 @@ impl PeerAuth {
     ) -> io::Result<BytesMut> {
         let outcome = self.exchange_as_server(stream, &mut read, remote).await;
         self.admit(&outcome)?;
+
         match outcome {
             Ok(Some(user)) => tracing::info!(
                 "Successfully completed the authentication using SASL. learner addr: {remote}, user: {user}"
@@ -177,6 +180,7 @@ impl PeerAuth {
         if !is_exchange(stream, read).await? {
             return Ok(None);
         }
+
         let verified = match &self.server {
             ServerMechanism::DigestMd5(accounts) => {
                 let verified = challenge_and_verify(stream, read, accounts).await;
@@ -187,6 +191,7 @@ impl PeerAuth {
                 accepted.map(|principal| (principal, None))
             }
         };
+
         match verified {
             Ok((user, answer)) => {
                 send(stream, QuorumAuthPacket::SUCCESS, answer.as_deref()).await?;
@@ -235,9 +240,11 @@ async fn challenge_and_verify(
             "DIGEST-MD5 must not have an initial response; the peer may be using Kerberos",
         ));
     }
+
     let server = Server::new(Service::MEMBERS, nonce().map_err(io::Error::other)?);
     let challenge = server.challenge();
     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(&challenge)).await?;
+
     let response = receive(stream, read).await?;
     let verified = server.verify(&response.token, accounts)?;
     Ok((verified.user, verified.answer))
@@ -254,6 +261,7 @@ async fn is_exchange(stream: &mut impl Stream, read: &mut BytesMut) -> io::Resul
         if known == magic.len() {
             return Ok(true);
         }
+
         // Java also treats a closed connection as a failed exchange. The next read reports the EOF.
         if stream.read_buf(read).await? == 0 {
             return Ok(false);
@@ -278,6 +286,7 @@ async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Messag
     let magic = read.get_i64();
     let status = read.get_i32();
     let length = read.get_i32();
+
     if magic != QuorumAuthPacket::MAGIC {
         return Err(AuthError::Protocol(
             "the peer did not send a quorum SASL packet",
@@ -287,6 +296,7 @@ async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Messag
     if length > TOKEN_BYTES_MAX {
         return Err(AuthError::Protocol("the token is too long"));
     }
+
     fill(stream, read, length).await?;
     let token = read.split_to(length).to_vec();
     Ok(Message { status, token })

@@ -199,6 +199,7 @@ impl Link {
             self.start_wait_timer(&mut queue);
             return packets;
         }
+
         while let Some(Item::Packets(batch)) = queue.front() {
             match batch.try_send(&self.stream) {
                 Ok(sent) => {
@@ -216,6 +217,7 @@ impl Link {
                 }
             }
         }
+
         if !queue.is_drained() {
             queue.is_busy = true;
             self.start_wait_timer(&mut queue);
@@ -321,6 +323,7 @@ impl Links {
         let queues: Vec<_> = learners.map(|link| (link.unsent_bytes(), link)).collect();
         let total: usize = queues.iter().map(|(bytes, _)| bytes).sum();
         let largest = queues.iter().max_by_key(|(bytes, link)| (*bytes, link.id));
+
         if total > self.account.limit()
             && let Some((bytes, link)) = largest
             && link.close()
@@ -344,6 +347,7 @@ impl Links {
     ) {
         let _ = stream.tcp().set_nodelay(true);
         let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(NOT_SENT_BYTES);
+
         let input = stream.clone();
         let link = Arc::new(Link {
             id: LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)),
@@ -359,6 +363,7 @@ impl Links {
             is_stopping: AtomicBool::new(false),
         });
         events.up(&link);
+
         let read = async {
             tokio::select! {
                 ended = read(input, received, &link, &*events, limits) => ended,
@@ -374,6 +379,7 @@ impl Links {
             ended = read => ended,
             ended = write => ended.map_err(End::Left),
         };
+
         let closing = Instant::now();
         match ended {
             Ok(()) => {}
@@ -387,6 +393,7 @@ impl Links {
             Err(End::Left(why)) => tracing::warn!("{link} left: {why}"),
             Err(End::Refused(why)) => tracing::warn!("closing the connection to {link}: {why}"),
         }
+
         link.close();
         // Other threads may still hold the link.
         link.stream.close();
@@ -405,6 +412,7 @@ impl Links {
                 queue.is_busy = !queue.is_drained();
                 queue.pop()
             };
+
             let (written, sent) = match item {
                 None => {
                     link.more.notified().await;
@@ -431,6 +439,7 @@ impl Links {
                     (writing.await, 0)
                 }
             };
+
             link.queue.lock().sent(sent);
             written?;
         }
@@ -451,6 +460,7 @@ impl Links {
                 let more = chunks.next(&mut buffer);
                 (chunks, buffer, more)
             }));
+
             let made = loop {
                 let urgent = queue.lock().take_urgent();
                 if let Some(urgent) = urgent {
@@ -461,12 +471,14 @@ impl Links {
                     break made;
                 }
             };
+
             let more;
             (chunks, buffer, more) = made?;
             let more = more?;
             if more && buffer.is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+
             let _charge = self.account.reserve(buffer.len());
             while buffer.has_remaining() {
                 // A slow receiver is fine as long as there is progress.
@@ -474,6 +486,7 @@ impl Links {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
             }
+
             if !more {
                 return Ok(());
             }
@@ -503,12 +516,14 @@ async fn read(
     let mut limit = None;
     let mut reported_at = Instant::now();
     let mut handled = 0;
+
     loop {
         let mut is_part = !buffer.is_empty();
         loop {
             if in_snapshot && !events.snapshot(link, &mut buffer).map_err(End::Refused)? {
                 break;
             }
+
             let bytes_max = link.whole_bytes_max();
             let last =
                 decode_up_to_snapshot(&mut buffer, &mut progress, limits, bytes_max, &mut packets)
@@ -516,21 +531,25 @@ async fn read(
             if let Some(kind) = last {
                 limit = (kind == PacketKind::SNAP).then_some(limits.snapshot_silence);
             }
+
             if !packets.is_empty() {
                 // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not count as progress.
                 is_part = !buffer.is_empty();
                 events.packets(link, &mut packets).map_err(End::Refused)?;
                 packets.clear();
             }
+
             in_snapshot = last == Some(PacketKind::SNAP);
             if !in_snapshot {
                 break;
             }
         }
+
         if is_part && reported_at.elapsed() >= PART_PAUSE {
             reported_at = Instant::now();
             events.part(link);
         }
+
         if handled >= YIELD_BYTES {
             handled = 0;
             tokio::task::yield_now().await;
@@ -538,6 +557,7 @@ async fn read(
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+
         // The decoder has reserved space for the rest of a large packet. Reserving more would copy what has arrived.
         if in_snapshot || buffer.len() < READ_BYTES {
             buffer.reserve(READ_BYTES);
@@ -547,6 +567,7 @@ async fn read(
             Some(limit) => within(limit, more).await,
             None => more.await,
         };
+
         match more {
             Ok(0) => {
                 let closed = io::Error::other("the peer closed the connection");
@@ -572,11 +593,14 @@ fn decode_up_to_snapshot(
         let length_max = limits.packet_bytes_max.min(whole_bytes_max);
         let decoded = QuorumPacket::decode_resuming(buffer, length_max, progress);
         let decoded = decoded.map_err(io::Error::other)?;
+
+        // An incomplete packet counts with all that has arrived, so a peer cannot fill the buffer by never ending one.
         let behind = decoded.as_ref().map_or(0, |_| buffer.len());
         if before - behind > whole_bytes_max {
             let why = format!("a packet has more than {whole_bytes_max} bytes");
             return Err(io::Error::other(why));
         }
+
         let Some(packet) = decoded else { break };
         last = Some(packet.kind);
         packets.push(packet);
@@ -655,6 +679,7 @@ impl Dialling {
     ) -> io::Result<(PeerStream, SocketAddr)> {
         let connect_timeout = self.limit / hosts.len().max(1) as u32;
         let mut tries = Tries::begin(hosts, self.family, self.check, connect_timeout).await;
+
         let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
         while let Some(((host, _), connected)) = tries.next().await {
             let secured = async {
@@ -663,6 +688,7 @@ impl Dialling {
                 let stream = crate::within(connect_timeout, security.dialled(tcp, host)).await?;
                 Ok((stream, remote))
             };
+
             match secured.await {
                 Ok(connected) => return Ok(connected),
                 Err(e) => last = e,
@@ -682,6 +708,7 @@ pub async fn dial(
     let attempts = async {
         let short = SHORT_PAUSES_MS.map(Duration::from_millis);
         let short = short.into_iter().filter(|short| *short < pause);
+
         for pause in short.chain(std::iter::repeat_n(pause, DIAL_PAUSES)) {
             if let Ok(connected) = dialling.once(hosts, security).await {
                 return Ok(connected);

@@ -97,6 +97,7 @@ impl SendQueue {
         if self.is_closed {
             return;
         }
+
         let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES && batch.shared.is_none();
         let is_txn = has_logged_txn(packet.kind);
         // Urgent packets are sent while stubs are filled, and a learner ignores heartbeats before UPTODATE.
@@ -112,6 +113,7 @@ impl SendQueue {
             Some(Item::Packets(batch)) if has_space(batch) => {}
             _ => self.items.push_back(Item::Packets(Batch::default())),
         }
+
         let added = match self.items.back_mut() {
             Some(Item::Stubs(batch, _)) if is_txn => {
                 batch.add(|out| QuorumPacket::new(packet.kind, packet.zxid).encode(out))
@@ -156,6 +158,7 @@ impl SendQueue {
         if self.is_closed {
             return;
         }
+
         let last = self.requests.back();
         if last.is_none_or(|last| last.bytes.len() >= BATCH_BYTES) {
             self.requests.push_back(Batch::default());
@@ -181,6 +184,8 @@ impl SendQueue {
             self.request_batches_dequeued += i64::from(requests.is_some());
             self.items.extend(requests);
         }
+
+        // The front item may be sent in part, so urgent packets must not overtake it.
         self.pinned = self.pinned.max(1).min(self.items.len());
         self.items.front_mut()
     }
