@@ -196,16 +196,19 @@ impl Checkpointer<'_> {
         self.reserve_snapshot();
         let mut is_verified = files.damage().is_some();
         let mut worker = Worker::new(self, stop, policy);
+
         while !is_last {
             is_verified = is_verified || self.verify(stop);
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
             is_last = stop.stops_within(worker.due.next_look());
             worker.round(is_last)?;
         }
+
         // The last checkpoint may have found damage.
         if !files.is_complete() {
             worker.round(true)?;
         }
+
         if policy.snapshot_at_stop {
             attempt("write the final snapshot", self.write_final_snapshot());
         }
@@ -223,9 +226,11 @@ impl Checkpointer<'_> {
             );
             return Ok(());
         }
+
         let zxid = tree.applied_zxid();
         let snapshot = files.stage_final(&tree)?;
         drop(tree);
+
         snapshot.add()?;
         tracing::info!("final snapshot at zxid {zxid}: the next start needs no log");
         Ok(())
@@ -238,6 +243,7 @@ impl Checkpointer<'_> {
             warn_or_exit("verify version-2", &error);
             return false;
         }
+
         if files.newest_snapshot().is_none() {
             self.report_lost("version-2 had no intact snapshot");
         }
@@ -256,9 +262,11 @@ impl Checkpointer<'_> {
         if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
             return true;
         }
+
         let marker = self.state.durable_zxid();
         let replayed_after = marker.max(self.state.files().newest_snapshot().unwrap_or_default());
         let behind = self.log.bytes_from(replayed_after.next());
+
         let tree = self.context.tree.read();
         // A new epoch counts as many transactions.
         let txns = tree.applied_zxid().0 - replayed_after.0;
@@ -267,7 +275,9 @@ impl Checkpointer<'_> {
         let holds_much =
             tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART;
         drop(tree);
-        is_new && (behind >= log_bytes || due.by_age || holds_much) && !self.state.is_behind()
+
+        let is_over_limit = behind >= log_bytes || due.by_age || holds_much;
+        is_new && is_over_limit && !self.state.is_behind()
     }
 
     /// Whether writing a new state later is cheaper than updating this one.
@@ -309,6 +319,7 @@ impl Checkpointer<'_> {
         if let Some(damage) = error.damage() {
             return self.report_lost(&damage);
         }
+
         if error.is_fatal() {
             // Memory may have the only complete copy.
             if !self.state.files().is_complete() {
@@ -317,6 +328,7 @@ impl Checkpointer<'_> {
             // The process stops, and the next one must not meet the same files.
             attempt("delete the state", self.delete_spare_state());
         }
+
         warn_or_exit(
             "write the state in RocksDB, which only speeds up a start",
             error,
@@ -346,9 +358,11 @@ impl Checkpointer<'_> {
             hooks::reached("superseded state");
             self.state.start_over();
         }
+
         let Some((mut image, installs)) = self.begin_image(&mut pace) else {
             return;
         };
+
         match self.write(&mut image, installs, batch, &mut pace) {
             Ok(true) => {
                 let took = began.elapsed().millis_i64();
@@ -377,9 +391,12 @@ impl Checkpointer<'_> {
             if tree.is_placeholder() || self.context.installs() != installs {
                 return None;
             }
-            match unmarked.filter(|_| self.state.is_empty()) {
-                Some(from) => unmarked = tree.mark_all(from, MARKED_AT_ONCE),
-                None => return Some((tree.begin_image(), installs)),
+
+            match unmarked {
+                Some(from) if self.state.is_empty() => {
+                    unmarked = tree.mark_all(from, MARKED_AT_ONCE)
+                }
+                _ => return Some((tree.begin_image(), installs)),
             }
             drop(tree);
             pace.rest(began.elapsed());
@@ -398,6 +415,7 @@ impl Checkpointer<'_> {
         if !self.await_log(image.zxid, installs) {
             return Ok(false);
         }
+
         image.sort();
         batch.renew(zxid);
         let table_bytes = table_bytes(self.context.tree.read().data_bytes())
@@ -407,6 +425,7 @@ impl Checkpointer<'_> {
             batch,
             table_bytes,
         };
+
         for path in &image.removed {
             writer.batch.delete_node(path);
             writer.write_if_full()?;
@@ -423,6 +442,7 @@ impl Checkpointer<'_> {
                 None => writer.batch.delete_session(id),
             }
         }
+
         loop {
             let began = Instant::now();
             writer.preallocate();
@@ -436,10 +456,12 @@ impl Checkpointer<'_> {
                 });
                 (more, tree.has_saved_nodes())
             };
+
             writer.write_if_full()?;
             if !more {
                 return writer.finish();
             }
+
             // Copies of changed znodes pile up in memory while the checkpoint sleeps.
             if !is_behind {
                 pace.rest(began.elapsed());
@@ -509,6 +531,7 @@ impl<'a> Worker<'a> {
         if state.files().damage().is_some() || checkpointer.context.tree.read().is_placeholder() {
             return Ok(());
         }
+
         checkpointer.reserve_snapshot();
         if is_last || self.check_at <= Instant::now() {
             self.check_at = Instant::now() + CHECK_FILES;
@@ -520,8 +543,10 @@ impl<'a> Worker<'a> {
         } else if checkpointer.context.disk_space.warning().is_some() {
             self.snapshots.free_space();
         }
+
         self.snapshots.advance(&mut self.batch)?;
         self.due.look(log);
+
         let began = Instant::now();
         let is_resting = began < self.retry_at && !is_last;
         // A new state would replace the files of a closed one, which may be the only complete copy.
@@ -537,10 +562,14 @@ impl<'a> Worker<'a> {
             let was_empty = state.is_empty();
             let installs = checkpointer.context.installs();
             checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop));
+
             // On a full disk the state's files must go at once.
-            if state.is_empty() && state.fits() && checkpointer.context.installs() == installs {
+            let should_back_off =
+                state.is_empty() && state.fits() && checkpointer.context.installs() == installs;
+            if should_back_off {
                 self.retry_at = retry_time(began);
             }
+
             if was_empty || self.due.is_at_rest() {
                 self.batch = CheckpointBatch::new(Zxid::ZERO);
                 release_memory();

@@ -28,14 +28,17 @@ impl Ages {
     ) -> Zxid {
         // The log may have been truncated or replaced.
         self.0.retain(|(_, zxid)| *zxid <= last);
+
         let newest = self.0.back();
         if newest.is_none_or(|(at, _)| now.duration_since(*at) >= age / NOTED_MAX) {
             self.0.push_back((now, last));
         }
+
         let is_old = |(at, _): &(Instant, Zxid)| now.duration_since(*at) >= age;
         while self.0.get(1).is_some_and(is_old) {
             self.0.pop_front();
         }
+
         match self.0.front() {
             Some(first) if is_old(first) => first.1,
             first => by_time().min(first.map_or(Zxid::ZERO, |first| first.1)),

@@ -28,21 +28,23 @@ pub fn check_types(tree: &Tree) -> Result<(), TtlsDisabled> {
 /// Removes ephemerals that have no session, since nothing else would ever delete them. Returns whether there were any.
 pub fn remove_orphans(tree: &mut Tree) -> bool {
     let orphans = tree.orphans();
-    if !orphans.is_empty() {
-        tracing::warn!(
-            "removing {} ephemeral nodes whose sessions are gone",
-            orphans.len()
-        );
-        let zxid = tree.last_zxid();
-        for &id in &orphans {
-            // A damaged snapshot may give an ephemeral children, which may be orphans too.
-            if tree.live_node(id).is_some() {
-                let subtree = tree.all_below(id).into_iter().chain([id]);
-                subtree.for_each(|id| tree.delete(id, zxid));
-            }
+    if orphans.is_empty() {
+        return false;
+    }
+
+    tracing::warn!(
+        "removing {} ephemeral nodes whose sessions are gone",
+        orphans.len()
+    );
+    let zxid = tree.last_zxid();
+    for &id in &orphans {
+        // A damaged snapshot may give an ephemeral children, which may be orphans too.
+        if tree.live_node(id).is_some() {
+            let subtree = tree.all_below(id).into_iter().chain([id]);
+            subtree.for_each(|id| tree.delete(id, zxid));
         }
     }
-    !orphans.is_empty()
+    true
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub fn install(
         install.switch(log, state)?;
         context.replace_tree(&mut tree, new)
     };
+
     // Freeing a large tree is slow, so do it outside the lock.
     drop(old);
     Ok(())
@@ -39,6 +40,7 @@ pub fn release_tree(context: &Context, state: &StateStore, committed: Zxid) {
         let placeholder = tree.placeholder(committed);
         context.replace_tree(&mut tree, placeholder)
     };
+
     drop(old);
     release_memory();
 }
@@ -56,6 +58,7 @@ pub fn reload_tree(
         assert!(tree.is_placeholder(), "only a released tree is reloaded");
         tree.applied_zxid()
     };
+
     let mut tree = state.reload(committed, is_fuzzy)?;
     recovery::remove_orphans(&mut tree);
     *context.tree.write() = tree;

@@ -111,6 +111,8 @@ impl<'a> Snapshots<'a> {
         if Instant::now() < self.retry_at && !self.stop.is_stopping() {
             return Ok(());
         }
+
+        // A snapshot is urgent if there is none, or if none covers the lost file.
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
         let is_urgent = self.files.newest_snapshot() < needed;
         let due = if is_urgent {
@@ -118,6 +120,7 @@ impl<'a> Snapshots<'a> {
         } else {
             self.due()
         };
+
         if due.is_some() || self.is_first_due() {
             let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
@@ -125,22 +128,29 @@ impl<'a> Snapshots<'a> {
                 Ok(_) => self.clear_failures(),
                 Err(error) => self.note_failure(error),
             }
+
             // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a hopeless attempt.
             if written.is_err() && !self.checkpointer.context.disk_space.is_low() {
                 self.retry_at = retry_time(began);
             }
+
             // A few restarts must not purge the history from which an operator would undo a mistake.
             if attempt("write a snapshot", written) && due == Some(AfterSnapshot::Purge) {
                 attempt(PURGE, self.apply_retention(log_generation));
                 self.free_space();
             }
+
             // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
             self.checkpointer.reserve_snapshot();
             self.free_space();
         } else {
             self.clear_failures();
         }
-        if let Some(lost) = lost.filter(|_| self.files.newest_snapshot() >= needed) {
+
+        // A damaged file is given up only once a snapshot covers its transactions.
+        if let Some(lost) = lost
+            && self.files.newest_snapshot() >= needed
+        {
             attempt(
                 "quarantine a damaged log",
                 self.files.give_up(&lost, log_generation),
@@ -172,18 +182,19 @@ impl<'a> Snapshots<'a> {
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.
     pub(super) fn free_space(&self) {
         let log_generation = self.checkpointer.log.generation();
-        // A stop may have interrupted the check of that snapshot.
-        let Some(newest) = self
-            .files
-            .newest_snapshot()
-            .filter(|_| !self.stop.is_stopping())
-        else {
+        let Some(newest) = self.files.newest_snapshot() else {
             return;
         };
+        // A stop may have interrupted the check of that snapshot.
+        if self.stop.is_stopping() {
+            return;
+        }
+
         let is_too_large = || attempt(PURGE, self.files.is_history_too_large(newest));
         if !is_too_large() {
             return;
         }
+
         for oldest_kept in attempt(PURGE, self.files.snapshots()) {
             self.purge(oldest_kept, log_generation, || false);
             if !is_too_large() {
@@ -198,6 +209,7 @@ impl<'a> Snapshots<'a> {
         let Some(lost) = log.lost_file()? else {
             return Ok(None);
         };
+
         let began = Instant::now();
         while self.applied() < lost.zxid {
             if began.elapsed() > APPLY_WAIT_MAX {
@@ -209,6 +221,7 @@ impl<'a> Snapshots<'a> {
             }
             std::thread::sleep(LOOK);
         }
+
         if self.files.newest_snapshot() < Some(lost.last) {
             let why = format!(
                 "transaction {} in {} was damaged or deleted",
@@ -217,6 +230,7 @@ impl<'a> Snapshots<'a> {
             );
             self.checkpointer.report_lost(&why);
         }
+
         let up_to = lost.last.min(self.applied());
         may_purge(Purge {
             up_to,
@@ -244,9 +258,11 @@ impl<'a> Snapshots<'a> {
             self.daily_at = Instant::now() + AGE_MAX;
             return None;
         }
+
         // A snapshot does not cover what a learner has logged but not applied.
         let unapplied = log.bytes_from(self.applied().next());
         let bytes = log.bytes_from(newest.next()).saturating_sub(unapplied);
+
         let is_scheduled = self.daily_at <= Instant::now()
             || self
                 .policy
@@ -256,6 +272,7 @@ impl<'a> Snapshots<'a> {
                 .policy
                 .snapshot_log_bytes
                 .is_some_and(|limit| bytes >= limit);
+
         let is_regular = bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
             || self.files.needs_snapshot_for_space(newest, bytes)
             || (is_scheduled && self.rests_until <= Instant::now());
@@ -275,15 +292,18 @@ impl<'a> Snapshots<'a> {
         let Some(zxid) = self.copy_tree(&mut staged, is_urgent)? else {
             return Ok(false);
         };
+
         // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
         if !self.checkpointer.state.is_empty() && !self.checkpointer.is_state_worth_replacing() {
             self.checkpointer.checkpoint(batch, Pace::new(self.stop));
         }
+
         // A released tree may be reloading, from the files that this snapshot would make obsolete.
         if self.checkpointer.context.installs() != installs {
             return Ok(false);
         }
         self.files.add_snapshot(staged, zxid, log_generation)?;
+
         let took = began.elapsed();
         self.daily_at = began + AGE_MAX;
         self.rests_until = Instant::now() + took * REST_FACTOR;
@@ -303,6 +323,7 @@ impl<'a> Snapshots<'a> {
         let zxid = first.applied_zxid();
         let mut writer = SnapshotWriter::file(&first);
         drop(first);
+
         let mut pace = Pace::new(self.stop);
         let mut bytes = Vec::new();
         loop {
@@ -315,11 +336,14 @@ impl<'a> Snapshots<'a> {
             let end = tree.applied_zxid();
             drop(tree);
             hooks::charge(|| PIECE_TIME);
+
             if !more || bytes.len() >= WRITE_BYTES {
                 staged.write(&bytes)?;
                 bytes.clear();
             }
+
             if !more {
+                // The copy may have changes up to `end`, and a snapshot must not be ahead of the log.
                 return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
             }
             if !is_urgent {
@@ -344,10 +368,12 @@ impl<'a> Snapshots<'a> {
                     .outdated(age, log.last_zxid(), Instant::now(), by_time)
             }
         };
+
         let snapshots = self.files.snapshots()?.into_iter().rev();
         let mut candidates = snapshots.skip(self.policy.retained_snapshots - 1);
         let suffices =
             |zxid: &Zxid| *zxid <= outdated && log.txns_after(*zxid) >= self.policy.retained_txns;
+
         if let Some(oldest_kept) = candidates.find(suffices) {
             hooks::reached("purge");
             let began = Instant::now();
@@ -369,8 +395,8 @@ impl<'a> Snapshots<'a> {
             is_pressing: self.checkpointer.context.disk_space.is_low(),
         };
         // A later snapshot is not ours, and replaces nothing.
-        if Some(oldest_kept) <= self.files.newest_snapshot() && (self.checkpointer.may_purge)(purge)
-        {
+        let is_ours = Some(oldest_kept) <= self.files.newest_snapshot();
+        if is_ours && (self.checkpointer.may_purge)(purge) {
             attempt(PURGE, self.files.purge(oldest_kept, log_generation, pause));
         }
     }
