@@ -142,36 +142,50 @@ impl Install {
         let SharedFiles { config, layout, .. } = &*files.0;
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
         let remove = |path: &Path| atomic_file::remove(path).map_err(failed);
+
+        // The state is removed first. After a crash, a state with transactions that the files lack would look like
+        // a rollback by the operator.
         state.abandon_checkpoint();
         state.discard()?;
+
         let mut newest = files.0.snapshot.lock();
         let snapshots = java::all_snapshots(&config.data_dir)?;
         let mut old = [snapshots.clone(), java::logs(&config.data_log_dir)?].concat();
         let acknowledged = AckMark::read(&layout.log);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
         let reached = known.fold(log.last_zxid(), Zxid::max);
+
         if keeps_history && zxid >= reached {
             files.0.log.end_file()?;
             // Only a compressed snapshot of the same zxid would be in the way.
             old = snapshots;
             old.retain(|(begun, _)| *begun == zxid);
         }
+
         log.restart_after(zxid, layout, || {
             if zxid < reached {
+                // The ack mark is lowered first, or the shorter log would look like a restored copy. Logs are removed
+                // before snapshots, each from the newest on, so that a crash leaves a prefix of the old history.
                 AckMark::create(&layout.log, Zxid::ZERO).map_err(failed)?;
                 old.iter().rev().try_for_each(|(_, path)| remove(path))?;
             } else if !keeps_history {
                 write_mark(&layout.data, zxid);
             }
+
+            // The snapshot takes effect with its rename. From then on, Java starts only if the epoch was announced.
             epochs::announce(&layout.data, zxid.epoch()).map_err(failed)?;
             let new = staged.publish(zxid)?;
+
+            // The install mark is removed last, so that the start after a crash removes the remaining files.
             let mut obsolete = old.iter().filter(|(_, path)| *path != new);
             obsolete.try_for_each(|(_, path)| remove(path))?;
             remove(&layout.data.files.join(INSTALL_MARK))
         })?;
+
         files.0.log.budget().clear_out_of_space();
         *newest = Some(zxid);
         *files.0.damage.lock() = None;
+
         if is_final {
             files.mark_final(zxid)?;
         } else {
@@ -201,6 +215,7 @@ pub(crate) fn resume(config: &StorageConfig, loaded: Option<Zxid>) -> Result<(),
     let Some(zxid) = mark::read(&path).map(Zxid) else {
         return Ok(());
     };
+
     let mut snapshots = java::all_snapshots(&config.data_dir)?;
     // The start falls back to the old files if the snapshot is damaged, and they reach as far.
     if loaded == Some(zxid)
@@ -213,5 +228,7 @@ pub(crate) fn resume(config: &StorageConfig, loaded: Option<Zxid>) -> Result<(),
         let old = [snapshots, java::logs(&config.data_log_dir)?].concat();
         old.iter().try_for_each(|(_, path)| remove(path))?;
     }
+
+    // The mark is removed last, so that another crash lets the next start try again.
     remove(&path)
 }

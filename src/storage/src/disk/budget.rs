@@ -141,6 +141,7 @@ impl DiskBudget {
         if free >= 2 * self.kept() + bytes || !path.exists() {
             return;
         }
+
         match fs::remove_file(&path) {
             Ok(()) => tracing::warn!(
                 "only {} MiB free in {}: deleted the ballast file in order to start",
@@ -155,10 +156,14 @@ impl DiskBudget {
     pub(crate) fn ensure_ballast(&self, snapshot_bytes: u64) {
         let len = self.ballast_bytes();
         let is_there = fs::metadata(self.ballast()).is_ok_and(|file| file.len() >= len);
-        if is_there || !self.covers_own() || self.left(snapshot_bytes).spare_bytes() < 2 * len {
+        if is_there || !self.covers_own() {
             return;
         }
-        self.create_ballast();
+
+        let has_space = self.left(snapshot_bytes).spare_bytes() >= 2 * len;
+        if has_space {
+            self.create_ballast();
+        }
     }
 
     fn create_ballast(&self) {

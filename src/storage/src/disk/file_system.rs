@@ -41,6 +41,7 @@ impl FileSystem {
             missing: probe(&layout.data.own)?,
         };
         let missing = &of_state.missing | &probe(&layout.log.own)?;
+
         let mut effects = Vec::from_iter(missing.into_iter().map(Feature::without));
         if !of_state.can_run_rocksdb() {
             effects.push(
@@ -53,6 +54,7 @@ impl FileSystem {
                 effects.join("; ")
             );
         }
+
         Ok(of_state)
     }
 
@@ -91,6 +93,7 @@ fn missing_in(dir: &Path) -> io::Result<BTreeSet<Feature>> {
         Err(e) if e.raw_os_error() == Some(libc::EIO) => return Err(e),
         _ => {}
     }
+
     let path = dir.join("LOCK");
     let file = File::options().write(true).open(&path)?;
     if matches!(file.try_lock(), Err(TryLockError::Error(e)) if is_unsupported(&e)) {
@@ -99,11 +102,13 @@ fn missing_in(dir: &Path) -> io::Result<BTreeSet<Feature>> {
     if try_record_lock(file).is_err_and(|e| is_unsupported(&e)) {
         missing.insert(Feature::RecordLocks);
     }
+
     // Linux reports EPERM if a file system has no links.
     if try_link(&path).is_err_and(|e| is_unsupported(&e) || e.kind() == ErrorKind::PermissionDenied)
     {
         missing.insert(Feature::HardLinks);
     }
+
     Ok(missing)
 }
 

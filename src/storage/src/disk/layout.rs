@@ -110,6 +110,7 @@ impl Directory {
         let sync = atomic_file::sync_directory;
         sync(&self.files)?;
         self.own.ancestors().take(2).try_for_each(sync)?;
+
         // dataDir and its parent need not be readable, or on a file system that can sync.
         for dir in self.files.ancestors().take(2) {
             match atomic_file::sync_parent(dir) {
@@ -124,12 +125,14 @@ impl Directory {
     /// fail when a file vanishes.
     pub(crate) fn create_staged(&self, name: &str) -> io::Result<(PathBuf, File)> {
         self.create()?;
+
         // Tests whether both directories are on one mount, by renaming a file that does not exist. Linux reports EXDEV
         // before ENOENT.
         let path = match fs::rename(self.own.join(".none"), self.files.join(".none")) {
             Err(e) if e.kind() == ErrorKind::CrossesDevices => self.files.join(name),
             _ => self.own.join(name),
         };
+
         // After a power failure, a leftover may be a second name of a file in use.
         remove(&path)?;
         let file = File::create_new(&path)?;
@@ -140,6 +143,9 @@ impl Directory {
     pub(crate) fn replace(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let (staged, mut file) = self.create_staged(&format!("next-{name}.tmp"))?;
         let path = self.files.join(name);
+
+        // The content is durable before the rename, or a power failure could leave an empty file under the name. The
+        // sync of the directory then makes the rename durable.
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(staged, &path)?;
@@ -183,10 +189,12 @@ impl Locks {
         let existing = [log.own, data.own].into_iter().filter(|dir| dir.is_dir());
         let locks = existing.map(|dir| DirectoryLock::take(&dir));
         let locks = locks.collect::<Result<_, _>>()?;
+
         // Without syncs, the page cache may have the only copy of acknowledged writes.
         if config.force_sync {
             forget_failed_writes(&config.data_log_dir);
         }
+
         Ok(Locks(Mutex::new(locks)))
     }
 
@@ -229,12 +237,14 @@ fn forget_failed_writes(log_dir: &Path) {
 pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
     check(config)?;
     let Layout { data, log } = Layout::of(config);
+
     for (kind, Directory { files, own }) in
         [(DirectoryKind::Log, log), (DirectoryKind::State, data)]
     {
         if !config.autocreate && !files.is_dir() {
             return Err(StorageError::MissingDirectory { kind, dir: files });
         }
+
         if let Err(source) = create_dir(&own) {
             return Err(StorageError::CannotCreateDirectory {
                 kind,
@@ -243,6 +253,7 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
             });
         }
         lock::unshare(&own);
+
         for dir in [own, files].into_iter().filter(|dir| dir.exists()) {
             if let Err(errno) = access(&dir, AccessFlags::W_OK) {
                 let source = errno.into();
@@ -250,6 +261,7 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
             }
         }
     }
+
     let locks = Locks::take(config)?;
     check_java_has_stopped(&config.data_log_dir)?;
     Ok(locks)
@@ -264,6 +276,7 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
         if !config.autocreate && !files.is_dir() {
             return Err(StorageError::MissingDirectory { kind, dir: files });
         }
+
         for needed in [own, files] {
             let existing = needed.ancestors().find(|dir| dir.exists());
             let dir = existing.unwrap_or(Path::new(".")).to_owned();
@@ -277,6 +290,7 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
             }
         }
     }
+
     check(config)
 }
 
@@ -312,6 +326,7 @@ fn create_unnamed(dir: &Path) -> io::Result<File> {
 
 /// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open file.
 fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
+    // A header without a `link` shows that Java has written the file.
     if let Some((_, newest)) = java::logs(log_dir)?.pop()
         && LogFile::open(&newest, 0).is_ok_and(|file| file.link.is_none())
         && !hooks::shares_process()
@@ -345,10 +360,12 @@ pub(crate) fn check(config: &StorageConfig) -> Result<(), StorageError> {
             _ => {}
         }
     }
+
     let inode = |dir: &Path| dir.metadata().map(|dir| (dir.dev(), dir.ino())).ok();
     if inode(&data.files) == inode(&log.files) {
         return Ok(());
     }
+
     for (kind, mut misplaced) in [
         (
             DirectoryKind::Log,

@@ -33,6 +33,7 @@ impl DirectoryLock {
             .open(&path)
             .map_err(failed)?;
         let directory = File::open(dir).map_err(failed)?;
+
         let is_taken = !try_lock(&file, dir).map_err(failed)?;
         // Some network file systems cannot lock directories: only `WouldBlock` is an error.
         if is_taken || matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) {
@@ -43,6 +44,7 @@ impl DirectoryLock {
             let dir = dir.to_path_buf();
             return Err(StorageError::InUse { dir, holder });
         }
+
         // The PID is only a hint, so ignore errors: a full disk must not prevent startup.
         if !atomic_file::is_linked(&path) {
             let _ = file

@@ -39,6 +39,7 @@ impl AckMark {
     pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);
+
         let is_linked = atomic_file::is_linked(&path);
         if is_linked || AckMark::read(dir).is_none() {
             let first = if is_linked { zxid } else { Zxid::ZERO };
@@ -47,6 +48,7 @@ impl AckMark {
                 return atomic_file::remove(&path).map(|()| AckMark { file: None, zxid });
             }
         }
+
         let file = Some(Arc::new(File::options().write(true).open(&path)?));
         let mut mark = AckMark { file, zxid };
         mark.set(zxid)?;
@@ -87,6 +89,7 @@ pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
             &StorageError::io("writing", &path, e),
         );
     }
+
     let _ = atomic_file::remove(&path);
 }
 

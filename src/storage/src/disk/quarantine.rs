@@ -64,7 +64,9 @@ pub fn find(data_dir: &Path, log_dir: &Path, name: &str) -> [PathBuf; 2] {
     let [data, log] = halves(name);
     if let Some((unnumbered, _)) = name.rsplit_once('-') {
         let [former_data, former_log] = halves(unnumbered);
-        if data.exists() && !log.exists() && !former_data.exists() && former_log.exists() {
+        let is_half_renamed =
+            data.exists() && !log.exists() && !former_data.exists() && former_log.exists();
+        if is_half_renamed {
             return [data, former_log];
         }
     }
@@ -89,6 +91,7 @@ pub(crate) fn keep(
     why: &str,
 ) -> Result<PathBuf, StorageError> {
     let data_copy = make_copy(config, reason, why)?;
+
     let end = match reason {
         Reason::Diverged | Reason::WithoutLog => "the next such copy replaces it",
         _ => "you delete it",
@@ -110,6 +113,7 @@ pub fn make_copy(
     let [data_copy, log_copy] =
         [&config.data_dir, &config.data_log_dir].map(|base| reason.dir(base));
     let failed = |e| StorageError::io("quarantining the data", &data_copy, e);
+
     let replaces = match reason {
         Reason::Diverged => true,
         // An install that a crash has interrupted leaves less in dataDir than its copy has.
@@ -123,6 +127,7 @@ pub fn make_copy(
         _ => false,
     };
     make_way(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
+
     // The disk budget cannot purge a copy, so intact files are kept without the history before the newest snapshot.
     let skipped = match java::snapshots(&config.data_dir)?.pop() {
         Some((newest, _))
@@ -135,6 +140,7 @@ pub fn make_copy(
         }
         _ => Vec::new(),
     };
+
     let from = Layout::of(config);
     let to = Directory::for_data(&data_copy);
     let mut dirs = vec![(from.data.db(), to.db())];
@@ -142,12 +148,14 @@ pub fn make_copy(
         dirs.push((from.data.files, to.files));
         dirs.push((from.log.files, Directory::for_logs(&log_copy).files));
     }
+
     let fill = || {
         for (from, to) in &dirs {
             let mut files = os::list(from)?;
             files.retain(|file| file.is_file() && !skipped.contains(file));
             link_all(&files, to)?;
         }
+        // The reason is written last, so that a copy which a crash has interrupted is known to be incomplete.
         atomic_file::replace(&data_copy.join(REASON), format!("{why}\n").as_bytes())
     };
     if let Err(e) = fill() {
@@ -171,13 +179,17 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
         StorageError::Swapped { .. } => Ok(()),
         error => Err(error),
     })?;
+
+    // The copy is durable before anything is removed, so a crash loses no data.
     let copy = keep(config, Reason::Reset, why)?;
     let Layout { data, log } = Layout::of(config);
+
     // Until the marks are gone, a start sees that files are missing.
     for dir in [&data.files, &log.files, &data.own, &log.own] {
         let failed = |e| StorageError::io("emptying", dir, e);
         for path in os::list(dir).map_err(failed)? {
-            if (path.is_file() || path.starts_with(&data.own)) && !path.ends_with("LOCK") {
+            let is_removable = path.is_file() || path.starts_with(&data.own);
+            if is_removable && !path.ends_with("LOCK") {
                 os::remove(&path)
                     .and_then(|()| atomic_file::sync_parent(&path))
                     .map_err(failed)?;
@@ -225,6 +237,7 @@ fn make_way(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> 
     {
         number += 1;
     }
+
     let mut existing = dirs.iter().filter(|dir| dir.exists());
     existing.try_for_each(|dir| {
         if replaces {
@@ -253,6 +266,7 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let source = File::open(from)?;
     let copy = File::create(to)?;
     copy.set_permissions(source.metadata()?.permissions())?;
+
     let mut chunk = vec![0; 64 << 10];
     let mut offset = 0;
     while let len @ 1.. = source.read_at(&mut chunk, offset)? {
@@ -261,6 +275,8 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
         }
         offset += len as u64;
     }
+
+    // The loop has not written the zeros at the end.
     copy.set_len(offset)?;
     copy.sync_all()
 }

@@ -90,6 +90,8 @@ impl StopMark {
     pub(crate) fn write(layout: &Layout, snapshot: &Path) -> io::Result<()> {
         let checksum = java::snapshot_checksum(snapshot).ok_or(io::ErrorKind::NotFound)?;
         let content = mark::encode([checksum.cast_signed()]);
+
+        // The copy comes last. Alone, it would tell a start that the server has run with another dataLogDir.
         layout.data.replace(STOP_MARK, &content)?;
         layout.log.replace(STOP_MARK, &content)
     }

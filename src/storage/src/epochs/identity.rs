@@ -11,7 +11,8 @@ pub(crate) fn encode(record: &MemberRecord) -> String {
 
 pub(crate) fn decode(content: &[u8]) -> Option<MemberRecord> {
     let (first, text) = std::str::from_utf8(content).ok()?.split_once('\n')?;
-    MemberRecord::decode(text).filter(|_| first == checksum_line(text))
+    let record = MemberRecord::decode(text)?;
+    (first == checksum_line(text)).then_some(record)
 }
 
 fn checksum_line(text: &str) -> String {

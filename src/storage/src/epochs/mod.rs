@@ -63,6 +63,7 @@ impl Epochs {
             is_interim: false,
             files,
         };
+
         if let (Some(accepted), Some(current)) = (epochs.accepted, epochs.current)
             && current > accepted
         {
@@ -80,6 +81,7 @@ impl Epochs {
     pub(crate) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
         let files = SmallFiles::new(Directory::for_data(data_dir));
         let epoch = |name| unless_damaged(files.read(name, decode));
+
         Ok(Self {
             accepted: epoch(ACCEPTED)?.max(epoch(CURRENT)?),
             record: MemberRecord {
@@ -110,6 +112,8 @@ impl Epochs {
     pub(crate) fn end_interim(&mut self) -> Result<(), StorageError> {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
+
+        // The accepted epoch is written before `currentEpoch` is removed, which may be the only readable promise.
         self.set_accepted(self.accepted.unwrap_or(Epoch::ZERO))?;
         self.set_fuzzy(self.is_fuzzy)?;
         self.set_flag(CURRENT, false)?;
@@ -137,7 +141,10 @@ impl Epochs {
         if self.committed() > Some(last) {
             self.forget_marks()?;
         }
-        if let Some(current) = self.current.filter(|_| self.is_from_java(CURRENT)) {
+
+        if let Some(current) = self.current
+            && self.is_from_java(CURRENT)
+        {
             let tentative = |identity| Identity {
                 is_confirmed: false,
                 ..identity
@@ -149,10 +156,14 @@ impl Epochs {
                 ..MemberRecord::default()
             })?;
             self.set_restored(false)?;
+
+            // Rewriting `currentEpoch` erases the sign that Java has run, so the record must be durable first. It also
+            // removes `currentEpoch.tmp`, which Java still needs if the history is in a later epoch.
             self.set_current(current)?;
             let announced = announce(&self.files.dir, last.epoch());
             announced.map_err(|e| StorageError::io("writing", &self.files.dir.files, e))?;
         }
+
         match self.accepted {
             Some(accepted) if self.is_from_java(ACCEPTED) => self.set_accepted(accepted),
             _ => Ok(()),
@@ -210,6 +221,7 @@ impl Epochs {
         if self.committed.unwrap_or(Zxid::ZERO) >= zxid {
             return;
         }
+
         self.committed = Some(zxid);
         let path = self.files.dir.own.join(COMMITTED);
         if let Err(e) = mark::write_hint(&path, zxid) {
@@ -265,6 +277,8 @@ impl Epochs {
         if self.committed > Some(zxid) {
             self.forget_committed()?;
         }
+
+        // The mark is durable before the flag is removed. With neither, a start would take the fuzzy tree for exact.
         self.files.set(EXACT, Some(mark::encode([zxid.0])))?;
         self.exact_from = Some(zxid);
         self.set_fuzzy(false)
@@ -288,6 +302,7 @@ impl Epochs {
     pub fn set_current(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         if !self.is_interim {
             self.files.set(CURRENT, Some(encode(epoch)))?;
+            // The announcement is removed last: Java does not start with a history that is ahead of both files.
             self.files.set(ANNOUNCED, None)?;
         }
         self.current = Some(epoch);
@@ -324,7 +339,9 @@ fn decode(content: &[u8]) -> Option<Epoch> {
     let text = std::str::from_utf8(content).ok()?;
     let tabs = text.matches('\t').count();
     let epoch = Epoch(text.trim().parse().ok()?);
-    (epoch >= Epoch::ZERO && (tabs == 0 || tabs == check_tabs(epoch))).then_some(epoch)
+    // Java writes no check digit.
+    let passes_check = tabs == 0 || tabs == check_tabs(epoch);
+    (epoch >= Epoch::ZERO && passes_check).then_some(epoch)
 }
 
 /// The number of tabs that serve as the check digit of an epoch. Any one changed digit changes the remainder modulo 11.

@@ -39,10 +39,12 @@ impl SmallFiles {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|e| StorageError::io("reading", &path, e))?,
         };
+
         let Some(value) = decode(&content) else {
             let why = "the file is malformed, or its checksum is wrong";
             return Err(StorageError::damaged(name, &self.dir.files, why));
         };
+
         self.contents.lock().insert(name, content);
         Ok(Some(value))
     }
@@ -55,6 +57,7 @@ impl SmallFiles {
     ) -> Result<(), StorageError> {
         let path = self.dir.files.join(name);
         let failed = |e| StorageError::io("writing", &path, e);
+
         let mut contents = self.contents.lock();
         if let Some(content) = content {
             self.dir.replace(name, &content).map_err(failed)?;

@@ -18,6 +18,7 @@ pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, Stor
         place: "the log".into(),
         why: format!("the transactions after {first} are missing"),
     })?;
+
     let mut replayed = 0;
     let mut reported = Instant::now();
     while tree.applied_zxid() < up_to
@@ -26,6 +27,7 @@ pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, Stor
     {
         apply(tree, txn)?;
         replayed += 1;
+
         if reported.elapsed() >= PROGRESS_INTERVAL {
             reported = Instant::now();
             let end = log.last_zxid();
@@ -49,11 +51,13 @@ fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
 pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
     let epochs = crate::Epochs::salvage(&config.data_dir)?;
     let snapshots = java::snapshots(&config.data_dir)?;
+
     // The marks describe the last snapshot from a leader, and not the history before that snapshot.
     let is_earlier = snapshots
         .iter()
         .any(|(begun, _)| zxid < *begun && epochs.may_be_from_leader(*begun));
     let is_fuzzy = epochs.is_fuzzy_at(zxid) && !is_earlier;
+
     let why = match from_files(config, zxid, |tree| tree.exact_from() <= zxid) {
         // A snapshot from the leader leaves a gap, which needs no recovery.
         Err(StorageError::Damaged { place, why, .. }) if is_earlier => {
@@ -68,6 +72,7 @@ pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError>
             None => "there is no snapshot".to_owned(),
         },
     };
+
     let dir = Layout::of(config).data.files;
     Err(StorageError::NotRetained { dir, zxid, why })
 }
@@ -90,6 +95,7 @@ fn from_files(
 ) -> Result<Option<Tree>, StorageError> {
     let mut snapshots = java::snapshots(&config.data_dir)?;
     snapshots.retain(|(begun, _)| *begun <= zxid);
+
     let mut tree = loop {
         let Some((begun, path)) = snapshots.pop() else {
             if !begins_empty(config)? {
@@ -111,6 +117,7 @@ fn from_files(
             Err(error) => return Err(error.into()),
         }
     };
+
     let mut log = config
         .logs_after(tree.applied_zxid())?
         .passing_snapshots(&config.data_dir)?;
@@ -133,6 +140,8 @@ pub(crate) fn begins_empty(config: &StorageConfig) -> Result<bool, StorageError>
     if let Some(link) = LogFile::open(&path, 0)?.link {
         return Ok(link == Zxid::ZERO);
     }
+
     let is_first_epoch = first.epoch() == Epoch(1) || config.trusts_missing_snapshot;
-    Ok(first == Zxid(1) || (first.counter() == 1 && is_first_epoch && snapshots.is_empty()))
+    let precedes_any_snapshot = first.counter() == 1 && is_first_epoch && snapshots.is_empty();
+    Ok(first == Zxid(1) || precedes_any_snapshot)
 }

@@ -70,6 +70,7 @@ impl Files {
         let data_disk = DiskBudget::of_files(&layout.data);
         let is_one_disk = budget::is_same_disk(&data_disk.dir, &log.budget().dir);
         let state_disk = (!data_disk.covers_own()).then(|| DiskBudget::of(&layout.data.own));
+
         Ok(Files(Arc::new(SharedFiles {
             config: config.clone(),
             log,
@@ -131,6 +132,7 @@ impl Files {
                 why: format!("a snapshot needs {} MiB", self.tree_bytes() >> 20),
             });
         }
+
         let staged = StagedSnapshot::create(self, "next-snapshot.tmp")?;
         // An append that cannot create its file stops the server, so the log stays in the open file while that is likely.
         if self.0.layout.log.is_writable() && !self.0.has_rolled_log.swap(true, Ordering::Relaxed) {
@@ -146,6 +148,8 @@ impl Files {
         zxid: Zxid,
         generation: u64,
     ) -> Result<(), StorageError> {
+        // The log is durable before the snapshot has its name. Otherwise a power failure could take transactions that
+        // a start must replay to make the fuzzy snapshot consistent.
         self.0.log.sync()?;
         self.change(generation, |newest| {
             staged.publish(zxid)?;
@@ -169,11 +173,14 @@ impl Files {
             .iter()
             .filter_map(|path| Some((reclaim::open(path)?, path)));
         let open = Vec::from_iter(large.take(reclaim::FILES_MAX));
+
         self.change(generation, |_| {
+            // The log forgets the files first, so that a reader does not report their deletion as damage.
             log.forget(oldest_kept);
             java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
             Ok(())
         })?;
+
         for (file, path) in open {
             // After an error the blocks are freed all the same, but at once.
             let _ = reclaim::in_steps(file, path, &pause);
@@ -186,17 +193,20 @@ impl Files {
         let SharedFiles { config, layout, .. } = &*self.0;
         let failed = |e| StorageError::io("rewriting files", &config.data_dir, e);
         let mut newest = self.0.snapshot.lock();
+
         for dir in [&layout.data, &layout.log] {
             dir.create().map_err(failed)?;
             dir.restrict();
             self.0.locks.renew(dir);
         }
+
         let mut vanished = Vec::new();
         let snapshots = java::snapshots(&config.data_dir)?;
         match snapshots.iter().find(|(zxid, _)| Some(*zxid) == *newest) {
             Some((_, path)) => mark::restore_snapshot_mark(&layout.data, path),
             None => vanished.extend(newest.take().map(|_| "the newest snapshot")),
         }
+
         if self.0.log.restore_files()? {
             vanished.push("the newest log");
         }
@@ -210,9 +220,13 @@ impl Files {
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         let generation = log.generation();
-        let Some(mut last) = self.newest_snapshot().filter(|_| self.is_complete()) else {
+        let Some(mut last) = self.newest_snapshot() else {
             return Ok(false);
         };
+        if !self.is_complete() {
+            return Ok(false);
+        }
+
         let mut is_broken = true;
         for (zxid, path) in java::snapshots(&config.data_dir)? {
             is_broken &= zxid != last || java::has_broken_seal(&path, &goes_on)?;
@@ -224,6 +238,7 @@ impl Files {
             })?;
             return Ok(false);
         }
+
         let mut files = config.logs_after(last)?;
         while last < up_to && goes_on() {
             let next = files.next_entry().or_else(|error| match &error {
@@ -239,6 +254,7 @@ impl Files {
             };
             last = entry.zxid;
         }
+
         Ok(goes_on() && self.snapshots()?.last().copied() == self.newest_snapshot())
     }
 
@@ -251,6 +267,8 @@ impl Files {
             if !lost.path.is_file() {
                 return Ok(());
             }
+
+            // The file is durable in the quarantine before it loses its name here.
             let moved = quarantine::keep_file(&config.data_log_dir, &lost.path)
                 .and_then(|()| atomic_file::remove(&lost.path));
             moved.map_err(|e| StorageError::io("quarantining", &lost.path, e))
@@ -368,6 +386,7 @@ impl StagedSnapshot {
         self.bytes += bytes.len() as u64;
         self.files
             .reserve(self.files.tree_bytes().saturating_sub(self.bytes));
+
         self.file.write_all(bytes).map_err(|e| self.failed(e))?;
         if self.bytes / SYNC_BYTES > steps {
             self.file.sync_data().map_err(|e| self.failed(e))?;
@@ -380,12 +399,15 @@ impl StagedSnapshot {
     pub(crate) fn publish(self, zxid: Zxid) -> Result<PathBuf, StorageError> {
         let dir = &self.files.0.layout.data;
         let path = self.files.snapshot_path(zxid);
+
+        // The content is durable before the rename, so a power failure leaves a complete snapshot or none.
         self.file
             .sync_all()
             .and_then(|()| dir.create())
             .and_then(|()| fs::rename(&self.path, &path))
             .and_then(|()| atomic_file::sync_parent(&path))
             .map_err(|e| self.failed(e))?;
+
         mark::note_snapshot(dir, &path);
         self.files.0.has_rolled_log.store(false, Ordering::Relaxed);
         Ok(path)

@@ -73,9 +73,11 @@ impl Repairs {
         let count = self.last().map_or(0, |last| last.count).saturating_add(1);
         let time = WallTime::now();
         let why = why.to_owned();
+
         let text = format!("{count}\n{}\n{why}\n", time.as_millis());
         atomic_file::replace(&self.path, text.as_bytes())
             .map_err(|e| StorageError::io("writing", &self.path, e))?;
+
         tracing::error!(
             "self-repair number {count}: {why}. This member replaces its data with a snapshot from the leader"
         );

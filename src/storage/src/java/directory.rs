@@ -55,8 +55,10 @@ fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, Ja
         let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
         let (hex, suffix) = name.split_at(name.find('.').unwrap_or(name.len()));
         let zxid = Zxid::from_hex(hex)?;
-        (suffixes.contains(&suffix) && (Zxid::ZERO..Zxid::MAX).contains(&zxid)).then_some(zxid)
+        let is_valid = suffixes.contains(&suffix) && (Zxid::ZERO..Zxid::MAX).contains(&zxid);
+        is_valid.then_some(zxid)
     };
+
     let dir = base.join(VERSION_DIR);
     let paths = crate::os::list(&dir).map_err(io("listing", &dir))?;
     let found = paths
@@ -87,6 +89,7 @@ pub(crate) fn obsolete(
     snapshots.retain(|(zxid, _)| *zxid < oldest_kept);
     let mut logs = logs(log_dir)?;
     logs.retain(|(first, _)| *first <= oldest_kept);
+    // The last of these logs stays, because it may have transactions after the snapshot.
     logs.pop();
     Ok([snapshots, logs].map(|files| files.into_iter().map(|(_, path)| path).collect()))
 }
@@ -117,6 +120,7 @@ pub fn writer(dir: &Path) -> Option<String> {
         let is_here = |file: PathBuf| file.starts_with(&dir) && inode(&file) == inode(&fd.path());
         may_write && fs::read_link(fd.path()).is_ok_and(is_here)
     };
+
     let entries = fs::read_dir("/proc").ok()?.flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut processes = names.filter(|name| name.parse::<u32>().is_ok());

@@ -27,6 +27,7 @@ pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(Zxid, LogFiles), Java
         let dir = log_dir.join(super::VERSION_DIR);
         return Err(JavaError::Nothing { dir });
     };
+
     let is_whole = LogFile::open(&path, 0).is_ok_and(|file| file.link == Some(Zxid::ZERO));
     let after = if is_whole {
         Zxid::ZERO
@@ -98,6 +99,7 @@ impl LogFiles {
                 self.opened.push(LogFile::open(&path, self.txn_bytes_max)?);
                 continue;
             };
+
             // Otherwise the entry is in the snapshot, or a duplicate, which some versions log.
             if entry.zxid > self.last {
                 self.check_continues(entry)?;
@@ -117,14 +119,19 @@ impl LogFiles {
         let (file, earlier) = self.opened.split_last_mut().expect("the entry has a file");
         let link = file.link.filter(|_| entry.offset == HEADER_BYTES);
         let follows = entry.zxid.follows(self.last);
-        if entry.zxid == self.last.next() || (follows && link == Some(self.last)) {
+        let is_linked = follows && link == Some(self.last);
+        if entry.zxid == self.last.next() || is_linked {
             return Ok(());
         }
+
         check_tails(earlier, self.last)?;
         let is_skipped = |zxid: &Zxid| self.last < *zxid && *zxid < entry.zxid;
-        if follows && link.is_none() && !self.snapshots.iter().any(is_skipped) {
+        // Java's files have no link, so any jump to the start of an epoch passes, unless it skips a snapshot.
+        let is_plausible_jump = follows && link.is_none() && !self.snapshots.iter().any(is_skipped);
+        if is_plausible_jump {
             return Ok(());
         }
+
         Err(JavaError::Gap {
             path: file.path.clone(),
             after: self.last,

@@ -109,6 +109,7 @@ impl LogFile {
             buffer: Vec::new(),
             buffer_offset: 0,
         };
+
         let dbid = log.read(0, HEADER_BYTES as usize)?.strip_prefix(MAGIC);
         if let Some(Ok(dbid)) = dbid.map(jute::from_slice::<i64>) {
             log.link = (dbid > 0).then(|| Zxid(dbid - 1));
@@ -123,6 +124,7 @@ impl LogFile {
         let Some((checksum, len @ 1..)) = self.head()? else {
             return Ok(None);
         };
+
         let start = offset + ENTRY_HEAD_BYTES as u64;
         let zxid = match self.read(start, len + 1)?.split_at_checked(len) {
             Some((txn, [END_OF_ENTRY])) if self::checksum(txn) == checksum => group::zxid_of(txn),
@@ -131,6 +133,7 @@ impl LogFile {
         let Some(zxid) = zxid.filter(|zxid| (Zxid::ZERO..Zxid::MAX).contains(zxid)) else {
             return Ok(None);
         };
+
         self.offset = start + len as u64 + 1;
         Ok(Some(LogEntry {
             zxid,
@@ -165,6 +168,7 @@ impl LogFile {
         // A running server may have appended since the last read, and may be appending now.
         self.buffer.clear();
         let tail = self.classify(last)?;
+
         self.buffer.clear();
         let has_grown = self.next()?.is_some();
         self.offset = offset;
@@ -176,12 +180,14 @@ impl LogFile {
         let len = self.head()?.map_or(0, |(_, len)| len);
         let extent = ENTRY_HEAD_BYTES + len + 1;
         let is_alone = self.is_zero_from(offset + extent as u64 - 1)?;
+
         let skew = offset as usize % SECTOR_BYTES;
         let sectors = self.read(
             offset,
             (skew + extent).next_multiple_of(SECTOR_BYTES) - skew,
         )?;
         let (first, others) = sectors.split_at(sectors.len().min(SECTOR_BYTES - skew));
+
         Ok(match (is_zero(sectors), is_alone) {
             _ if sectors.is_empty() => Tail::Cut,
             (true, true) => Tail::Zeros,
@@ -229,6 +235,7 @@ impl LogFile {
         let wanted = readahead.max(len + ENTRY_HEAD_BYTES);
         self.buffer.resize(wanted.min(left as usize), 0);
         self.buffer_offset = offset;
+
         match self.file.read_exact_at(&mut self.buffer, offset) {
             // The server has truncated the file.
             Err(e) if e.kind() == ErrorKind::UnexpectedEof => self.buffer.clear(),
@@ -268,7 +275,8 @@ fn hides_an_entry(torn: &[u8], last: Zxid) -> bool {
         let rest = torn[at..].strip_prefix(&[END_OF_ENTRY, 0, 0, 0, 0])?;
         let (length, rest) = rest.get(4..)?.split_first_chunk()?;
         let (txn, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        group::zxid_of(txn).filter(|_| rest.first() == Some(&END_OF_ENTRY))
+        let zxid = group::zxid_of(txn)?;
+        (rest.first() == Some(&END_OF_ENTRY)).then_some(zxid)
     };
     (0..torn.len()).filter_map(zxid_at).any(|zxid| zxid > last)
 }

@@ -23,6 +23,7 @@ pub fn read_snapshot(
     let file = File::open(path).map_err(io("opening", path))?;
     let mut decoder = Decoder::new(file, path);
     let mut reader = SnapshotReader::file(into, limits);
+
     let mut offset = 0;
     loop {
         match decoder.next() {
@@ -55,6 +56,8 @@ pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result
             if chunk.is_empty() {
                 return Ok(!rest.starts_with(&u64::from(sum.finish()).to_be_bytes()));
             }
+
+            // The last bytes are held back from the sum, because they may be the seal.
             rest.extend(chunk);
             sum.write(
                 rest.drain(..rest.len().saturating_sub(SEAL_BYTES))
@@ -63,6 +66,7 @@ pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result
         }
         Ok(false)
     };
+
     match File::open(path).and_then(differs) {
         Err(e) if crate::os::is_shortage(&e) => Err(io("reading", path)(e)),
         checked => Ok(checked.unwrap_or(true)),
@@ -94,6 +98,7 @@ impl Decoder {
             Decoder::Stream(stream) => return read_up_to(stream, Self::BYTES_MAX),
             Decoder::Snappy(file) => file,
         };
+
         let mut prefix = read_up_to(file, 4)?;
         if prefix == Self::SNAPPY_MAGIC {
             read_up_to(file, 12)?;
@@ -102,6 +107,7 @@ impl Decoder {
         let Ok(len) = prefix.try_into().map(u32::from_be_bytes) else {
             return Ok(Vec::new());
         };
+
         let block = read_up_to(file, Self::BYTES_MAX.min(len as usize))?;
         if snap::raw::decompress_len(&block)? > Self::BYTES_MAX {
             return Err(io::Error::other("an oversized block"));

@@ -29,9 +29,12 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
     let dir = version_dir(data_dir)?;
     let path = dir.join(format!("snapshot.{:x}", tree.applied_zxid()));
     let beside = path.with_extension("tmp");
+
     let mut file = File::create(&beside).map_err(io("creating", &beside))?;
     SnapshotWriter::whole_file(tree, |bytes| file.write_all(bytes))
         .map_err(io("writing", &beside))?;
+
+    // The content is durable before the rename, so a power failure leaves a complete snapshot or none.
     file.sync_all().map_err(io("syncing", &beside))?;
     fs::rename(&beside, &path)
         .and_then(|()| atomic_file::sync_parent(&path))
@@ -51,6 +54,7 @@ impl LogWriter {
         let path = dir.join(format!("log.{first_zxid:x}"));
         let file = File::create_new(&path).map_err(io("creating", &path))?;
         let mut file = BufWriter::with_capacity(PIECE, file);
+
         let mut header = Vec::new();
         put_header(&mut header, None);
         file.write_all(&header).map_err(io("writing", &path))?;

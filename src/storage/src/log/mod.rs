@@ -92,6 +92,7 @@ impl Log {
         locks: Arc<Locks>,
     ) -> Result<Log, StorageError> {
         handle.open_writer(layout)?;
+
         // A thread syncs the ack mark, so that appends never wait for that. Kernel writeback alone takes half a minute,
         // and corruption from a power failure in that window would look like the end of the log.
         let (stop, stopped) = mpsc::channel();
@@ -100,6 +101,7 @@ impl Log {
             .name("log-mark".to_owned())
             .stack_size(MARK_STACK_BYTES)
             .spawn(move || log.sync_mark_until(&stopped));
+
         Ok(Log {
             handle,
             slowness: RepeatFilter::default(),
@@ -126,21 +128,25 @@ impl Log {
             "a group that ends with {last_zxid} does not follow {}",
             self.last_zxid()
         );
+
         let began = Instant::now();
         let syncs = self.handle.sync_on_append();
         self.handle.write("appending to the log", |writer| {
             writer.append(group, syncs, &shared.table)?;
+            // The mark follows the sync. A mark beyond the durable end would make a torn tail look like damage.
             if syncs {
                 writer.mark.set(last_zxid)?;
             }
             Ok(())
         })?;
         let took = began.elapsed();
+
         shared.last.store(last_zxid, Ordering::Release);
         let len = group.len() as u64;
         if shared.appended_bytes.fetch_add(len, Ordering::Relaxed) == 0 {
             shared.budget.clear_out_of_space();
         }
+
         if took > shared.config.fsync_warning_threshold {
             shared.slow_syncs.fetch_add(1, Ordering::Relaxed);
             if self.slowness.should_log("", Instant::now()) {
@@ -157,10 +163,12 @@ impl Log {
         let sync_on_append = sync_on_append && shared.config.force_sync;
         if sync_on_append && !self.handle.sync_on_append() {
             self.handle.write("syncing the log", |writer| {
+                // The earlier appends are synced before the mark covers them.
                 writer.end_file()?;
                 writer.mark.set(self.last_zxid())
             })?;
         }
+
         shared
             .sync_on_append
             .store(sync_on_append, Ordering::Release);
@@ -178,6 +186,7 @@ impl Log {
             .segments
             .last()
             .map_or(0, |last| last.end);
+
         tracing::warn!(
             "fsync-ing the write ahead log in {} took {}ms which will adversely effect operation \
              latency.File size is {bytes} bytes. See the ZooKeeper troubleshooting guide",
@@ -195,11 +204,15 @@ impl Log {
             zxid >= in_state,
             "truncation to {zxid} is below the state's checkpoint at {in_state}"
         );
+
         let Some(removed) = self.handle.read_from(zxid.next()).next_entry()? else {
             return Ok(());
         };
+
         self.handle.write("truncating the log", |writer| {
             writer.end_file()?;
+
+            // The new generation makes readers stop, instead of reporting the removed entries as damage.
             let mut table = shared.table.lock();
             shared.generation.fetch_add(1, Ordering::AcqRel);
             let affected = table.segments_from(removed.zxid).iter();
@@ -217,9 +230,11 @@ impl Log {
             let last = table.last();
             drop(table);
             shared.last.store(last, Ordering::Release);
+
             // The mark is lowered first, or the shorter log would look like a restored copy.
             writer.mark.set(last)?;
             writer.mark.sync()?;
+
             // The newest file goes first, so that a crash leaves a prefix of the log.
             for path in paths[1..].iter().rev() {
                 atomic_file::remove(path)?;
@@ -237,11 +252,14 @@ impl Log {
         replace: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let shared = &*self.handle.shared;
+        // The new generation makes readers stop, instead of reporting the removed files as damage.
         let mut table = shared.table.lock();
         shared.generation.fetch_add(1, Ordering::AcqRel);
         *table = SegmentTable::after(zxid);
         drop(table);
+
         replace()?;
+
         shared.last.store(zxid, Ordering::Release);
         shared.in_state.store(zxid, Ordering::Release);
         shared.unreadable.store(Zxid::ZERO, Ordering::Relaxed);
@@ -373,6 +391,7 @@ impl LogHandle {
         let poisoned = || StorageError::Poisoned {
             place: place.clone(),
         };
+
         work(writer.as_mut().ok_or_else(poisoned)?).map_err(|e| {
             *writer = None;
             StorageError::io(doing, place, e)
@@ -383,6 +402,7 @@ impl LogHandle {
         let failed = |e| StorageError::io("opening the log", &layout.log.files, e);
         self.open_newest().map_err(failed)?;
         let mark = AckMark::create(&layout.log, self.last_zxid()).map_err(failed)?;
+
         let file_bytes = self.shared.config.log_file_bytes as u64;
         let file_bytes = file_bytes.min(self.shared.budget.log_file_bytes_max());
         let writer = LogAppender::new(layout.clone(), mark, file_bytes);
@@ -405,8 +425,11 @@ impl LogHandle {
         let mut is_running = true;
         while is_running {
             is_running = stopped.recv_timeout(MARK_AGE_MAX) == Err(RecvTimeoutError::Timeout);
+
             let last = self.last_zxid();
-            if synced.replace(last) != Some(last)
+            let has_changed = synced.replace(last) != Some(last);
+            // The sync runs outside the writer's lock, so that no append waits. The second `write` poisons the log.
+            if has_changed
                 && let Ok(Some(file)) = self.write(DOING, |writer| Ok(writer.mark.file.clone()))
                 && let Err(e) = file.sync_data()
                 && let Err(e) = self.write::<()>(DOING, |_| Err(e))
@@ -437,6 +460,7 @@ impl LogHandle {
             let Some((file, path, end)) = self.deleted_newest() else {
                 return Ok(writer.mark.restore(&writer.layout.log).map(|()| false));
             };
+
             writer.end_file()?;
             // A failed copy has changed nothing, and does not poison the log.
             Ok(writer.rewrite(&file, end, &path).map(|copy| {
@@ -444,17 +468,23 @@ impl LogHandle {
                 true
             }))
         })?;
+
         let table = shared.table.lock();
         let generation = self.generation();
         let segments = table.segments_from(table.base.next()).iter();
         let expected = Vec::from_iter(segments.map(|s| (s.path.clone(), s.last)));
         drop(table);
+
         let lost = expected
             .iter()
             .rfind(|(path, _)| !crate::java::log_file::has_header(path));
-        if let Some((_, last)) = lost.filter(|_| self.generation() == generation) {
+        // After a truncation or an install, the file may be gone on purpose.
+        if let Some((_, last)) = lost
+            && self.generation() == generation
+        {
             self.note_unreadable(*last);
         }
+
         restored.map_err(|e| StorageError::io("rewriting the log", &shared.config.data_log_dir, e))
     }
 
@@ -466,6 +496,7 @@ impl LogHandle {
         let path = segment.path.clone();
         let end = segment.end;
         drop(table);
+
         let is_deleted = match path.metadata() {
             Ok(found) => found.ino() != file.metadata().ok()?.ino(),
             Err(e) => os::is_not_found(&e),
@@ -487,6 +518,7 @@ impl LogHandle {
         if zxid == Zxid::ZERO {
             return Ok(None);
         }
+
         let find = || {
             let table = self.shared.table.lock();
             let segments = table.segments_from(zxid);
@@ -495,9 +527,11 @@ impl LogHandle {
             let path = path.clone();
             Some((LostFile { path, zxid, last }, last == table.last()))
         };
+
         if find().is_some_and(|(_, is_newest)| is_newest) {
             self.end_file()?;
         }
+
         let unlisted = || LostFile {
             path: self.shared.config.data_log_dir.clone(),
             zxid,

@@ -83,10 +83,13 @@ impl LogReader<'_> {
         if self.next > self.last {
             return Ok(None);
         }
+
         let read = self.read().map_err(StorageError::from);
+        // After a truncation or an install, the bytes may belong to another history, and an error is no damage.
         if self.log.generation() != self.generation {
             return Ok(None);
         }
+
         if matches!(read, Err(StorageError::Damaged { .. })) && self.next > self.log.purged_zxid() {
             self.log.note_unreadable(self.next);
         }
@@ -94,28 +97,32 @@ impl LogReader<'_> {
     }
 
     fn read(&mut self) -> Result<Option<LogEntry>, JavaError> {
-        if self
+        let needs_segment = self
             .segment
             .as_ref()
-            .is_none_or(|(_, last)| *last < self.next)
-        {
+            .is_none_or(|(_, last)| *last < self.next);
+        if needs_segment {
             let expected = self.next;
             let ended = self.segment.take();
             self.segment = self.open_segment()?;
             // The end of an epoch may be known only from a link, which has no checksum.
-            if let Some((mut file, _)) = ended.filter(|_| self.next > expected)
+            if let Some((mut file, _)) = ended
+                && self.next > expected
                 && file.next()?.is_some_and(|entry| entry.zxid == expected)
             {
                 return Err(file.damaged());
             }
         }
+
         let Some((file, _)) = &mut self.segment else {
             return Ok(None);
         };
         loop {
             let entry = file.next()?.filter(|entry| entry.zxid <= self.next);
             let entry = entry.ok_or_else(|| file.damaged())?;
-            if entry.end / INDEX_BYTES > entry.offset / INDEX_BYTES {
+
+            let crosses_index_step = entry.end / INDEX_BYTES > entry.offset / INDEX_BYTES;
+            if crosses_index_step {
                 let mut table = self.log.shared.table.lock();
                 let position = table.position(entry.zxid);
                 if let Some(segment) = table.segments.get_mut(position)
@@ -125,6 +132,7 @@ impl LogReader<'_> {
                     segment.index.insert(entry.zxid.next(), entry.end);
                 }
             }
+
             if entry.zxid == self.next {
                 self.next = entry.zxid.next();
                 return Ok(Some(entry));
@@ -141,12 +149,14 @@ impl LogReader<'_> {
         if self.next < segment.first && self.next <= table.base {
             return Ok(None);
         }
+
         self.next = self.next.max(segment.first);
         let (_, offset) = segment.floor(self.next);
         let path = segment.path.clone();
         let last = segment.last;
         let open = table.newest.clone().filter(|_| later.is_empty());
         drop(table);
+
         let txn_bytes_max = self.log.shared.config.limits.field_bytes_max;
         let mut file = match open {
             Some(file) => LogFile::new(file, &path, txn_bytes_max)?,

@@ -106,6 +106,7 @@ impl SegmentTable {
             let continued = self.segments.last_mut().filter(|last| {
                 last.path.as_os_str() == file.path && last.last.epoch() == entry.zxid.epoch()
             });
+
             if let Some(segment) = continued {
                 segment.extend(entry.zxid, entry.end);
             } else {
@@ -132,10 +133,12 @@ impl SegmentTable {
         let Some((link, whole)) = unscanned(&scanned.path, scanned.first, config) else {
             return Ok(());
         };
+
         scanned.first = whole.first;
         scanned.began_at = whole.began_at;
         scanned.index.extend(whole.index);
         self.base = link;
+
         let logs = java::logs(&config.data_log_dir)?;
         for (_, path) in logs.iter().rev().filter(|(first, _)| *first < whole.first) {
             if may_be_installed(self.base) {
@@ -161,6 +164,7 @@ fn unscanned(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, S
         end: path.metadata().ok()?.len(),
         ..Segment::new(path, first.zxid, file.txn(first), HEADER_BYTES)
     };
+
     let fits = first.zxid.follows(link) && first.zxid.epoch() == last.epoch() && first.zxid <= last;
     fits.then_some((link, segment))
 }

@@ -78,6 +78,7 @@ impl LogAppender {
                     if syncs {
                         active.sync()?;
                     }
+
                     let mut table = table.lock();
                     let segment = table
                         .segments
@@ -101,12 +102,16 @@ impl LogAppender {
         txns: &mut Txns<'_>,
         table: &Mutex<SegmentTable>,
     ) -> io::Result<()> {
+        // The previous file is durable before this one has a name. Otherwise a power failure could leave a gap.
         self.end_file()?;
+
         let link = table.lock().last();
         let epoch = segment.first.epoch();
+        // The epoch is announced before the log enters it, or Java could not start after a crash.
         if epoch != link.epoch() {
             epochs::announce(&self.layout.data, epoch)?;
         }
+
         let (staged, file) = self.layout.log.create_staged(NEXT_FILE)?;
         let mut active = ActiveFile {
             file: Arc::new(file),
@@ -115,10 +120,13 @@ impl LogAppender {
             len: 0,
             is_synced: false,
         };
+
+        // The first group is synced before the rename, even if appends are not, so no named file lacks its header.
         put_header(&mut self.buffer, Some(link));
         let last = active.write(txns, &mut self.buffer)?;
         active.sync()?;
         Self::publish(&staged, &segment.path)?;
+
         segment.extend(last, active.end);
         let mut table = table.lock();
         table.segments.push(segment);
@@ -129,6 +137,7 @@ impl LogAppender {
 
     fn publish(staged: &Path, path: &Path) -> io::Result<()> {
         fs::rename(staged, path)?;
+        // Until the directory is synced, a power failure can undo the rename, and so lose the writes in the file.
         atomic_file::sync_parent(path)
     }
 
@@ -142,6 +151,7 @@ impl LogAppender {
     /// Writes a deleted file again from its descriptor, up to the offset `end`.
     pub(super) fn rewrite(&mut self, deleted: &File, end: u64, path: &Path) -> io::Result<File> {
         let (staged, file) = stage_copy(&self.layout.log, deleted, end)?;
+
         if path.exists() {
             tracing::error!(
                 "{} was replaced, and goes into the quarantine: stop the server before you restore files",
@@ -152,6 +162,7 @@ impl LogAppender {
                 tracing::error!("cannot keep {}: {e}", path.display());
             }
         }
+
         Self::publish(&staged, path)?;
         self.mark.restore(&self.layout.log)?;
         Ok(file)
@@ -167,6 +178,7 @@ pub(crate) fn cut(dir: &Directory, path: &Path, end: u64) -> io::Result<()> {
     if !atomic_file::is_linked(path) {
         return pad(&File::options().write(true).open(path)?, end);
     }
+
     DiskBudget::of_files(dir).free_space_for_start(end);
     let (staged, _) = stage_copy(dir, &File::open(path)?, end)?;
     LogAppender::publish(&staged, path)
@@ -177,6 +189,7 @@ fn stage_copy(dir: &Directory, mut source: &File, end: u64) -> io::Result<(PathB
     let (staged, mut file) = dir.create_staged(NEXT_FILE)?;
     // Not every file system has permissions.
     let _ = file.set_permissions(source.metadata()?.permissions());
+
     source.rewind()?;
     io::copy(&mut source.take(end), &mut file)
         .and_then(|_| pad(&file, end))
@@ -186,6 +199,7 @@ fn stage_copy(dir: &Directory, mut source: &File, end: u64) -> io::Result<(PathB
 
 /// Durably ends a file with padding at the offset `end`.
 fn pad(file: &File, end: u64) -> io::Result<()> {
+    // The file shrinks first, so that the padding is zeros and not the old bytes.
     file.set_len(end)?;
     file.set_len(end + ENTRY_HEAD_BYTES as u64)?;
     file.sync_all()
@@ -198,6 +212,7 @@ impl ActiveFile {
         let mut last = Zxid::ZERO;
         let mut ahead = txns.clone();
         self.is_synced = false;
+
         while let Ok(Some((zxid, txn))) = ahead.next()
             && zxid.epoch() == self.epoch
         {
@@ -210,8 +225,10 @@ impl ActiveFile {
             last = zxid;
             txns.clone_from(&ahead);
         }
+
         let end = self.end + buffer.len() as u64;
         let is_large = end - start >= LARGE_GROUP_BYTES as u64;
+        // Zeros always follow the last entry, because a file without them counts as cut by Java: see `Tail::Cut`.
         let padded = end + ENTRY_HEAD_BYTES as u64;
         let grows = padded > self.len;
         if grows {
@@ -219,9 +236,11 @@ impl ActiveFile {
             buffer.resize((self.len - self.end) as usize, 0);
         }
         self.file.write_all_at(buffer, self.end)?;
+
         if grows && start > 0 && !is_large {
             self.zero_ahead(end - start)?;
         }
+
         self.end = end;
         buffer.clear();
         if is_large && end / CACHED_BYTES > start / CACHED_BYTES {

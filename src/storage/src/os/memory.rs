@@ -39,9 +39,11 @@ pub fn release_memory() {
     if hooks::shares_process() {
         return;
     }
+
     // This also purges the pages that no thread owns. That can take long, so the other threads are asked afterwards.
     mi_collect(true);
     RELEASES.fetch_add(1, Ordering::Relaxed);
+
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no precondition.
     unsafe {

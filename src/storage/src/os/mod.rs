@@ -48,6 +48,7 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
         Err(e) if is_not_found(&e) => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut paths = entries
         .map(|entry| Ok(entry?.path()))
         .collect::<io::Result<Vec<_>>>()?;

@@ -22,7 +22,9 @@ pub fn lower_background_priority() {
     if hooks::shares_process() {
         return;
     }
+
     set_nice(0);
+
     let Ok(threads) = std::fs::read_dir("/proc/self/task") else {
         return;
     };

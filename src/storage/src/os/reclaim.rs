@@ -24,11 +24,11 @@ const F_SETSIG: libc::c_int = 10;
 /// network file system may not know of all readers.
 pub(crate) fn open(path: &Path) -> Option<File> {
     let kind = statfs(path).ok()?.filesystem_type();
-    if path.metadata().ok()?.len() <= STEP_BYTES
-        || ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind)
-    {
+    let is_large = path.metadata().ok()?.len() > STEP_BYTES;
+    if !is_large || ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind) {
         return None;
     }
+
     // Without this flag the call would wait for another process's lease.
     File::options()
         .write(true)
@@ -44,12 +44,14 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
     if metadata.nlink() > 0 || !pause() {
         return Ok(());
     }
+
     // A power failure must not bring back the name of a truncated file. Unlike a failed fsync, a failed open is harmless.
     let directory = path.with_file_name(".");
     if let Err(e) = File::open(&directory)?.sync_all() {
         warn_or_exit("sync a purge", &StorageError::io("syncing", &directory, e));
         return Ok(());
     }
+
     let mut len = metadata.len();
     while len > 0 && pause() && is_only_open_here(&file) {
         len = len.saturating_sub(STEP_BYTES);

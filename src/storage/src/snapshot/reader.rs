@@ -117,6 +117,7 @@ impl SnapshotReader {
         if self.stage == Stage::Complete {
             return Ok(0);
         }
+
         if self.carry.is_empty() {
             let used = self.take_items(bytes)?;
             if self.stage == Stage::Complete {
@@ -134,6 +135,7 @@ impl SnapshotReader {
             carry.drain(..used);
             self.carry = carry;
         }
+
         let longest = match self.stage {
             Stage::Tail => TAIL_BYTES_MAX,
             _ => 2 * self.limits.field_bytes_max + REST_OF_ITEM,
@@ -174,6 +176,7 @@ impl SnapshotReader {
         if self.stage != Stage::Complete {
             return Err(self.error("the end".to_owned()));
         }
+
         self.tree.add_reserved();
         self.tree.restored(zxid);
         self.tree.mark_from_snapshot();
@@ -182,6 +185,7 @@ impl SnapshotReader {
             self.tree.start_digest_grace();
         }
         ops::recount_quotas(&mut self.tree);
+
         Ok(Snapshot {
             tree: self.tree,
             digest: self.digest,
@@ -203,6 +207,7 @@ impl SnapshotReader {
             }
             self.offset += (before.len() - rest.len()) as u64;
         }
+
         let taken = bytes.len() - rest.len();
         if self.is_file {
             self.sum.write(&bytes[..taken]);
@@ -275,6 +280,7 @@ impl SnapshotReader {
         if is_root == self.has_root && (is_root || self.tree.find(path).is_some()) {
             return Err(ItemError::Wrong(format!("{path:?} a second time")));
         }
+
         // The parent of "//a" would be the root, as is that of "/a".
         let is_child = self.has_root
             && path.starts_with('/')
@@ -285,6 +291,7 @@ impl SnapshotReader {
                 "{path:?}, which is not a valid path or precedes the root"
             )));
         }
+
         let acl = match self.keys.get(&node.acl) {
             _ if node.acl == OPEN_KEY => acl::OPEN,
             Some(number) => *number,
@@ -292,6 +299,7 @@ impl SnapshotReader {
             // the ACL follows. Until then the node gets a deny-all ACL.
             None => self.number_of(AclList::from([AclEntry::world(0)])),
         };
+
         let stored = StoredNode {
             stat: node.stat,
             acl,
@@ -320,17 +328,20 @@ impl SnapshotReader {
         const ZXID_ALONE: usize = 8 + 8 + 4 + 1;
         let tail = std::mem::take(&mut self.carry);
         let mut rest = &tail[..];
+
         self.take_seal(&mut rest)?;
         if !rest.is_empty() && rest.len() != ZXID_ALONE {
             self.take_digest(&mut rest)?;
             self.take_seal(&mut rest)?;
         }
+
         if !rest.is_empty() {
             let last: Zxid = self.part(&mut rest)?;
             self.tree.extend_fuzzy_range(last);
             self.take_seal(&mut rest)?;
             self.last = Some(last);
         }
+
         if !rest.is_empty() {
             return Err(self.error(format!("{} more bytes", rest.len())));
         }
@@ -346,6 +357,7 @@ impl SnapshotReader {
             let _: Text<'_> = self.part(rest)?;
             return Ok(());
         }
+
         let record: DigestRecord = self.part(rest)?;
         if record.version == digest::VERSION && record.zxid != Zxid::ZERO {
             self.digest = Some((record.zxid, record.digest as u64));
@@ -358,6 +370,7 @@ impl SnapshotReader {
         let sum = i64::from(self.sum.finish());
         let before = self.offset;
         let seal: Seal<'_> = self.part(rest)?;
+
         if seal.sum != sum || seal.end != END {
             self.offset = before;
             return Err(self.error(format!(

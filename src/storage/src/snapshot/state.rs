@@ -72,6 +72,7 @@ impl<W: Write> StateWriter<W> {
         assert!(self.nodes > 0, "a state without a root");
         put(&mut self.piece, END);
         self.seal()?;
+
         let record = DigestRecord {
             zxid: self.zxid,
             version: digest::VERSION,
@@ -79,8 +80,10 @@ impl<W: Write> StateWriter<W> {
         };
         put(&mut self.piece, &record);
         self.seal()?;
+
         put(&mut self.piece, &self.zxid);
         self.seal()?;
+
         self.out.flush()?;
         Ok((self.zxid, self.out))
     }
@@ -101,11 +104,13 @@ impl<W: Write> StateVisitor for StateWriter<W> {
             self.begin();
         }
         self.nodes += 1;
+
         let path = if path == "/" { "" } else { path };
         if digest::counts(path) {
             let digest = NodeDigest::of_body(path, node.data).with(&node.stat);
             self.digest = self.digest.wrapping_add(digest.value());
         }
+
         let acl = match node.acl {
             acl::OPEN => OPEN_KEY,
             id => i64::from(id),

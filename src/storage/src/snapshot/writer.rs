@@ -113,6 +113,7 @@ impl SnapshotWriter {
                 break;
             }
         }
+
         self.add_to_sum(&out[summed..]);
         !matches!(self.stage, Stage::Done)
     }
@@ -136,6 +137,7 @@ impl SnapshotWriter {
                     Form::File => put(out, &FILE_HEADER),
                     Form::FinalFile => put(out, &FINAL_FILE_HEADER),
                 }
+
                 put(out, &(self.sessions.len() as i32));
                 self.stage = Stage::Sessions(std::mem::take(&mut self.sessions).into_iter());
             }
@@ -146,6 +148,7 @@ impl SnapshotWriter {
                         return;
                     }
                 }
+
                 put(out, &(self.acls.len() as i32));
                 self.stage = Stage::Acls(0);
             }
@@ -154,6 +157,7 @@ impl SnapshotWriter {
                     self.stage = Stage::Nodes;
                     return;
                 };
+
                 *next = id + 1;
                 put(out, &(i64::from(id), &**list));
             }
@@ -174,6 +178,7 @@ impl SnapshotWriter {
             }
             Stage::End => {
                 self.seal(summed, out);
+
                 // Without a digest, omit the last zxid too: Java's reader would mistake it for the digest.
                 if let Some(sum) = tree.digest_sum() {
                     let zxid = tree.applied_zxid();
@@ -187,9 +192,11 @@ impl SnapshotWriter {
                     };
                     put(out, &record);
                     self.seal(summed, out);
+
                     put(out, &zxid);
                     self.seal(summed, out);
                 }
+
                 self.stage = Stage::Done;
             }
             Stage::Done => {}

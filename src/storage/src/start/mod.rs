@@ -64,16 +64,18 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     if !config.force_sync {
         tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
     }
+
     let locks = Arc::new(layout::claim(config)?);
     let layout = Layout::of(config);
-    if is_declared_new(config)
-        && (is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO))
-    {
+    let has_old_data =
+        || is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO);
+    if is_declared_new(config) && has_old_data() {
         quarantine::move_all(
             config,
             "version-2 was empty, and the file `initialize` declared the server new",
         )?;
     }
+
     let mut view = View::attempt(config)?;
     if matches!(view.origin, view::TreeOrigin::Files(_)) && layout::has_files(config) {
         tracing::info!(
@@ -81,6 +83,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         );
     }
     let (mut tree, is_stored) = view.load()?;
+
     let marker = view.marker();
     let last = view.log.last_zxid();
     if !is_stored && tree.exact_from() > marker {
@@ -102,18 +105,22 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         opened.replayed += replay(&mut tree, &view.log, last)?;
         opened.took = began.elapsed();
     }
+
     update_record(&mut view)?;
     // Until the record was durable, these ends were the only sign that writes may be missing.
     for end in view.ends.iter().filter(|end| end.may_be_damage) {
         log::cut(&layout.log, &end.path, end.offset).map_err(failed)?;
     }
+
     install::resume(config, (!is_stored && marker == last).then_some(marker))?;
+    // The state is removed before the snapshot mark is set, or a later start would trust it for this snapshot.
     if !is_stored {
         state::remove(&layout.data)?;
         if let Some((_, snapshot)) = java::snapshots(&config.data_dir)?.pop() {
             mark::note_snapshot(&layout.data, &snapshot);
         }
     }
+
     view.log.state_reached(marker);
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
     let mut storage = Storage {
@@ -123,6 +130,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         files,
         opened,
     };
+
     if config.replay == Replay::All && tree.exact_from() > last {
         let exact = tree.exact_from();
         tracing::warn!(
@@ -136,6 +144,8 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     } else if !is_stored && storage.files.newest_snapshot().is_none() {
         storage.files.stage(&tree)?.add()?;
     }
+
+    // This mark comes after the ack mark, because a used directory without an ack mark may count as a lost log.
     layout.mark_used().map_err(failed)?;
     release_memory();
     Ok((storage, tree))
@@ -162,6 +172,7 @@ fn is_declared_new(config: &StorageConfig) -> bool {
 /// An end that may have been acknowledged is only copied to the quarantine, and the caller cuts that end.
 fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     os::remove(&layout::interim_dir(&view.config))?;
+
     // The stop mark must be durably gone before the first write, and from the log's directory first.
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
@@ -170,6 +181,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
         dir.restrict();
         dir.sync_names()?;
     }
+
     for end in &view.ends {
         let may_stay = match end.tail {
             Tail::Cut | Tail::Zeros => true,
@@ -177,6 +189,7 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
             Tail::Interrupted => !end.may_be_damage && atomic_file::is_linked(&end.path),
             Tail::Torn | Tail::Corrupt => false,
         };
+
         if may_stay && end.offset > HEADER_BYTES {
             File::open(&end.path)?.sync_all()?;
         } else {
@@ -209,15 +222,18 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         tracing::warn!("{why}");
         hooks::reached("rollback");
         if view.newer_state.is_some() {
+            // `open` removes this state later, so its copy must be durable by then.
             quarantine::keep(&view.config, Reason::RolledBack, &why)?;
         }
     }
+
     let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
     if may_lack_writes || !view.epochs.has_record() {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
         let is_imported = has_had_data && view.config.replay == Replay::None;
         let copy_of = copied_ensemble(view.epochs.record()).filter(|_| is_imported);
         let timeline = copy_of.map(|_| view.epochs.record().timeline.clone());
+
         // A cut does not change whose files these are. If all voters drew a new identity, their observers would be foreign.
         let own = view
             .epochs
@@ -235,7 +251,8 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
             ..MemberRecord::default()
         })?;
     }
-    // The commit mark belongs to other files.
+
+    // The commit mark belongs to other files. It is removed before `take_over` erases the sign that Java has run.
     if view.has_unknown_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }

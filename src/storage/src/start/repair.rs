@@ -74,7 +74,10 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
     let is_reset = !layout::has_files(config);
     let may_repair = is_reset || epochs::was_member(&dir);
     let is_limited = !is_reset && !is_expected(config, &error);
-    let damage = error.damage().filter(|_| may_repair).ok_or(error)?;
+    let damage = match error.damage() {
+        Some(damage) if may_repair => damage,
+        _ => return Err(error),
+    };
 
     let repairs = Repairs::read(&dir.own);
     let wait = repairs.wait();
@@ -101,6 +104,7 @@ pub fn open_interim(config: &StorageConfig, text: String) -> Result<(Storage, Tr
 
 fn open_beside(config: &StorageConfig, damage: Damage) -> Result<(Storage, Tree), StorageError> {
     let locks = Arc::new(layout::claim(config)?);
+
     let dir = layout::interim_dir(config);
     os::remove(&dir).map_err(|e| StorageError::io("removing", &dir, e))?;
     let interim = Layout {
@@ -112,9 +116,11 @@ fn open_beside(config: &StorageConfig, damage: Damage) -> Result<(Storage, Tree)
         &interim,
         Arc::clone(&locks),
     )?;
+
     let epochs = Epochs::interim(&config.data_dir)?;
     let files = Files::new(config, log.handle(), &epochs, locks)?;
     *files.0.damage.lock() = Some(damage);
+
     let storage = Storage {
         log,
         state: StateStore::new(&files, None)?,

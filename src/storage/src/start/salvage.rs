@@ -38,9 +38,11 @@ impl View {
                 Err(error) => error.damage().ok_or(error)?,
             },
         };
+
         let epochs = Epochs::salvage(&config.data_dir)?;
         let acknowledged = AckMark::read(&Layout::of(config).log);
         let marked = acknowledged.max(epochs.committed()).unwrap_or_default();
+
         for (origin, table) in histories(config)?.into_iter().rev() {
             let last = table.last();
             let mut view = View {
@@ -57,6 +59,7 @@ impl View {
             let Some(tree) = unless_damaged(view.tree().map(Some))? else {
                 continue;
             };
+
             let logged_at = view
                 .log
                 .read_from(last)
@@ -87,6 +90,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, 
         });
         unless_damaged(scanned.map_err(StorageError::from)).map(|()| (origin, table))
     };
+
     let mut histories = vec![(TreeOrigin::Nothing, SegmentTable::default())];
     let snapshots = java::snapshots(&config.data_dir)?;
     let newest = snapshots.iter().rev().take(SNAPSHOTS_MAX);
@@ -96,6 +100,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, 
             Some(config.logs_after(zxid)?),
         )?);
     }
+
     if let Ok(state) = StateView::open(config) {
         let marker = state.marker;
         // An entry that differs belongs to another history. An entry that is lost says nothing.
@@ -108,6 +113,7 @@ fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, 
         };
         histories.push(continued(TreeOrigin::State(state), files)?);
     }
+
     histories.sort_by_key(|(origin, table)| (table.last(), origin.zxid()));
     Ok(histories)
 }

@@ -92,6 +92,7 @@ impl fmt::Display for Salvaged {
         if let Some(time) = self.changed_at {
             write!(f, ", last changed at {time}")?;
         }
+
         write!(f, ". Any later writes are missing")?;
         if self.marked > self.last {
             write!(f, ": the server had reached zxid {}", self.marked)?;
@@ -144,11 +145,13 @@ impl View {
             }
             None => (TreeOrigin::Files(begun), config.logs_after(begun)?),
         };
+
         let mut table = SegmentTable::after(origin.zxid());
         table.scan(&mut files)?;
         table.add_earlier_files(config, |link| {
             epochs.may_be_from_leader(link) && snapshots.iter().any(|(zxid, _)| *zxid == link)
         })?;
+
         let mut view = View {
             ends: check_ends(files, table.last(), acknowledged)?,
             log: LogHandle::new(table, config),
@@ -161,6 +164,7 @@ impl View {
             config: config.clone(),
             origin,
         };
+
         view.find_rollback(marker, acknowledged)?;
         view.check_nothing_is_missing(acknowledged)?;
         Ok(view)
@@ -171,6 +175,7 @@ impl View {
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
         let would_start_empty =
             self.rolled_back_from.is_some() && self.log.last_zxid() == Zxid::ZERO;
+
         let evidence = snapshots.last().map(|(zxid, newest)| LogEvidence {
             mark: StopMark::read(&layout, newest),
             has_java_run: self.epochs.has_java_run(),
@@ -184,10 +189,12 @@ impl View {
         if let Some(error) = evidence.and_then(|evidence| evidence.objection(&layout.log.files)) {
             return Err(error);
         }
+
         if would_start_empty {
             let why = "its files are missing, although this server has had transactions";
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
+
         // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in
         // place of a part of the log.
         for (zxid, path) in snapshots.iter().filter(|(zxid, _)| *zxid > self.marker()) {
@@ -211,6 +218,7 @@ impl View {
                 .is_some_and(|entry| marker.offset.is_none() || entry.checksum == marker.checksum);
             self.newer_state = (!is_logged).then_some(marker.zxid);
         }
+
         // A leader has told Java to drop proposals.
         let is_truncated = self.config.replay == Replay::None
             && self.epochs.has_java_run()
@@ -242,6 +250,7 @@ impl View {
         if self.has_unknown_snapshot && matches!(self.origin, TreeOrigin::State(_)) {
             rebuilt = unless_damaged(rebuild().map(Some))?;
         }
+
         let stored = match &self.origin {
             TreeOrigin::State(state) if rebuilt.is_none() => state.tree(&self.config),
             TreeOrigin::State(_) | TreeOrigin::Files(_) => None,
@@ -249,6 +258,7 @@ impl View {
         };
         let is_stored = stored.is_some();
         let mut tree = stored.or(rebuilt).map_or_else(rebuild, Ok)?;
+
         if self.epochs.is_fuzzy_at(self.marker()) {
             tree.mark_from_snapshot();
         }
@@ -276,6 +286,7 @@ impl View {
         } else {
             return true;
         };
+
         DiskBudget::of(dir).left(snapshot_bytes).spare_bytes() > bytes
     }
 
@@ -310,10 +321,12 @@ pub(crate) fn log_from(
 ) -> Result<Option<LogFiles>, StorageError> {
     let Some(offset) = marker.offset else {
         let is_there = StateMarker::of_snapshot(config, marker.zxid) == Some(marker);
-        return Ok(is_there
-            .then(|| config.logs_after(marker.zxid))
-            .transpose()?);
+        if !is_there {
+            return Ok(None);
+        }
+        return Ok(Some(config.logs_after(marker.zxid)?));
     };
+
     let mut files = config.logs_after(marker.zxid.previous())?;
     let is_there = files
         .seek(offset)?
@@ -333,6 +346,7 @@ fn check_ends(
         let is_before_mark = acknowledged > Some(last);
         // The mark says nothing about a file that Java wrote.
         let is_ours_after_mark = acknowledged.is_some() && !is_before_mark && file.link.is_some();
+
         let may_be_damage = match tail {
             Tail::Cut | Tail::Zeros => false,
             Tail::Interrupted => is_before_mark,
@@ -341,6 +355,7 @@ fn check_ends(
             Tail::Corrupt if is_ours_after_mark => true,
             Tail::Torn | Tail::Corrupt => return Err(file.damaged().into()),
         };
+
         ends.push(LogEnd {
             may_be_damage,
             path: file.path,

@@ -63,6 +63,7 @@ impl CheckpointBatch {
             self.bytes.reserve_exact(more);
             self.resident = len;
         }
+
         let from = self.resident.max(len);
         let to = len + wanted;
         for place in (from..to).step_by(PAGE_BYTES) {
@@ -184,13 +185,16 @@ fn sort_from_depth(depth: usize, changes: &mut [KeyChange], bytes: &[u8]) {
         changes.sort_unstable_by(order);
         return;
     }
+
     for change in changes.iter_mut() {
         change.word = first_word(rest(change));
     }
+
     // If two keys tie on a zero-padded word, the shorter key is a prefix of the other.
     let len = |change: &KeyChange| change.key_end - change.start - depth;
     let known = |change: &KeyChange| (change.word, len(change).min(WORD_BYTES));
     changes.sort_unstable_by_key(known);
+
     for alike in changes.chunk_by_mut(|a, b| known(a) == known(b)) {
         if known(&alike[0]).1 == WORD_BYTES {
             sort_from_depth(depth + WORD_BYTES, alike, bytes);

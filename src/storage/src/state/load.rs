@@ -81,6 +81,7 @@ pub(super) fn restore_entries(
             .name("state-reader".to_owned())
             .spawn_scoped(scope, move || read_ahead(db, &sender))
             .map_err(|e| StorageError::io("starting a thread to read", dir, e))?;
+
         let mut nodes = 0;
         let mut reported = Instant::now();
         for batch in batches {
@@ -89,6 +90,7 @@ pub(super) fn restore_entries(
                 restore_entry(dir, key, value, into)?;
                 nodes += u64::from(key.starts_with(&[NODE]));
             }
+
             if reported.elapsed() >= interval
                 && let Some((key, _)) = batch.entries().last()
             {
@@ -137,6 +139,7 @@ fn read_ahead(db: &DB, batches: &SyncSender<Result<RecordBatch, rocksdb::Error>>
     read.set_readahead_size(1 << 20);
     let mut iter = db.raw_iterator_opt(read);
     iter.seek([ACL]);
+
     let mut batch = RecordBatch::new();
     while let Some((key, value)) = iter.item() {
         batch.push(key, value);
@@ -148,6 +151,7 @@ fn read_ahead(db: &DB, batches: &SyncSender<Result<RecordBatch, rocksdb::Error>>
         }
         iter.next();
     }
+
     // Without the status, a corrupt block would look like the end of the tree.
     let _ = batches.send(iter.status().map(|()| batch));
 }
@@ -162,6 +166,7 @@ fn restore_entry(
         place: dir.to_path_buf(),
         why: error.to_string(),
     };
+
     match key.split_first() {
         Some((&NODE, path)) => {
             let path = std::str::from_utf8(path).ok();

@@ -16,6 +16,7 @@ pub(super) fn check(db: &Path) -> Result<(), StorageError> {
     let name = fs::read_to_string(db.join("CURRENT")).unwrap_or_default();
     let place = db.join(name.trim());
     let manifest = fs::read(&place).unwrap_or_default();
+
     for block in manifest.chunks(BLOCK_BYTES) {
         let mut end = 0;
         // A header has a checksum, a length and a type. Type 0 is preallocated space.

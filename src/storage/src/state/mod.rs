@@ -189,6 +189,7 @@ impl StateStore {
         if !self.is_supported() {
             return false;
         }
+
         let tree_bytes = self.files.tree_bytes();
         let margin = self.files.data_disk().unit_bytes();
         let compaction_bytes = || match self.property(properties::NUM_RUNNING_COMPACTIONS) {
@@ -217,6 +218,7 @@ impl StateStore {
         if self.is_empty() {
             return Ok(());
         }
+
         let db = self.open(&store)?;
         let names = || {
             let tables = db
@@ -231,13 +233,15 @@ impl StateStore {
             "" => true,
             name => os::is_gone(&self.dir.join(name)),
         };
+
         // A compaction may have replaced the file in between.
-        if names()
+        let has_vanished = names()
             .iter()
-            .any(|name| is_gone(name) && names().contains(name))
-        {
+            .any(|name| is_gone(name) && names().contains(name));
+        if has_vanished {
             return Err(damaged(&self.dir, "files have vanished"));
         }
+
         if db::property(db, properties::BACKGROUND_ERRORS) > 0 {
             return Err(damaged(&self.dir, "a compaction has failed"));
         }
@@ -256,6 +260,7 @@ impl StateStore {
                 "checkpoint {zxid} is not between the marker {marker} and the log's end {}",
                 self.log().last_zxid()
             );
+
             self.log().state_reached(zxid);
             let db = self.open(&store)?;
             if !self.is_empty() && self.defers_compaction.swap(false, Ordering::Relaxed) {
@@ -263,6 +268,7 @@ impl StateStore {
                     .map_err(|e| failed("resuming compaction", &self.dir, &e))?;
             }
         }
+
         Ok(Checkpoint {
             state: self,
             marker: StateMarker::at(zxid, &self.files)?,
@@ -326,6 +332,7 @@ impl StateStore {
             view.filter(|view| view.marker.zxid == self.durable_zxid())
                 .and_then(|view| view.tree(config))
         };
+
         let mut tree = match stored {
             Some(tree) => tree,
             None => {
@@ -336,6 +343,7 @@ impl StateStore {
                 tree
             }
         };
+
         if is_fuzzy {
             tree.mark_from_snapshot();
         }
@@ -348,6 +356,8 @@ impl StateStore {
         if let Some(db) = store.db.get() {
             return Ok(db);
         }
+
+        // `close` leaves the last checkpoint on disk, whose keys must not show through the new one.
         if self.is_empty() {
             remove(&self.files.0.layout.data)?;
         }
@@ -356,12 +366,14 @@ impl StateStore {
             .and_then(|()| os::create_dir(&self.dir))
             .and_then(|()| atomic_file::remove_if_linked(&self.dir.join("LOCK")))
             .map_err(|e| StorageError::io("creating", &self.dir, e))?;
+
         manifest::check(&self.dir)?;
         let mut options = self.options.clone();
         options.create_if_missing(self.is_empty());
         options.set_disable_auto_compactions(self.defers_compaction.load(Ordering::Relaxed));
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
+
         if !self.is_empty() && StateMarker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
             return Err(damaged(&self.dir, "its marker has changed"));
         }
@@ -384,6 +396,7 @@ impl StateStore {
 /// Durably removes a state that is not open.
 pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
     let db = dir.db();
+    // `CURRENT` is durably removed first. RocksDB opens nothing without it, so a crash leaves no partial state.
     atomic_file::remove(&db.join("CURRENT"))
         .and_then(|()| os::remove(&db))
         .and_then(|()| os::remove(&dir.own.join("tables")))
@@ -405,6 +418,7 @@ impl StateView {
         if !dir.is_dir() {
             return Err(damaged(&dir, "it is missing"));
         }
+
         manifest::check(&dir)?;
         let mut options = db::options();
         // Open all tables now, so that they stay readable if the server deletes them.
@@ -412,6 +426,7 @@ impl StateView {
         options.set_max_file_opening_threads(1);
         let db = DB::open_for_read_only(&options, &dir, false);
         let db = db.map_err(|e| failed("opening the state", &dir, &e))?;
+
         let marker = StateMarker::read(&db, &dir)?;
         Ok(StateView { db, dir, marker })
     }
@@ -461,6 +476,7 @@ impl Checkpoint<'_> {
             self.marker.zxid,
             "the batch belongs to another checkpoint"
         );
+
         let store = state.store.read();
         if store.installs == self.installs {
             batch.sort();
@@ -470,11 +486,14 @@ impl Checkpoint<'_> {
                     "a table would use space that is reserved for the log or a snapshot".to_owned();
                 return Err(StorageError::NoSpace { place: table, why });
             }
+
+            // The marker is ingested in one atomic step with all tables, so it never describes a part of them.
             let marker = self.tables.is_empty().then_some(self.marker);
             write_table(batch, marker, &state.options, &table)
                 .map_err(|e| failed("writing a table of the state", &state.dir, &e))?;
             self.tables.push(table);
         }
+
         batch.clear();
         Ok(())
     }
@@ -484,6 +503,7 @@ impl Checkpoint<'_> {
         if self.tables.is_empty() {
             self.put(&mut CheckpointBatch::new(self.marker.zxid))?;
         }
+
         let state = self.state;
         // Otherwise a power failure could leave the state ahead of the log.
         state.log().sync()?;
@@ -491,6 +511,7 @@ impl Checkpoint<'_> {
         if store.installs != self.installs {
             return Ok(false);
         }
+
         let mut ingest = IngestExternalFileOptions::default();
         // RocksDB moves a table by linking it. Tables that it copies instead are removed by `drop`.
         let tables = if state.file_system.has_hard_links() {
@@ -499,10 +520,12 @@ impl Checkpoint<'_> {
         } else {
             self.tables.clone()
         };
+
         let ingested = state
             .open(&store)?
             .ingest_external_file_opts(&ingest, tables);
         ingested.map_err(|e| failed("adding to the state", &state.dir, &e))?;
+
         *state.marker.lock() = Some(self.marker.zxid);
         Ok(true)
     }
@@ -525,6 +548,7 @@ fn write_table(
 ) -> Result<(), rocksdb::Error> {
     let mut writer = SstFileWriter::create(options);
     writer.open(table)?;
+
     if let Some(marker) = marker {
         writer.put(MARKER, marker.encode())?;
     }
@@ -534,6 +558,7 @@ fn write_table(
             None => writer.delete(key)?,
         }
     }
+
     writer.finish()
 }
 

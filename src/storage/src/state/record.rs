@@ -26,11 +26,13 @@ pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
     put_signed(out, stat.czxid.0);
     put_signed(out, stat.ctime);
     put_varint(out, u64::from(node.acl));
+
     if stat.ephemeral_owner != 0 {
         out[flags_at] |= HAS_OWNER;
         // A session id uses its upper bits, so a varint would be longer.
         out.extend_from_slice(&stat.ephemeral_owner.to_be_bytes());
     }
+
     for (flag, value) in [
         (HAS_MZXID, stat.mzxid.0.wrapping_sub(stat.czxid.0)),
         (HAS_PZXID, stat.pzxid.0.wrapping_sub(stat.czxid.0)),
@@ -44,6 +46,7 @@ pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
             put_signed(out, value);
         }
     }
+
     if let Some(data) = node.data {
         out[flags_at] |= HAS_DATA;
         out.extend_from_slice(data);
@@ -60,6 +63,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<StoredNode<'_>> {
         0 => 0,
         _ => jute::read(&mut input).ok()?,
     };
+
     let mut next = |flag: u8| match flags & flag {
         0 => Some(0),
         _ => take_signed(&mut input),
@@ -76,8 +80,10 @@ pub(super) fn decode(bytes: &[u8]) -> Option<StoredNode<'_>> {
         cversion: next(HAS_CVERSION)?.try_into().ok()?,
         aversion: next(HAS_AVERSION)?.try_into().ok()?,
     };
+
     let data = (flags & HAS_DATA != 0).then_some(input);
-    (data.is_some() || input.is_empty()).then_some(StoredNode { stat, acl, data })
+    let is_consumed = data.is_some() || input.is_empty();
+    is_consumed.then_some(StoredNode { stat, acl, data })
 }
 
 fn put_varint(out: &mut Vec<u8>, mut value: u64) {
