@@ -61,17 +61,19 @@ impl User<'_> {
         if self.passes_every_acl() {
             return Ok(());
         }
+
         let (path, perms) = match right {
             Right::ReadLog => return Err(Forbidden::ProtectedLog),
             Right::ManageMembers => (path::CONFIG, perm::WRITE),
             _ => ("/", perm::ALL),
         };
-        if !tree
+        let is_administrator = tree
             .get(path)
-            .is_some_and(|node| self.has(perms, tree.acl(node)))
-        {
+            .is_some_and(|node| self.has(perms, tree.acl(node)));
+        if !is_administrator {
             return Err(Forbidden::NoAdministrator);
         }
+
         let exempt = match right {
             Right::Operate | Right::ManageMembers => return Ok(()),
             Right::ReadHistory if tree.released_protected_acls() > 0 => {
@@ -80,6 +82,7 @@ impl User<'_> {
             Right::ReadTree | Right::ReadHistory | Right::ReadLog => None,
             Right::ReplaceTree => tree.unshared_acl_id(path::CONFIG),
         };
+
         let lists = tree.acl_lists().filter(|(id, _)| Some(*id) != exempt);
         let lists = Vec::from_iter(
             lists
@@ -87,6 +90,7 @@ impl User<'_> {
                 .map(|(_, list)| list.clone()),
         );
         drop(tree);
+
         let allows = |list: &Acl| match right {
             Right::ReplaceTree => self.has(perm::ALL, list),
             _ => self.sees(list),
@@ -123,6 +127,7 @@ pub fn users(ids: &[Id]) -> Vec<String> {
         scheme::SUPER => "super".to_owned(),
         other => without_hash(other, &id.id).to_owned(),
     };
+
     let mut shown = Vec::new();
     let mut left = USERS_BYTES_MAX;
     for mut name in users.map(name) {

@@ -66,6 +66,7 @@ impl Providers {
         if requested.is_empty() {
             return Err(ErrorCode::INVALID_ACL);
         }
+
         let mut fixed = Vec::with_capacity(requested.len());
         let mut expanded_bytes = 0;
         for entry in requested {
@@ -77,6 +78,7 @@ impl Providers {
             let id = self.check_id(scheme, entry.id.id.as_str())?;
             fixed.push(AclEntry::new(entry.perms, scheme, id));
         }
+
         if fixed.len() > ENTRIES_MAX {
             return Err(ErrorCode::INVALID_ACL);
         }
@@ -92,10 +94,10 @@ impl Providers {
     ) -> Result<(), ErrorCode> {
         let before = fixed.len();
         for id in ids {
-            if self
+            let is_authenticated = self
                 .provider(&id.scheme)
-                .is_some_and(Provider::authenticates)
-            {
+                .is_some_and(Provider::authenticates);
+            if is_authenticated {
                 *expanded_bytes += size_of::<AclEntry>() + id.scheme.len() + id.id.len();
                 if *expanded_bytes > EXPANDED_BYTES_MAX {
                     return Err(ErrorCode::INVALID_ACL);
@@ -103,6 +105,7 @@ impl Providers {
                 fixed.push(AclEntry::new(perms, id.scheme.clone(), id.id.clone()));
             }
         }
+
         if fixed.len() == before {
             return Err(ErrorCode::INVALID_ACL);
         }
@@ -119,8 +122,12 @@ impl Providers {
             Some(Provider::X509) => x509::is_valid_name,
             Some(Provider::Sasl) => sasl::is_valid_name,
         };
+
         let id = id.ok_or(ErrorCode::MARSHALLING_ERROR)?;
-        is_valid(id).then_some(id).ok_or(ErrorCode::INVALID_ACL)
+        if !is_valid(id) {
+            return Err(ErrorCode::INVALID_ACL);
+        }
+        Ok(id)
     }
 
     /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
@@ -155,6 +162,7 @@ impl Providers {
         for (at, id) in ids.iter().enumerate() {
             named.insert_unique(hash(id), at, |at| hash(&ids[*at]));
         }
+
         let others = ids.iter().filter(|id| self.can_match_inexactly(id));
         IndexedIds {
             others: others.cloned().collect(),
@@ -213,6 +221,7 @@ impl Providers {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;
         };
+
         let mut same_scheme = ids.iter().filter(|id| id.scheme == entry.scheme);
         match provider {
             Provider::Digest | Provider::X509 => same_scheme.any(|id| id.id == entry.id),
@@ -241,6 +250,7 @@ impl Providers {
         if acl.iter().all(|entry| &*entry.scheme != scheme::DIGEST) {
             return Cow::Borrowed(acl);
         }
+
         let masked = acl.iter().map(|entry| {
             if &*entry.scheme == scheme::DIGEST {
                 AclEntry::new(entry.perms, scheme::DIGEST, digest::mask(&entry.id))
@@ -273,17 +283,19 @@ pub(super) fn hashed(id: &str) -> &[u8] {
 /// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
 /// comparison hits a null.
 fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
-    if list
+    let has_no_nulls = list
         .iter()
-        .all(|e| !e.id.scheme.is_null() && !e.id.id.is_null())
-    {
+        .all(|e| !e.id.scheme.is_null() && !e.id.id.is_null());
+    if has_no_nulls {
         return Ok(());
     }
+
     let mut kept: Vec<&proto::Acl<'_>> = Vec::new();
     for (at, entry) in list.iter().enumerate() {
         if at == NULL_CHECK_ENTRIES_MAX {
             return Err(ErrorCode::INVALID_ACL);
         }
+
         let mut known = false;
         for earlier in kept.iter().filter(|e| e.perms == entry.perms) {
             let scheme = entry
@@ -299,6 +311,7 @@ fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
                 }
             }
         }
+
         if !known {
             kept.push(entry);
         }

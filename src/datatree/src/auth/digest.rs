@@ -122,6 +122,7 @@ pub fn mask(id: &str) -> Cow<'_, str> {
     if !id.contains(':') {
         return Cow::Borrowed(id);
     }
+
     let mut masked = String::with_capacity(id.len());
     let mut rest = id;
     while let Some(colon) = rest.find(':') {

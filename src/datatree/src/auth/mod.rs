@@ -299,6 +299,7 @@ impl Providers {
             super_users: Mutex::default(),
             settings,
         };
+
         for class in &providers.settings.provider_classes {
             match class.trim().strip_prefix(CLASS_PREFIX) {
                 Some("SASLAuthenticationProvider") => providers.sasl = true,
@@ -347,6 +348,7 @@ impl Providers {
         let Some(provider) = scheme.and_then(|name| self.provider(name)) else {
             return AuthOutcome::Refused;
         };
+
         match (provider, data) {
             (Provider::Digest, Some(data)) => AuthOutcome::Added(self.digest_ids(data)),
             (Provider::Ip, _) => AuthOutcome::Added(vec![Self::initial_id(remote)]),
@@ -422,6 +424,7 @@ impl Providers {
         if schemes.is_empty() {
             return Err(AuthConfigError::NoEnforcedScheme);
         }
+
         let mut schemes = schemes.iter().map(S::as_ref);
         match schemes.find(|scheme| !self.has_scheme(scheme)) {
             Some(scheme) => Err(AuthConfigError::EnforcedSchemeUnavailable(scheme.into())),

@@ -49,6 +49,7 @@ fn attribute(input: &[u8]) -> Option<&[u8]> {
     if !is_object_identifier(kind) && !is_keyword(kind) {
         return None;
     }
+
     let rest = match blanks(blanks(rest).strip_prefix(b"=")?) {
         [b'#', value @ ..] => encoded(value)?,
         [b'"', value @ ..] => quoted(value)?,
@@ -77,12 +78,14 @@ fn is_object_identifier(word: &[u8]) -> bool {
         Some((prefix, rest)) if prefix.eq_ignore_ascii_case(b"OID.") => rest,
         _ => word,
     };
+
     // Saturating is fine: only small numbers need to be distinguished.
     let digit = |sum: u8, byte: &u8| {
         let is_digit = byte.is_ascii_digit();
         is_digit.then(|| sum.saturating_mul(10).saturating_add(byte - b'0'))
     };
     let number = |arc: &[u8]| arc.iter().try_fold(0, digit).filter(|_| !arc.is_empty());
+
     let mut arcs = numbers.split(|byte| *byte == b'.').map(number);
     let first_two = (arcs.next().flatten(), arcs.next().flatten());
     matches!(first_two, (Some(0 | 1), Some(0..40)) | (Some(2), Some(_)))
@@ -94,6 +97,7 @@ fn encoded(input: &[u8]) -> Option<&[u8]> {
     let (hex, rest) = run(input, u8::is_ascii_hexdigit);
     let digit = |at: usize| Some(char::from(*hex.get(at)?).to_digit(16)? as usize);
     let byte = |at: usize| Some(digit(2 * at)? << 4 | digit(2 * at + 1)?);
+
     let (header, length) = match byte(1)? {
         short @ 0..=0x7f => (2, short),
         0x81 => (3, byte(2)?),

@@ -17,6 +17,7 @@ pub fn apply<'a>(
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body)?;
     hooks::applies(tree.applied_zxid(), bytes);
+
     let mut cx = Apply {
         tree,
         listener,
@@ -25,6 +26,7 @@ pub fn apply<'a>(
         time: header.time(),
     };
     let applied = apply_one(&mut cx, header.op, &mut body)?;
+
     let logged: Option<TxnDigest> = jute::read(&mut body).ok();
     let digest = logged.map(|logged| tree.without_drift(logged, || created(header.op, &applied)));
     tree.finish_txn(header.zxid, digest);

@@ -89,6 +89,7 @@ impl<O: ChangeListener> Apply<'_, O> {
         if !self.listener.is_watching() {
             return;
         }
+
         let parent = path::parent_of(path);
         let Some(parent_node) = self.tree.get(parent) else {
             return;
@@ -127,6 +128,7 @@ impl<O: ChangeListener> Apply<'_, O> {
             // Only possible with a corrupt log.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
+
         if self.tree.node(id).child_count() > 0 {
             for below in self.tree.all_below(id) {
                 self.remove(below, &self.tree.path_of(below));

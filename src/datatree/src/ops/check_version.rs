@@ -17,6 +17,7 @@ pub(super) fn check(
     let node = ctx.node(path)?;
     ctx.allow(&node, perm::READ)?;
     let next = next_version(node.stat.version, request.version)?;
+
     put(out, &request.path);
     put(out, &next);
     Ok(OpCode::CHECK)

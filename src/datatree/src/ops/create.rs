@@ -69,9 +69,11 @@ pub(super) fn check(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let acl = ctx.fix_up(request.acl.as_deref())?;
+
     let (parent_path, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
     let mut parent = ctx.node(parent_path)?;
     ctx.allow(&parent, perm::CREATE)?;
+
     let with_suffix;
     let path = if is_sequential(flags) {
         with_suffix = format!("{path}{:010}", parent.stat.cversion);
@@ -82,6 +84,7 @@ pub(super) fn check(
     if !path::is_valid(path) || is_too_deep(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     if ctx.pending.get(ctx.tree, path).is_some() {
         // Charge for the ACL: a multi continues after a createIfNotExists, and discarded ACLs do not count towards the
         // transaction size limit.
@@ -91,12 +94,16 @@ pub(super) fn check(
     if !parent.kind.allows_children() {
         return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     }
+
     if is_ephemeral(flags) {
         let (count, path_bytes) = ctx.pending.ephemerals_size(ctx.tree, ctx.session);
-        if count >= EPHEMERALS_MAX || path_bytes + path.len() > EPHEMERAL_PATH_BYTES_MAX {
+        let exceeds_limits =
+            count >= EPHEMERALS_MAX || path_bytes + path.len() > EPHEMERAL_PATH_BYTES_MAX;
+        if exceeds_limits {
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }
     }
+
     let data = request.data.as_bytes();
     let data_len = data.map_or(0, <[u8]>::len);
     quota::check_create(ctx, path, data)?;
@@ -107,6 +114,7 @@ pub(super) fn check(
         _ if is_ephemeral(flags) => Kind::Ephemeral(ctx.session),
         _ => Kind::Persistent,
     };
+
     let mut bytes = ctx.tree.new_acl_bytes(&acl);
     if parent.stat.cversion == 0 {
         bytes += usage::dir_bytes(parent_path.len());
@@ -114,9 +122,11 @@ pub(super) fn check(
     parent.stat.cversion = parent.stat.cversion.wrapping_add(1);
     parent.stat.pzxid = ctx.zxid;
     parent.children += 1;
+
     put(out, &(path, &request.data));
     put(out, &*acl);
     put_kind(out, kind, parent.stat.cversion);
+
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
     bytes += node.memory_bytes(path);
@@ -133,15 +143,18 @@ fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Resul
     if is_ttl_flag(flags) && !ctx.rules.extended_types {
         return Err(ErrorCode::UNIMPLEMENTED);
     }
+
     let ttl_is_valid = if is_ttl_flag(flags) {
         (1..=TTL_MS_MAX).contains(&ttl)
     } else {
         ttl < 0
     };
     // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the transaction.
-    if !ttl_is_valid || (op == OpCode::CREATE_TTL && !is_ttl_flag(flags)) {
+    let lacks_ttl_flag = op == OpCode::CREATE_TTL && !is_ttl_flag(flags);
+    if !ttl_is_valid || lacks_ttl_flag {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     if is_ephemeral(flags) {
         ctx.check_owner()
     } else {
@@ -191,6 +204,7 @@ pub fn read<'a>(
         Err(_) if op == OpCode::CREATE => NO_CVERSION,
         cversion => cversion?,
     };
+
     let kind = match op {
         OpCode::CREATE_CONTAINER => Kind::Container,
         OpCode::CREATE_TTL => Kind::Ttl(millis(jute::read::<i64>(body)? & TTL_MS_MAX)),
@@ -216,6 +230,7 @@ pub(super) fn apply<'a>(
         Some([only]) if super::write_context::is_open(only) => cx.tree.open_acl(),
         list => AclList::from_iter(list.unwrap_or_default().iter().map(acl::from_wire)),
     };
+
     let path = new.path.or_empty();
     let node = |acl| NewNode {
         path,
@@ -226,6 +241,7 @@ pub(super) fn apply<'a>(
         zxid: cx.zxid,
         time: cx.time,
     };
+
     let id = match cx.tree.create(node(acl)) {
         Ok(id) => id,
         Err(CreateError::NoParent) => return Ok(Applied::Error(ErrorCode::NO_NODE)),
@@ -243,6 +259,7 @@ pub(super) fn apply<'a>(
             }
         }
     };
+
     // Take the stat first: the next step overwrites the data of a quota stats znode.
     let stat = (op != OpCode::CREATE).then(|| cx.tree.stat(cx.tree.node(id)));
     quota::created(cx.tree, path, new.data.as_bytes());
@@ -250,6 +267,7 @@ pub(super) fn apply<'a>(
     if op == OpCode::CREATE_TTL {
         cx.listener.ttl_node_created();
     }
+
     Ok(match stat {
         Some(stat) => Applied::PathStat(new.path, stat),
         None => Applied::Path(new.path),

@@ -22,11 +22,13 @@ pub(super) fn check(
     let parent_path = deletable(path)?;
     let parent = ctx.node(parent_path)?;
     ctx.allow(&parent, perm::DELETE)?;
+
     let node = ctx.node(path)?;
     next_version(node.stat.version, request.version)?;
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
+
     record_change(ctx, path, parent_path, node, out)?;
     Ok(OpCode::DELETE)
 }
@@ -41,6 +43,7 @@ pub(super) fn check_container(
     let request: DeleteContainerRequest<'_> = jute::from_slice(body)?;
     let path = required(&request.path)?;
     let parent_path = deletable(path)?;
+
     let node = ctx.node(path)?;
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
@@ -49,6 +52,7 @@ pub(super) fn check_container(
     if !ctx.rules.is_outdated(node.kind, node.stat.cversion, age) {
         return Err(ErrorCode::BAD_VERSION);
     }
+
     record_change(ctx, path, parent_path, node, out)?;
     Ok(OpCode::DELETE_CONTAINER)
 }
@@ -75,9 +79,11 @@ pub(super) fn record_change(
     parent.stat.pzxid = ctx.zxid;
     parent.children -= 1;
     ctx.record_change(parent_path, parent, Effect::StatFields);
+
     let bytes = node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Gone);
     ctx.pending.resizes_tree(bytes, 0);
+
     put(out, path);
     Ok(())
 }

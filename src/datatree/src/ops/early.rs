@@ -28,6 +28,7 @@ pub fn refusal(
         let may = rules.providers.check(tree.acl(tree.get(path)?), perm, ids);
         (!may).then_some(ErrorCode::NO_AUTH)
     };
+
     match op {
         Write::Create | Write::Create2 => {
             let request: CreateRequest<'_> = jute::read(body).ok()?;

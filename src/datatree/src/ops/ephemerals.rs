@@ -7,9 +7,11 @@ pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>
     // "Blank" as Java defines it: no character above U+0020.
     let is_blank = |text: &str| text.chars().all(|c| c <= ' ');
     let prefix = prefix.filter(|p| !is_blank(p) && *p != "/").unwrap_or("");
+
     let count_at = out.len();
     let mut count = 0i32;
     put(out, &count);
+
     let mut path = String::new();
     for id in ctx.tree.ephemerals_of(ctx.session) {
         ctx.tree.path_into(id, &mut path);
@@ -18,5 +20,6 @@ pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>
             put(out, &path);
         }
     }
+
     out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
 }

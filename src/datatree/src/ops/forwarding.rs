@@ -50,6 +50,7 @@ impl Forwarding {
                 .map_or(0, |r| expanded(r.acl.as_deref(), ids)),
             _ => 0,
         };
+
         Forwarding {
             weight: weight.min(WEIGHT_MAX),
             is_extended,

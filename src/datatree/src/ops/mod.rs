@@ -191,6 +191,7 @@ impl WorkMeter {
         if self.entries.get() < ACL_CACHE_THRESHOLD {
             return check();
         }
+
         let mut checked = self.checked.borrow_mut();
         let checked = checked.get_or_insert_default();
         let key = (acl.as_ptr().addr(), perm);
@@ -198,6 +199,7 @@ impl WorkMeter {
             self.entries.set(self.entries.get() + 1);
             return self.charge(weight * ids.len()).map(|()| may);
         }
+
         let may = check()?;
         checked.insert(key, (may, auth::weight(acl)));
         Ok(may)

@@ -55,12 +55,14 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Re
                 Ok(requests)
             };
         }
+
         // Reads are accepted until the first write, as in a multiRead.
         if requests.is_empty() && is_read(header.op) {
             jute::read::<WatchedPath<'_>>(&mut rest)?;
             reads = true;
             continue;
         }
+
         let request = match header.op {
             OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER => {
                 let request: CreateRequest<'_> = jute::read(&mut rest)?;
@@ -97,6 +99,7 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Re
             },
             _ => return Err(Refusal::Undecodable),
         };
+
         if reads {
             return Err(Refusal::Undecodable);
         }
@@ -122,12 +125,13 @@ pub fn only_deletes(mut body: &[u8]) -> bool {
             op,
             OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE
         );
-        // Each of these records is a path and a number.
-        if done
-            || !(frees || op == OpCode::CHECK)
-            || jute::read::<DeleteRequest<'_>>(&mut body).is_err()
-        {
+        if done || !(frees || op == OpCode::CHECK) {
             return done;
+        }
+
+        // Each of these records is a path and a number.
+        if jute::read::<DeleteRequest<'_>>(&mut body).is_err() {
+            return false;
         }
     }
     false
@@ -147,6 +151,7 @@ pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<(OpCode, Text<'_>)>, Error
         if header.done {
             return Ok(requests);
         }
+
         let WatchedPath { path, .. } = jute::read(&mut rest)?;
         if !is_read(header.op) || path.is_null() {
             return Err(ErrorCode::MARSHALLING_ERROR);
@@ -165,10 +170,12 @@ pub(super) fn check(
     if requests.iter().any(|r| r.path().is_null()) {
         return Err(ErrorCode::MARSHALLING_ERROR);
     }
+
     let began = out.len();
     let mut failed = false;
     let mut parts = 0i32;
     put(out, &parts);
+
     for request in requests {
         let part_at = out.len();
         let outcome = if failed {
@@ -189,11 +196,13 @@ pub(super) fn check(
                 1
             }
         };
+
         // Checked after each operation, because a sub-transaction may be far larger than its request.
         if out.len() - began > ctx.rules.txn_bytes_max {
             return Err(LIMIT_EXCEEDED);
         }
     }
+
     out[began..began + 4].copy_from_slice(&parts.to_be_bytes());
     if failed {
         ctx.pending.roll_back();
@@ -223,6 +232,7 @@ pub(super) fn put_part(
     out.extend_from_slice(&[0; 8]);
     let record_at = out.len();
     let op = fill(out).inspect_err(|_| out.truncate(type_at))?;
+
     let len = (out.len() - record_at) as i32;
     out[type_at..type_at + 4].copy_from_slice(&op.0.to_be_bytes());
     out[type_at + 4..record_at].copy_from_slice(&len.to_be_bytes());
@@ -239,6 +249,7 @@ fn check_one(
     if let MultiOp::Extended(request) = request {
         return keeper::check(ctx, request, bytes_before, out);
     }
+
     put_part(out, |out| match request {
         MultiOp::Create(op, r, ttl) => create::check(ctx, *op, r, *ttl, out),
         MultiOp::Delete(r) => delete::check(ctx, r, out),
@@ -269,6 +280,7 @@ pub(super) fn apply<'a>(
     let count: i32 = jute::read(body)?;
     // A sub-transaction is at least eight bytes.
     let mut results = Vec::with_capacity((count.max(0) as usize).min(body.len() / 8));
+
     let mut behind = false;
     for _ in 0..count {
         let (op, mut record) = read_part(body)?;

@@ -206,6 +206,7 @@ impl Pending {
             newest.is_none_or(|newest| newest.zxid <= zxid),
             "changes are queued in zxid order"
         );
+
         if let Some(before) = self.digest(tree)
             && digest::counts(path)
         {
@@ -219,6 +220,7 @@ impl Pending {
         } else {
             self.digest = self.digest(tree).unwrap_or(0);
         }
+
         change.exists = !matches!(effect, Effect::Gone);
         let path = path::shown(path);
         let hash = self.hash(path);
@@ -234,10 +236,12 @@ impl Pending {
                 None
             }
         };
+
         if let Some(owner) = change.ephemeral_session() {
             self.ephemerals.insert((owner, number));
         }
         self.count_ephemeral(zxid, path, &change, 1);
+
         let mut kept = self.spare_paths.pop().unwrap_or_default();
         kept.push_str(path);
         self.changes.push_back(OutstandingChange {
@@ -297,12 +301,14 @@ impl Pending {
         let Some(undo) = self.undo.take() else { return };
         self.digest = undo.digest;
         self.added_bytes = undo.added_bytes;
+
         while self.first + self.changes.len() as u64 > undo.from {
             let Some(outstanding) = self.changes.pop_back() else {
                 break;
             };
             let number = self.first + self.changes.len() as u64;
             if let Ok(mut entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
+                // The path's previous change becomes its latest again, unless that has been applied.
                 match outstanding.before {
                     Some(before) if before >= self.first => *entry.get_mut() = before,
                     _ => drop(entry.remove()),
@@ -324,11 +330,13 @@ impl Pending {
             }
             self.forget(number, outstanding);
         }
+
         assert!(
             !self.changes.is_empty()
                 || (self.newest.is_empty() && self.ephemerals.is_empty() && self.growth.is_empty()),
             "an index has entries although no change is outstanding"
         );
+
         if self.changes.is_empty() && self.changes.capacity() > SPARE_CAPACITY_MAX {
             self.changes = VecDeque::new();
         }
@@ -348,11 +356,15 @@ impl Pending {
         let Kind::Ephemeral(owner) = node.kind else {
             return;
         };
-        let more = match node.exists {
-            true if node.stat.czxid == zxid && node.stat.version == 0 => sign,
-            true => return,
-            false => -sign,
+        let is_create = node.stat.czxid == zxid && node.stat.version == 0;
+        let more = if !node.exists {
+            -sign
+        } else if is_create {
+            sign
+        } else {
+            return;
         };
+
         let growth = self.growth.entry(owner).or_default();
         *growth = (growth.0 + more, growth.1 + more * path.len() as isize);
         if *growth == (0, 0) {
@@ -377,6 +389,7 @@ impl Pending {
         if let Some(owner) = outstanding.node.ephemeral_session() {
             self.ephemerals.remove(&(owner, number));
         }
+
         let mut path = outstanding.path;
         if self.spare_paths.len() < SPARE_PATHS_MAX && path.capacity() <= SPARE_PATH_BYTES_MAX {
             path.clear();
@@ -421,6 +434,7 @@ impl Pending {
         bytes_max: usize,
     ) -> Option<Vec<String>> {
         let is_few = |id: &_| (tree.below(*id).nodes as usize) < max;
+
         let mut paths = Vec::new();
         let mut bytes = 0;
         for id in tree.from(tree.find(top).filter(is_few)?) {
@@ -431,6 +445,7 @@ impl Pending {
             }
             paths.push(path);
         }
+
         paths.sort_unstable();
         Some(paths)
     }
@@ -450,6 +465,7 @@ impl Pending {
             let rest = path.strip_prefix(top);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
+
         let mut made = Vec::new();
         let mut gone = HashSet::new();
         for (number, outstanding) in (self.first..).zip(&self.changes) {
@@ -464,15 +480,18 @@ impl Pending {
                 _ => {}
             }
         }
+
         let id = tree.find(top);
         // The tree tracks subtree sizes, so an oversized subtree is rejected without a traversal.
         let stored = id.map_or(0, |id| 1 + tree.below(id).nodes as usize);
         if made.len() + stored > max + gone.len() {
             return None;
         }
+
         let stored = id.into_iter().flat_map(|id| tree.from(id));
         let stored = stored.filter(|id| !gone.contains(id));
         let stored = stored.map(|id| tree.path_of(id));
+
         let mut paths = Vec::new();
         let mut bytes = 0;
         for path in made.into_iter().map(str::to_owned).chain(stored) {
@@ -482,6 +501,7 @@ impl Pending {
             }
             paths.push(path);
         }
+
         paths.sort_unstable();
         Some(paths)
     }

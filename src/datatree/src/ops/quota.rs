@@ -57,11 +57,13 @@ pub fn quota_gauges(tree: &Tree) -> BTreeMap<&'static str, BTreeMap<&str, i64>> 
     /// Bounds the time for which a scrape holds the tree's lock.
     const QUOTAS_MAX: usize = 10_000;
     let limit = |hard: i64, soft| if hard >= 0 { hard } else { soft };
+
     let mut gauges = BTreeMap::<_, BTreeMap<_, i64>>::new();
     for path in tree.quotas.iter().take(QUOTAS_MAX) {
         let Some((limits, usage)) = quota_of(tree, path) else {
             continue;
         };
+
         for (name, value) in [
             (
                 "quota_count_limit_per_namespace",
@@ -103,6 +105,7 @@ fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(
     let Some((limits, usage)) = quota_of(ctx.tree, limited) else {
         return Ok(());
     };
+
     for exceeded in exceeds(usage, limits, count, bytes) {
         if exceeded.hard {
             ctx.rules

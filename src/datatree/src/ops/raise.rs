@@ -35,20 +35,26 @@ pub(super) fn check(
     };
     user.authorize(Right::Operate, ctx.tree)
         .map_err(|_| ErrorCode::NO_AUTH)?;
+
     let target = i32::try_from(request.target).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
     let path = valid_path(&request.path)?;
     // The server changes its own znodes without a new version.
     if path.split('/').nth(1) == Some("zookeeper") {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     let node = ctx.node(path)?;
     for perm in permissions(request.number) {
         ctx.allow(&node, *perm)?;
     }
+
     let stat = node.client_stat();
-    if Versions::of(&stat) != request.expected || request.number.of(&stat) >= request.target {
+    let is_raisable =
+        Versions::of(&stat) == request.expected && request.number.of(&stat) < request.target;
+    if !is_raisable {
         return Err(ErrorCode::BAD_VERSION);
     }
+
     match request.number {
         Number::Counter => counter(ctx, path, node, target, out),
         Number::DataVersion => data_version(ctx, path, node, target, out),
@@ -72,7 +78,8 @@ fn counter(
     out: &mut Vec<u8>,
 ) -> Result<OpCode, ErrorCode> {
     // The server would delete an empty container that has had a child.
-    if !node.kind.allows_children() || (node.kind == Kind::Container && node.children == 0) {
+    let is_empty_container = node.kind == Kind::Container && node.children == 0;
+    if !node.kind.allows_children() || is_empty_container {
         return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     }
     // An outstanding create has overflowed the counter, which stays at its maximum in the tree.
@@ -83,6 +90,7 @@ fn counter(
     if ctx.node(&child).is_ok() {
         return Err(ErrorCode::NODE_EXISTS);
     }
+
     put(out, &2i32);
     multi::put_part(out, |out| {
         put(out, &(&child, Buffer::from(b"")));
@@ -94,6 +102,7 @@ fn counter(
         put(out, &child);
         Ok(OpCode::DELETE)
     })?;
+
     let is_first_child = node.stat.cversion == 0;
     node.stat.cversion = target;
     node.stat.pzxid = ctx.zxid;
@@ -115,6 +124,7 @@ fn data_version(
     let applied = ctx.tree.get(path);
     let current = applied.filter(|applied| applied.stat_fields().mzxid == node.stat.mzxid);
     let data = current.ok_or(ErrorCode::BAD_VERSION)?.data();
+
     put(out, &(path, Buffer::from(data), target));
     node.stat.version = target;
     node.stat.mzxid = ctx.zxid;

@@ -92,6 +92,7 @@ fn dispatch(
                 put(out, &stat.num_children);
                 return Ok(());
             }
+
             let (id, node) = ctx.find(required(&request.path)?)?;
             ctx.allow(node, perm::READ)?;
             // For the path "", Java also counts the root itself.
@@ -143,6 +144,7 @@ pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -
     const HEADER_AND_STAT: usize = 96;
     /// If no znode in the tree costs more than this, skip the lookup and use the upper bound.
     const SMALL_NODE_BYTES: usize = 1 << 10;
+
     let found = || {
         let id = tree.guess(leading_bytes(body))?;
         let node = tree.node(id);
@@ -151,6 +153,7 @@ pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -
     };
     let (data_max, acl_max) = tree.largest_node();
     let at_most = data_max + (acl_max + ids.len()) * ENTRY_BYTES;
+
     let long = match op {
         Read::Exists | Read::GetData if at_most <= SMALL_NODE_BYTES => at_most,
         Read::Exists => found().map_or(0, |(_, _, check)| check),
@@ -198,6 +201,7 @@ fn data(ctx: &mut ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat
         return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
     };
     ctx.allow(node, perm::READ)?;
+
     match node.data_value() {
         Some((value, start)) => {
             out.extend_from_slice(&(node.data_len() as i32).to_be_bytes());
@@ -217,13 +221,17 @@ fn exists(
     if path.contains('\0') {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     let found = ctx.tree.get(path);
     if let Some(node) = found {
         ctx.allow(node, perm::READ)?;
     }
+
+    // The watch is set even if the znode is missing, so that the client learns of its creation.
     if request.watch {
         ctx.watch(path, Modes::DATA)?;
     }
+
     let stat = match found {
         Some(node) => ctx.tree.stat(node),
         None => keeper::exists(ctx, path).ok_or(ErrorCode::NO_NODE)?,
@@ -252,14 +260,18 @@ pub(super) fn children(
         }
         return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
     };
+
     ctx.allow(node, perm::READ)?;
     if ctx.tree.cached_listing_bytes(id).is_none() {
+        // Charging nothing only checks the limit: a request that is beyond it may not build another list.
         ctx.work_meter.charge(0)?;
     }
+
     let stat = ctx.tree.stat(node);
     if watch {
         ctx.watch(path, Modes::CHILD)?;
     }
+
     if ctx.tree.listing_bytes(id) > RESPONSE_BYTES_MAX {
         return Err(LIMIT_EXCEEDED);
     }
@@ -320,6 +332,7 @@ fn get_acl(
         put_stat(out, &stat);
         return Ok(());
     }
+
     let (_, node) = ctx.find(path)?;
     ctx.work_meter.count(ctx.tree.acl(node), ctx.ids)?;
     let visible = ctx
@@ -327,6 +340,7 @@ fn get_acl(
         .providers
         .visible_acl(ctx.tree.acl(node), ctx.ids)
         .ok_or(ErrorCode::NO_AUTH)?;
+
     put(out, &*visible);
     let mut stat = ctx.tree.stat(node);
     if shows_kind {
@@ -392,12 +406,14 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     if ctx.is_extended.load(Ordering::Relaxed) {
         return keeper::multi_read(ctx, body, out);
     }
+
     let requests = multi::decode_reads(body)?;
     let rules = ctx.rules;
     let limits = &rules.multi_read;
     if !limits.allow_ops(requests.len()) {
         return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
     }
+
     let mut bytes = 0;
     for (op, path) in requests {
         let start = out.len();
@@ -407,22 +423,26 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
             OpCode::GET_DATA => data(ctx, path.or_empty(), out).map(Some),
             _ => children(ctx, path.or_empty(), false, out).map(|_| None),
         };
+
         let outcome = outcome.map(|stat| {
             bytes += out.len() + ctx.shared.bytes() - value_at;
             if let Some(stat) = stat {
                 put_stat(out, &stat);
             }
         });
+
         if let Err(err) = outcome {
             // `data` and `children` fail before they share a value.
             out.truncate(start);
             put(out, &MultiHeader::failure(err));
             put(out, &ErrorResponse { err });
         }
+
         if !limits.allow_bytes(bytes) {
             return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
         }
     }
+
     put(out, &MultiHeader::END);
     Ok(())
 }

@@ -52,6 +52,7 @@ impl<'t> ReadContext<'t> {
         if self.tree.acl_is_open(node) {
             return Ok(());
         }
+
         let providers = &self.rules.providers;
         let acl = self.tree.acl(node);
         if self.work_meter.check(providers, acl, perm, self.ids)? {

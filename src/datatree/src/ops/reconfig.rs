@@ -67,6 +67,7 @@ fn propose(
     let next = next_members(ctx, request)?;
     let mut node = ctx.node(path::CONFIG)?;
     ctx.allow(&node, perm::WRITE)?;
+
     let text = next.to_string();
     let txn = SetDataTxn {
         path: path::CONFIG.into(),
@@ -75,15 +76,18 @@ fn propose(
     };
     let began = out.len();
     put(out, &txn);
+
     // `Members::propose` below cannot be undone, so this is checked first.
     if TxnHeader::LEN + out.len() - began + DIGEST_BYTES > ctx.rules.txn_bytes_max {
         return Err(LIMIT_EXCEEDED.into());
     }
+
     node.stat.version = VERSION;
     node.data_len = text.len();
     node.stat.mzxid = ctx.zxid;
     node.stat.mtime = ctx.time.as_millis();
     ctx.record_change(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
+
     let requester = requester(ctx);
     if let Some(members) = &mut ctx.members {
         log_proposal(members, &next, &requester);
@@ -117,6 +121,7 @@ fn log_proposal(members: &Members, next: &Membership, requester: &str) {
         next.version,
         voters(next),
     );
+
     let new_voters = next.voter_ids();
     let absent = ServerId::list(
         new_voters.filter(|id| !last.servers.contains_key(id) && !members.is_synced(*id)),
@@ -139,14 +144,18 @@ fn next_members(
     if members.is_changing() {
         return Err(ErrorCode::RECONFIG_IN_PROGRESS.into());
     }
+
     let last = members.last_seen();
-    if request.cur_config_id != Zxid::NONE && request.cur_config_id != last.version {
+    let expects_other_version =
+        request.cur_config_id != Zxid::NONE && request.cur_config_id != last.version;
+    if expects_other_version {
         let why = format!(
             "the version is {:x}, not {:x}",
             last.version, request.cur_config_id
         );
         return Err(Refused(ErrorCode::BAD_VERSION, why));
     }
+
     let next = match request.new_members.as_str() {
         Some(text) => change::replace(text, members.limits),
         None => {
@@ -159,6 +168,7 @@ fn next_members(
         ChangeError::BadArguments(why) => Refused(ErrorCode::BAD_ARGUMENTS, why),
         ChangeError::Unreadable(why) => Refused(ErrorCode::MARSHALLING_ERROR, why),
     })?;
+
     // A Java server does not report its version. An older one could no longer follow, which might cost the quorum.
     let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
@@ -166,9 +176,11 @@ fn next_members(
                    see ferrokeeper help operations";
         return Err(Refused(ErrorCode::BAD_ARGUMENTS, why.to_owned()));
     }
+
     if !members.are_synced(&next) {
         return Err(ErrorCode::NEW_CONFIG_NO_QUORUM.into());
     }
+
     Ok(Membership {
         version: ctx.zxid,
         ..next

@@ -22,9 +22,11 @@ pub(super) fn check(
     let mut node = ctx.node(path)?;
     ctx.allow(&node, perm::ADMIN)?;
     node.stat.aversion = next_version(node.stat.aversion, request.version)?;
+
     put(out, &request.path);
     put(out, &*acl);
     put(out, &node.stat.aversion);
+
     let bytes = ctx.tree.new_acl_bytes(&acl);
     node.acl = acl;
     ctx.record_change(path, node, Effect::StatFields);
@@ -40,6 +42,7 @@ pub(super) fn apply<'a>(
     let Some(id) = cx.tree.find(txn.path.or_empty()) else {
         return Ok(Applied::Error(ErrorCode::NO_NODE));
     };
+
     let entries = txn.acl.unwrap_or_default();
     let acl = AclList::from_iter(entries.iter().map(acl::from_wire));
     cx.tree.set_acl(id, acl, txn.version);

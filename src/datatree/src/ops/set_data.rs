@@ -21,14 +21,17 @@ pub(super) fn check(
     ctx.allow(&node, perm::WRITE)?;
     quota::check_set(ctx, path, node.data_len, request.data.as_bytes())?;
     node.stat.version = next_version(node.stat.version, request.version)?;
+
     let old_bytes = node.memory_bytes(path);
     node.data_len = request.data.or_empty().len();
     let new_bytes = node.memory_bytes(path);
     node.stat.mzxid = ctx.zxid;
     node.stat.mtime = ctx.time.as_millis();
+
     put(out, &request.path);
     put(out, &request.data);
     put(out, &node.stat.version);
+
     ctx.record_change(path, node, Effect::Data(request.data.as_bytes()));
     ctx.pending.resizes_tree(old_bytes, new_bytes);
     Ok(OpCode::SET_DATA)
@@ -43,10 +46,12 @@ pub(super) fn apply<'a>(
     let Some(id) = cx.tree.find(path) else {
         return Ok(Applied::Error(ErrorCode::NO_NODE));
     };
+
     let old_len = cx.tree.node(id).data_len();
     cx.tree
         .set_data(id, txn.data.as_bytes(), txn.version, cx.zxid, cx.time);
     quota::changed(cx.tree, path, old_len, txn.data.or_empty().len());
+
     cx.data_changed(id, path);
     Ok(Applied::Stat(cx.tree.stat(cx.tree.node(id))))
 }

@@ -79,6 +79,7 @@ impl TreeLimit {
         let free_slots = tree.free_slot_bytes();
         let checkpoint = tree.checkpoint_bytes();
         let content = tree.content_bytes().saturating_add_signed(growth);
+
         let (bytes_max, advice) = if content > self.content_bytes_max() {
             (self.content_bytes_max(), "delete znodes".to_owned())
         } else if free_slots > checkpoint {
@@ -95,6 +96,7 @@ impl TreeLimit {
             );
             (tree.content_bytes(), advice)
         };
+
         format!(
             "refusing writes that grow the tree beyond {} MiB; {advice}, or give {} more memory",
             bytes_max >> 20,
@@ -111,6 +113,7 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), Err
     {
         return Ok(());
     }
+
     limit.account.count_refusal();
     if limit.log.is_due(ctx.time, LOG_PAUSE) {
         tracing::error!(

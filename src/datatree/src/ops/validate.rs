@@ -31,6 +31,7 @@ pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
     if header.zxid != zxid {
         return Err(Invalid::Zxid(header.zxid));
     }
+
     let op = header.op;
     record(op, &mut body).map_err(|error| Invalid::Record { op, error })
 }

@@ -29,6 +29,7 @@ pub(super) fn remove(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result
     let conn = ctx.conn;
     ctx.watches
         .with(&mut |w| removed = w.remove(conn, path, modes));
+
     if removed {
         Ok(())
     } else {
@@ -41,6 +42,7 @@ pub(super) fn check(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<
     let mut found = false;
     let conn = ctx.conn;
     ctx.watches.with(&mut |w| found = w.has(conn, path, modes));
+
     if found {
         Ok(())
     } else {
@@ -78,6 +80,7 @@ pub(super) fn set(
             Some(_) => ctx.watch(path, Modes::DATA)?,
         }
     }
+
     for path in paths(&request.exist_watches)? {
         let path = super::required(path)?;
         match ctx.tree.get(path) {
@@ -87,6 +90,7 @@ pub(super) fn set(
             }
         }
     }
+
     for path in paths(&request.child_watches)? {
         let path = super::required(path)?;
         match ctx.tree.get(path) {
@@ -97,6 +101,7 @@ pub(super) fn set(
             Some(_) => ctx.watch(path, Modes::CHILD)?,
         }
     }
+
     for path in paths(&request.persistent_watches)? {
         ctx.watch(path.or_empty(), Modes::PERSISTENT)?;
     }

@@ -23,6 +23,7 @@ pub enum Written {
 
 /// Offset of the type in a transaction header.
 const TYPE_AT: usize = 28;
+
 /// Validates a request and appends its transaction to `out`. A rejected request leaves no outstanding changes.
 pub fn write(
     ctx: &mut WriteContext<'_>,
@@ -41,6 +42,7 @@ pub fn write(
     };
     put(out, &header);
     let record_at = out.len();
+
     ctx.pending.begin();
     let mut is_extended = false;
     let checked = check(ctx, op, body, out, &mut is_extended).and_then(|op| {
@@ -53,6 +55,7 @@ pub fn write(
         Ok(_) => ctx.pending.keep(),
         Err(_) => ctx.pending.roll_back(),
     }
+
     let (op, failed) = match checked {
         Ok(op) => (op, None),
         Err(Refusal::Undecodable) if op != Write::Multi && !ctx.is_remote => {
@@ -68,11 +71,13 @@ pub fn write(
         }
         Err(Refusal::Code(code)) => (OpCode::ERROR, Some(code)),
     };
+
     if let Some(err) = failed {
         out.truncate(record_at);
         put(out, &ErrorTxn { err });
     }
     out[start + TYPE_AT..start + TYPE_AT + 4].copy_from_slice(&op.0.to_be_bytes());
+
     // A closeSession without a path list gets no digest, because readers would parse the digest as the list.
     if let Some(sum) = ctx.pending.digest(ctx.tree)
         && (op != OpCode::CLOSE_SESSION || ctx.rules.close_session_lists_paths)
@@ -83,6 +88,7 @@ pub fn write(
         };
         put(out, &digest);
     }
+
     if is_extended {
         Written::Extended
     } else {

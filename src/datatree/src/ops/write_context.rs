@@ -64,6 +64,7 @@ impl WriteContext<'_> {
             self.ids.len()
         };
         self.work_meter.charge(entries * times)?;
+
         if self.rules.providers.check(&node.acl, perm, self.ids) {
             Ok(())
         } else {

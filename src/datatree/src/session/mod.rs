@@ -132,6 +132,7 @@ impl Session {
         {
             log.push_expired(*entry);
         }
+
         log.push(ClientLogEntry::new(
             time,
             self.id,
@@ -204,12 +205,14 @@ impl Session {
         if owner == 0 {
             self.set_server_byte(origin.server_byte);
         }
+
         let resumed_at = self.resumed_at.load(Ordering::Relaxed);
         let server_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
         let is_same_server = server_byte.zip(origin.server_byte).map(|(a, b)| a == b);
         if self.claim(Owner::Link(origin.link)) {
             return resumed_at == NOT_RESUMED || is_same_server != Some(false);
         }
+
         // A link from before the resumption may still carry the writes of an earlier connection to the same server.
         owner != Owner::Here.code()
             && !self.is_revoked()
@@ -221,15 +224,17 @@ impl Session {
     pub fn claim(&self, owner: Owner) -> bool {
         let mine = owner.code();
         let before = self.owner.load(Ordering::Acquire);
-        before == mine
-            || (before == 0
-                && match self
-                    .owner
-                    .compare_exchange(0, mine, Ordering::AcqRel, Ordering::Acquire)
-                {
-                    Ok(_) => true,
-                    Err(other) => other == mine,
-                })
+        if before != 0 {
+            return before == mine;
+        }
+
+        match self
+            .owner
+            .compare_exchange(0, mine, Ordering::AcqRel, Ordering::Acquire)
+        {
+            Ok(_) => true,
+            Err(other) => other == mine,
+        }
     }
 
     pub fn heard_at(&self) -> SessionTime {
@@ -420,6 +425,7 @@ impl Sessions {
         let first = (i64::from(server) << 56) | ((now.as_millis() << 16) & 0x00ff_ffff_ffff_0000);
         // As an ephemeral owner this value marks containers, so no session may have it.
         let next_id = if first == i64::MIN { first + 1 } else { first };
+
         let table = Table {
             next_id,
             ..Table::default()
@@ -498,6 +504,7 @@ impl Sessions {
         if let Some(session) = table.by_id.get(&id) {
             return (session.clone(), false);
         }
+
         let session = Arc::new(Session {
             id,
             timeout_ms: AtomicI32::new(timeout.millis_i32()),
@@ -510,6 +517,7 @@ impl Sessions {
             scope: AtomicU8::new(scope as u8),
             ..Session::default()
         });
+
         table.by_id.insert(id, session.clone());
         table.schedule_check(expires, session.clone());
         (session, true)
@@ -531,6 +539,7 @@ impl Sessions {
         let mut table = self.table.lock();
         table.buckets.clear();
         table.by_id.retain(|_, session| keeps(session));
+
         let mut kept: Vec<_> = table.by_id.values().cloned().collect();
         kept.sort_unstable_by_key(|session| session.id);
         for session in kept {
@@ -579,6 +588,7 @@ impl Sessions {
         session
             .timeout_ms
             .store(timeout.millis_i32(), Ordering::Relaxed);
+
         if shorter {
             self.shorten(session, now + timeout);
         }

@@ -89,6 +89,7 @@ fn mac(key: &Hmac<Sha256>, id: SessionId) -> Hmac<Sha256> {
 pub fn zookeeper_password(id: SessionId) -> [u8; PASSWORD_BYTES] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
+
     let mut state = ((id.0 ^ JAVA_SEED) as u64 ^ MULTIPLIER) & MASK;
     let mut bytes = [0; 16];
     for word in bytes.chunks_exact_mut(4) {

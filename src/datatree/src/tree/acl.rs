@@ -79,6 +79,7 @@ impl Default for AclTable {
             dirty: Vec::new(),
             released_protected: 0,
         };
+
         table.put(OPEN, open, 1);
         table
     }
@@ -110,6 +111,7 @@ impl AclTable {
             self.take_id(id);
             return id;
         }
+
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             (self.slots.len() - 1) as u32
@@ -167,6 +169,7 @@ impl AclTable {
         let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
             return;
         };
+
         assert!(slot.nodes > 0, "ACL {id} is released more often than taken");
         slot.nodes -= 1;
         if slot.nodes == 0 {

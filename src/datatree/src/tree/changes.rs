@@ -140,14 +140,17 @@ impl Tree {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
         assert!(!was_under_way, "the previous image is still in progress");
+
         *changes.image_bytes.get_mut() = changes.list_bytes();
         changes.removed_bytes = 0;
         assert!(
             changes.saved.get_mut().is_empty(),
             "the previous image left copies behind"
         );
+
         let generation = changes.generation;
         changes.generation = 1 - generation;
+
         let acls = std::mem::take(&mut self.acls.dirty);
         let sessions = std::mem::take(&mut changes.sessions);
         Image {
@@ -186,6 +189,7 @@ impl Tree {
             bytes += saved.memory_bytes();
         }
         changes.image_bytes.fetch_sub(bytes, Ordering::Relaxed);
+
         let mut path = String::new();
         let end = image.nodes.len().min(image.taken.saturating_add(count));
         while image.taken < end && bytes < TAKEN_BYTES_MAX {
@@ -207,6 +211,7 @@ impl Tree {
                 }
             }
         }
+
         let more = image.taken < image.nodes.len() || !copies.is_empty();
         if !more {
             *copies = Vec::new();
@@ -225,9 +230,11 @@ impl Tree {
                 self.mark(id);
             }
         }
+
         if end < self.slab.slot_count() {
             return Some(end);
         }
+
         let acls = Vec::from_iter(self.acl_lists().map(|(id, _)| id));
         self.acls.dirty.extend(acls);
         self.changes.sessions.extend(self.sessions.keys());
@@ -251,6 +258,7 @@ impl Tree {
         if !node.has_changed(generation) {
             return;
         }
+
         let stored = StoredNode::of(node);
         let saved = Saved {
             path: self.path_of(id).into_boxed_str(),
@@ -260,6 +268,7 @@ impl Tree {
                 ..stored
             },
         };
+
         node.set_taken(generation);
         *self.changes.image_bytes.get_mut() += saved.memory_bytes();
         self.changes.saved.get_mut().push(saved);

@@ -50,6 +50,7 @@ impl Cursor {
                 }
                 id = tree.slab.get(id).parent;
             }
+
             while more && let Some(id) = self.unvisited.pop() {
                 self.visited[id.0 as usize / 64] |= 1 << (id.0 % 64);
                 let node = tree.slab.get(id);
@@ -59,6 +60,7 @@ impl Cursor {
                 }
                 more = visit(&path, node);
             }
+
             // A node may have hundreds of large ancestors. If some remain, the next step resumes at the same slot.
             if self.unvisited.is_empty() {
                 self.next += 1;
@@ -70,9 +72,8 @@ impl Cursor {
     fn is_due(&self, tree: &Tree, id: NodeId) -> bool {
         let node = tree.slab.get(id);
         let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;
-        node.is_live()
-            && (node.czxid <= self.as_of || id == NodeId::ROOT)
-            && !self.visited.get(id.0 as usize / 64).is_none_or(was_visited)
+        let existed = node.is_live() && (node.czxid <= self.as_of || id == NodeId::ROOT);
+        existed && !self.visited.get(id.0 as usize / 64).is_none_or(was_visited)
     }
 }
 

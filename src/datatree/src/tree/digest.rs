@@ -63,6 +63,7 @@ impl NodeDigest {
         bytes[44..48].copy_from_slice(&stat.cversion.to_be_bytes());
         bytes[48..52].copy_from_slice(&stat.aversion.to_be_bytes());
         bytes[52..].copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
+
         let mut hasher = Hasher::new_with_initial(self.body);
         hasher.update(&bytes);
         NodeDigest {
@@ -114,6 +115,7 @@ impl TreeDigest {
         if !self.differs {
             return;
         }
+
         if self.mismatches == 0 {
             tracing::error!(
                 "the tree's digest after transaction {zxid} is {}, the transaction says {}: this server's tree \

@@ -65,6 +65,7 @@ impl Tree {
         if is_exact || !self.follow_drift(offset, &created()) {
             return logged;
         }
+
         TxnDigest {
             tree_digest,
             ..logged
@@ -87,6 +88,7 @@ impl Tree {
             is_unchanged
         });
         self.drift.suspects = suspects;
+
         let new = created
             .iter()
             .filter_map(|path| self.suspect(self.find(path)?));
@@ -120,16 +122,19 @@ impl Drift {
         let change = |subset| chosen(subset).map(Term::value).sum::<i64>();
         let continues = |subset| offset == self.offset.wrapping_add(change(subset));
         let fits = |subset: &u32| continues(*subset) || offset == change(*subset);
+
         let mut fitting = (0..1 << terms.len().min(CHOICES_MAX)).filter(fits);
         // Two znodes can have the same error. If several subsets fit, the znodes of all of them stay suspects.
         let Some(possible) = fitting.clone().reduce(|all, subset| all | subset) else {
             return false;
         };
+
         // An offset of zero alone does not show that nothing was outstanding: the errors of two znodes can cancel out.
         if !fitting.any(continues) {
             self.suspects.clear();
         }
         self.offset = offset;
+
         for term in chosen(possible) {
             if let Term::Add(suspect) = term {
                 self.suspects.push_back(*suspect);

@@ -235,6 +235,7 @@ impl Table {
             next = self.next_slot(next);
         }
         self.entries[hole] = IndexEntry::EMPTY;
+
         if self.entries.len() > SHRUNK_LENGTH_MIN.max(self.used * 3) {
             self.resize(SHRUNK_LENGTH_MIN.max(self.used * 2));
         }

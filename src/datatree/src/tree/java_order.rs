@@ -15,6 +15,7 @@ pub(super) fn sorted(mut children: Vec<&Node>) -> Vec<&Node> {
         .div_ceil(3)
         .next_power_of_two()
         .max(BUCKETS_MIN);
+
     children.sort_by_cached_key(|node| {
         (
             hash(node.name()) % buckets,

@@ -177,6 +177,7 @@ impl Tree {
             changes: Changes::default(),
             is_placeholder: false,
         };
+
         root.set_counts();
         root.digest = NodeDigest::of_body("", Some(b""));
         tree.node_bytes = tree.bytes_of(&root);
@@ -250,6 +251,7 @@ impl Tree {
             "/".clone_into(path);
             return;
         }
+
         let node = self.slab.get(id);
         let parent = self.dir(node.parent).map_or("", |d| &*d.path);
         path.clear();
@@ -348,6 +350,7 @@ impl Tree {
             }
             Some(next)
         };
+
         std::iter::successors(Some(top), next_of)
     }
 
@@ -445,6 +448,7 @@ impl Tree {
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
         self.update_charge();
+
         if let Some(digest) = &mut self.digest
             && zxid >= self.exact_from
         {
@@ -454,6 +458,7 @@ impl Tree {
                 }
                 self.digest_grace_until = Zxid::ZERO;
             }
+
             digest.record(zxid);
             if let Some(expected) = expected {
                 digest.compare(zxid, expected);
@@ -515,6 +520,7 @@ impl Tree {
         if self.find(new.path).is_some() {
             return Err(CreateError::Exists(new.acl));
         }
+
         let mut node = Node::new(name, new.data);
         node.czxid = new.zxid;
         node.mzxid = new.zxid;
@@ -522,6 +528,7 @@ impl Tree {
         node.mtime = new.time;
         node.owner = new.kind.owner();
         node.acl = self.acls.take(new.acl);
+
         let id = self.insert(parent, new.path, node);
         self.rehash(id);
         self.raise_cversion(parent, new.parent_cversion, new.zxid);
@@ -542,9 +549,12 @@ impl Tree {
             0,
             "children are deleted first"
         );
+
         let hash = self.index.hash(path);
+        // An image in progress must get the node and its parent as they were, so both are saved before any change.
         self.save(id);
         self.mark(self.slab.get(id).parent);
+
         self.index.remove(hash, id);
         let node = self.slab.remove(id);
         self.node_bytes -= self.bytes_of(&node);
@@ -552,6 +562,7 @@ impl Tree {
         if let Some(digest) = &mut self.digest {
             digest.sum = digest.sum.wrapping_sub(node.digest.value());
         }
+
         if node.prev == NodeId::NONE {
             self.dir_mut(node.parent).first = node.next;
         } else {
@@ -560,6 +571,7 @@ impl Tree {
         if node.next != NodeId::NONE {
             self.slab.get_mut(node.next).prev = node.prev;
         }
+
         let dir = self.dir_mut(node.parent);
         dir.count -= 1;
         dir.name_bytes -= node.name().len();
@@ -570,9 +582,11 @@ impl Tree {
         );
         dir.pzxid = dir.pzxid.max(zxid);
         dir.listing.take();
+
         self.resize(node.parent, -1, -(node.data_len() as i64));
         self.rehash(node.parent);
         self.acls.release(node.acl);
+
         match self.kind(&node) {
             Kind::Ephemeral(session) => {
                 if let Some(owned) = self.ephemerals.get_mut(&session) {
@@ -595,6 +609,8 @@ impl Tree {
             }
             Kind::Persistent => {}
         }
+
+        // A node that no checkpoint has read is not in the state, and needs no delete there.
         if node.is_stored() {
             self.changes.remove(path.into());
         }
@@ -641,6 +657,7 @@ impl Tree {
         node.set_data(data);
         let new = node.data_len();
         let parent = node.parent;
+
         if new != old {
             let name_len = node.name().len();
             self.node_bytes += size_class::allocated(name_len + new);
@@ -649,6 +666,7 @@ impl Tree {
             self.bytes = self.bytes + new as u64 - old as u64;
             self.resize(parent, 0, new as i64 - old as i64);
         }
+
         self.hash_body(id);
     }
 
@@ -687,6 +705,7 @@ impl Tree {
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         self.mark(parent);
         let dir = self.dir_mut(parent);
+
         let wanted = if cversion == -1 {
             dir.cversion.wrapping_add(1)
         } else {
@@ -705,6 +724,7 @@ impl Tree {
         if self.digest.is_none() || !node.counts() {
             return;
         }
+
         let body = if id != NodeId::ROOT
             && let Some(parent) = self.dir(node.parent)
         {
@@ -712,6 +732,7 @@ impl Tree {
         } else {
             NodeDigest::of_body("", node.data())
         };
+
         let value = node.digest.value();
         if let Some(digest) = &mut self.digest {
             digest.sum = digest.sum.wrapping_sub(value);
@@ -728,6 +749,7 @@ impl Tree {
         if !node.counts() {
             return;
         }
+
         let new = node.digest.with(&node.stat_fields());
         digest.sum = digest
             .sum
@@ -748,27 +770,33 @@ impl Tree {
         let name_len = node.name().len();
         let data_len = node.data_len();
         let kind = self.kind(&node);
+
         self.ensure_dir(parent);
         let first = self.dir_mut(parent).first;
         node.parent = parent;
         node.next = first;
+
         if self.digest.is_some() && digest::counts(path) {
             node.set_counts();
             node.digest = NodeDigest::of_body(path, node.data());
         }
+
         self.node_bytes += self.bytes_of(&node);
         let id = self.slab.insert(node);
         if first != NodeId::NONE {
             self.slab.get_mut(first).prev = id;
         }
+
         let dir = self.dir_mut(parent);
         dir.first = id;
         dir.count += 1;
         dir.name_bytes += name_len;
         dir.listing.take();
+
         self.resize(parent, 1, data_len as i64);
         self.bytes += (path.len() + data_len) as u64;
         self.longest_data = self.longest_data.max(data_len);
+
         match kind {
             Kind::Ephemeral(session) => {
                 let owned = self.ephemerals.entry(session).or_default();

@@ -191,6 +191,7 @@ impl Node {
             buf: Value::default(),
             dir: None,
         };
+
         node.fill(name.as_bytes(), data);
         node
     }
@@ -399,16 +400,19 @@ impl Slab {
             self.chunks.push(Chunk::EMPTY);
             self.not_full.push(Reverse(index));
         }
+
         let chunk = &mut self.chunks[index];
         if chunk.live == 0 {
             chunk.slots = std::mem::take(&mut self.spare);
             chunk.slots.reserve_exact(CHUNK);
         }
+
         self.live += 1;
         chunk.live += 1;
         if chunk.live as usize == CHUNK {
             self.not_full.pop();
         }
+
         if chunk.first_free != NodeId::NONE {
             let id = chunk.first_free;
             let slot = std::mem::replace(&mut chunk.slots[id.0 as usize % CHUNK], node);
@@ -417,6 +421,7 @@ impl Slab {
             self.free -= 1;
             return id;
         }
+
         let id = index * CHUNK + chunk.slots.len();
         assert!(id < u32::MAX as usize, "more than 2^32 - 1 nodes");
         chunk.slots.push(node);
@@ -431,11 +436,13 @@ impl Slab {
         if chunk.live as usize == CHUNK {
             self.not_full.push(Reverse(index));
         }
+
         let free_slot = Node::free_slot(std::mem::replace(&mut chunk.first_free, id));
         let node = std::mem::replace(&mut chunk.slots[id.0 as usize % CHUNK], free_slot);
         chunk.live -= 1;
         self.live -= 1;
         self.free += 1;
+
         if chunk.live == 0 {
             self.free -= chunk.slots.len();
             self.spare = std::mem::replace(chunk, Chunk::EMPTY).slots;

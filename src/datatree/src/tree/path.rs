@@ -17,6 +17,7 @@ pub fn is_valid(path: &str) -> bool {
     if !path.starts_with('/') || path.ends_with('/') {
         return false;
     }
+
     if is_plain(path) {
         return true;
     }
@@ -38,6 +39,7 @@ fn is_plain(path: &str) -> bool {
                 all & (0x20..0x7f).contains(&byte) & !is_bad_start
             })
     }
+
     const AT_ONCE: usize = 16;
     // The first byte is a slash.
     let before = &path.as_bytes()[..path.len() - 1];
@@ -48,6 +50,7 @@ fn is_plain(path: &str) -> bool {
     ) else {
         return are_plain(before, bytes);
     };
+
     let chunks = before
         .as_chunks::<AT_ONCE>()
         .0

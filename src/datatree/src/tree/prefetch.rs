@@ -30,9 +30,11 @@ impl Tree {
             // A single load has nothing to overlap with.
             return count;
         }
+
         for hash in hashes {
             black_box(self.index.preload(*hash));
         }
+
         let mut ids = [NodeId::ROOT; BATCH_SIZE];
         let mut found = 0;
         for id in hashes.iter().filter_map(|hash| self.index.propose(*hash)) {
@@ -49,12 +51,14 @@ impl Tree {
     pub(super) fn fetch_nodes(&self, ids: &[NodeId]) {
         let nodes = || ids.iter().map(|id| self.slab.get(*id));
         let parents = || nodes().map(|node| self.slab.get(node.parent_or_root()));
+
         for node in nodes() {
             black_box(node.preload());
         }
         for node in nodes() {
             black_box(node.preload_bytes());
         }
+
         for parent in parents() {
             black_box(parent.dir.is_some());
         }

@@ -87,6 +87,7 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
             found.is_some()
         };
         let (hash, end) = self.prefixes(path).filter(is_likely).last()?;
+
         let prefix = path.get(..end)?;
         match self.entries.find(hash, |top| *top.path == *prefix) {
             Some(_) => Some(prefix),
@@ -105,6 +106,7 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         let seed = &self.seed;
         let mut hash = ROOT;
         let mut end = 0;
+
         let below = std::iter::from_fn(move || {
             let rest = path.get(end + 1..).filter(|rest| !rest.is_empty())?;
             let name = rest.split(|byte| *byte == b'/').next()?;

@@ -62,6 +62,7 @@ pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
     if leaf != LIMITS_NODE && leaf != STATS_NODE {
         return true;
     }
+
     let is_text = |data| entries(&String::from_utf8_lossy(data)).all(|entry| entry.is_some());
     !of.is_empty() && data.is_some_and(is_text)
 }
@@ -149,6 +150,7 @@ impl QuotaUsage {
             count: entries.take(COUNT).wrapping_add(count_change),
             bytes: entries.take(BYTES).wrapping_add(bytes_change),
         };
+
         let mut text = changed.to_string();
         if !entries.0.is_empty() {
             text.push('=');
@@ -211,19 +213,23 @@ pub(crate) fn exceeds(
         let hard = hard_limit > -1;
         let limit = if hard { hard_limit } else { soft_limit };
         let usage = used.saturating_add(change);
-        (change != 0 && limit >= 0 && usage > limit).then_some(Exceeded {
+        let is_exceeded = change != 0 && limit >= 0 && usage > limit;
+        is_exceeded.then_some(Exceeded {
             dimension,
             hard,
             usage,
             limit,
         })
     };
+
     let soft = limits.count;
     let hard = limits.count_hard;
     let count = check(Dimension::Count, usage.count, count_change, soft, hard);
+
     let soft = limits.bytes;
     let hard = limits.bytes_hard;
     let bytes = check(Dimension::Bytes, usage.bytes, bytes_change, soft, hard);
+
     let is_refused = count.is_some_and(|count| count.hard);
     count.into_iter().chain(bytes.filter(|_| !is_refused))
 }

@@ -72,10 +72,12 @@ impl SortedRestore {
         {
             prefixes.pop();
         }
+
         let id = tree.restore_unindexed(path, stored, |_, parent| {
             let at = prefixes.binary_search_by_key(&parent.len(), |(len, _)| *len);
             at.ok().map(|at| prefixes[at].1)
         })?;
+
         if id != NodeId::ROOT {
             tree.index.append(tree.index.hash(path), id);
             prefixes.push((path.len(), id));
@@ -141,6 +143,7 @@ impl Tree {
         if !self.acls.take_id(stored.acl) {
             return Err(InvalidNode::UnknownAcl(path.to_owned(), stored.acl));
         }
+
         let stat = stored.stat;
         let id = if path == "/" {
             self.node_bytes -= self.bytes_of(self.node(NodeId::ROOT));
@@ -157,10 +160,12 @@ impl Tree {
                 find_parent(self, parent_path)
             };
             let parent = parent.ok_or_else(|| InvalidNode::NoParent(path.to_owned()))?;
+
             let mut node = Node::new(name, stored.data);
             node.owner = stat.ephemeral_owner;
             self.link(parent, path, node)
         };
+
         let node = self.slab.get_mut(id);
         node.czxid = stat.czxid;
         node.mzxid = stat.mzxid;
@@ -169,12 +174,15 @@ impl Tree {
         node.version = stat.version;
         node.aversion = stat.aversion;
         node.acl = stored.acl;
-        if id == NodeId::ROOT || stat.cversion != 0 || stat.pzxid != stat.czxid {
+
+        let needs_dir = id == NodeId::ROOT || stat.cversion != 0 || stat.pzxid != stat.czxid;
+        if needs_dir {
             self.ensure_dir(id);
             let dir = self.dir_mut(id);
             dir.cversion = stat.cversion;
             dir.pzxid = stat.pzxid;
         }
+
         self.rehash(id);
         // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
         // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)

@@ -70,6 +70,7 @@ fn names(
     if filter != Filter::All && nodes::children(ctx, path).is_none() {
         return list(ctx, path, watch, filter, out).map(drop);
     }
+
     let began = out.len();
     let stat = children(ctx, path, watch, out)?;
     if filter == Filter::Ephemeral {
@@ -99,6 +100,7 @@ pub(crate) fn with_stats_and_data(
         put(out, &(0i32, 0i32));
         return Ok(());
     }
+
     if let Some(paths) = virtual_children(ctx, path) {
         names(ctx, path, request.watch, filter, out)?;
         let asked = |is_asked| {
@@ -119,15 +121,18 @@ pub(crate) fn with_stats_and_data(
         put(out, &(stats, data));
         return Ok(());
     }
+
     let began = out.len();
     let nodes = list(ctx, path, request.watch, filter, out)?;
     let count = |is_asked: bool| if is_asked { nodes.len() as i32 } else { 0 };
+
     put(out, &count(request.with_stats));
     if request.with_stats {
         nodes
             .iter()
             .for_each(|node| put_stat(out, &ctx.tree.stat(node)));
     }
+
     put(out, &count(request.with_data));
     for node in nodes.iter().filter(|_| request.with_data) {
         put(out, &jute::Buffer::from(node.data()));
@@ -152,6 +157,7 @@ fn list<'t>(
     ctx.allow(parent, perm::READ)?;
     // Charge for filtered-out children too, because a multiRead may repeat the request many times.
     ctx.work_meter.charge(parent.child_count() as usize)?;
+
     let began = out.len();
     let mut nodes = Vec::new();
     put(out, &0i32);
@@ -168,6 +174,7 @@ fn list<'t>(
         }
     }
     out[began..began + 4].copy_from_slice(&(nodes.len() as i32).to_be_bytes());
+
     if watch {
         ctx.watch(path, Modes::CHILD)?;
     }
@@ -188,12 +195,15 @@ pub(crate) fn recursive(
         put(out, &paths);
         return Ok(());
     }
+
     let (top, node) = ctx.find(path)?;
     ctx.allow(node, perm::READ)?;
+
     let began = out.len();
     let mut count = 0u32;
     let mut looked_at = 0;
     put(out, &0i32);
+
     let mut parents = VecDeque::from([top]);
     while let Some(parent) = parents.pop_front() {
         for (id, node) in ctx.tree.children(parent) {
@@ -201,11 +211,13 @@ pub(crate) fn recursive(
                 parents.clear();
                 break;
             }
+
             looked_at += 1;
             match ctx.allow(node, perm::READ) {
                 Err(ErrorCode::NO_AUTH) => continue,
                 may => may?,
             }
+
             put(out, &ctx.tree.path_of(id));
             count += 1;
             if out.len() - began > LIST_BYTES_MAX {
@@ -216,6 +228,7 @@ pub(crate) fn recursive(
             }
         }
     }
+
     out[began..began + 4].copy_from_slice(&count.to_be_bytes());
     // A multiRead may repeat the request many times.
     ctx.work_meter.charge(looked_at * LISTED_CHILD_COST)

@@ -23,12 +23,14 @@ pub(crate) fn multi_read(
     let mut dropped_bytes = 0;
     let limits = &ctx.rules.multi_read;
     let tree_bytes = ctx.tree.below(NodeId::ROOT).bytes as usize;
+
     loop {
         let header: MultiHeader = jute::read(&mut rest)?;
         if header.done {
             put(out, &MultiHeader::END);
             return Ok(());
         }
+
         ops += 1;
         if !limits.allow_extended_ops(ops) {
             return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
@@ -36,6 +38,7 @@ pub(crate) fn multi_read(
         let op = Read::of(header.op).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         let request = rest;
         skip(op, &mut rest)?;
+
         let start = out.len();
         put(out, &MultiHeader::success(header.op));
         if let Err(err) = read(ctx, op, request, out, &mut Vec::new()) {
@@ -53,6 +56,7 @@ pub(crate) fn multi_read(
             };
             put(out, &failed);
         }
+
         let bytes = out.len() - began + ctx.shared.bytes();
         if !limits.allow_extended_bytes(bytes + dropped_bytes, tree_bytes) {
             return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
@@ -70,6 +74,7 @@ pub(crate) fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Opti
         if header.done {
             return Some(bytes);
         }
+
         let op = Read::of(header.op)?;
         let request = rest;
         skip(op, &mut rest).ok()?;

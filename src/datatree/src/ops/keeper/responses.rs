@@ -27,15 +27,18 @@ pub fn answer<'a>(
     let Applied::Multi(results) = applied else {
         return None;
     };
+
     let mut parts = multi::parts(txn).zip(results);
     if op != OpCode::MULTI {
         let request = ExtendedRequest::read(op, &mut { body }).ok()??;
         return Some(of_one(&request, &mut parts)?.1);
     }
+
     let requests = multi::decode(body, true).ok()?;
     if !multi::is_extended(&requests) {
         return None;
     }
+
     let answers = requests.iter().map(|request| match request {
         multi::MultiOp::Extended(request) => of_one(request, &mut parts),
         _ => parts.next().map(|(_, result)| result.clone()),

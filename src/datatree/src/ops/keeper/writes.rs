@@ -71,9 +71,11 @@ pub(crate) fn check(
     ctx.check_session()?;
     let path = valid_path(request.path())?;
     // A client may create a real znode at a virtual znode's path.
-    if !matches!(request, ExtendedRequest::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
+    let is_create = matches!(request, ExtendedRequest::CreateIfNotExists(_));
+    if !is_create && nodes::is_reserved(ctx, path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+
     let done = match request {
         ExtendedRequest::CheckNotExists(r) => {
             if let Ok(node) = ctx.node(path) {
@@ -119,6 +121,7 @@ pub(crate) fn check(
     if done > 0 {
         return Ok(done);
     }
+
     let record = CheckVersionTxn {
         path: Text::from(path),
         version: -1,
@@ -170,6 +173,7 @@ fn remove(
     if ctx.node(top).is_err() {
         return Ok(0);
     }
+
     let bytes_max = ctx
         .rules
         .txn_bytes_max
@@ -188,6 +192,7 @@ fn remove(
             bytes.sum::<usize>() <= bytes_max
         })
         .ok_or(ErrorCode::NOT_EMPTY)?;
+
     ctx.pending.reserve(2 * paths.len());
     // A parent's path is a prefix of its children's, so in reverse order the children come first.
     for path in paths.iter().rev() {

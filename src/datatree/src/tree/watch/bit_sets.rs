@@ -75,6 +75,7 @@ impl WatcherSet {
                 self.toggle(number, modes);
             }
         }
+
         if self.0.spilled() && self.0.len() <= self.0.capacity() / 4 {
             self.0.shrink_to_fit();
         }
@@ -86,6 +87,7 @@ impl WatcherSet {
         if self.0.is_empty() {
             return self.0.push(Block { word, modes, bits });
         }
+
         let key = |block: &Block| (block.word, block.modes.0);
         match self.0.binary_search_by_key(&(word, modes.0), key) {
             Ok(0) if self.0.len() == 1 && self.0[0].bits == bits => self.0.clear(),
@@ -121,6 +123,7 @@ impl PathSet {
     pub(super) fn insert(&mut self, number: u32) {
         let word = number / u32::BITS;
         let bit = 1 << (number % u32::BITS);
+
         if word == self.word {
             self.bits |= bit;
         } else if let Some(bits) = self.others.get_mut(&word) {

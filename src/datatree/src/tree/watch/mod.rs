@@ -205,6 +205,7 @@ impl Watches {
         let watch = self.look_up(conn, path, self.by_path.hash(path));
         let growth =
             unshared_bytes(path, watch.modes.with(modes)) - unshared_bytes(path, watch.modes);
+
         if growth > 0 {
             let held = watch
                 .number
@@ -215,6 +216,7 @@ impl Watches {
                 return Err(Full);
             }
         }
+
         self.insert(watch, modes);
         Ok(())
     }
@@ -241,6 +243,7 @@ impl Watches {
         let Some((at, &number)) = self.find(path).zip(self.by_conn.get(&conn)) else {
             return false;
         };
+
         let before = self.modes(at, number);
         if before.intersects(modes) {
             self.change(at, number, before, before.without(modes));
@@ -268,6 +271,7 @@ impl Watches {
         let Some(&number) = self.by_conn.get(&conn) else {
             return false;
         };
+
         self.heap_bytes -= self.watchers[number].paths.heap_bytes();
         let mut unwatched = Vec::new();
         let mut count = 0;
@@ -286,10 +290,12 @@ impl Watches {
                 unwatched.push((at, self.hash_of(at)));
             }
         }
+
         self.preload(unwatched.iter().map(|(_, hash)| *hash));
         for (at, hash) in unwatched {
             self.remove_path(at, hash);
         }
+
         let watcher = &mut self.watchers[number];
         self.heap_bytes += watcher.paths.heap_bytes();
         watcher.count -= count as u32;
@@ -298,6 +304,7 @@ impl Watches {
         if !has_more {
             self.remove_watcher(number);
         }
+
         self.charge.resize_in_steps(self.bytes());
         has_more
     }
@@ -316,10 +323,12 @@ impl Watches {
         if self.total == 0 {
             return;
         }
+
         if table == Table::Data && !self.recursive.is_empty() {
             self.collect_recursive(path);
             above.extend_from_slice(&self.above.conns);
         }
+
         let Some(at) = self.find(path) else {
             return;
         };
@@ -327,6 +336,7 @@ impl Watches {
             self.collect_exact(at, table);
         }
         here.extend_from_slice(&self.here.conns);
+        // A connection with both kinds of watch gets the event only once.
         if !above.is_empty() {
             here.retain(|conn| above.binary_search(conn).is_err());
         }
@@ -338,6 +348,7 @@ impl Watches {
             Table::Data => (Modes::DATA_TABLE, Modes::DATA),
             Table::Child => (Modes::CHILD_TABLE, Modes::CHILD),
         };
+
         // Removing a watch invalidates this cache key.
         self.here.of = Some((at, table));
         self.here.conns.clear();
@@ -348,6 +359,7 @@ impl Watches {
             }
         }
         self.here.conns.sort_unstable();
+
         while let Some((number, modes)) = self.here.fired.pop() {
             self.change(at, number, modes, modes.without(once));
         }
@@ -363,10 +375,12 @@ impl Watches {
         if self.above.is_known && self.above.path == parent {
             return;
         }
+
         let RecursiveCache { conns, seen, .. } = &mut self.above;
         conns.clear();
         seen.clear();
         seen.resize(self.watchers.end().div_ceil(u64::BITS) as usize, 0);
+
         // A connection may watch hundreds of levels, so each level is compared by words.
         for (top, at) in self.recursive.likely_over(parent) {
             let blocks = || self.paths[*at].blocks(Modes::RECURSIVE);
@@ -381,6 +395,7 @@ impl Watches {
                 conns.extend(block.numbers().map(|number| self.watchers[number].conn));
             }
         }
+
         conns.sort_unstable();
         self.above.path.clear();
         self.above.path.push_str(parent);
@@ -479,6 +494,7 @@ impl Watches {
         let bytes_after = unshared_bytes(path, after);
         let watcher = &mut self.watchers[number];
         watcher.unshared_bytes = watcher.unshared_bytes + bytes_after - bytes_before;
+
         self.heap_bytes -= watcher.paths.heap_bytes();
         if before.is_empty() {
             watcher.paths.insert(at);
@@ -488,12 +504,14 @@ impl Watches {
             watcher.count -= 1;
         }
         self.heap_bytes += watcher.paths.heap_bytes();
+
         if watcher.count == 0 {
             self.remove_watcher(number);
         }
         if !is_watched {
             self.remove_path(at, self.hash_of(at));
         }
+
         self.charge.resize_in_steps(self.bytes());
     }
 
@@ -501,6 +519,7 @@ impl Watches {
     #[inline(always)]
     fn change_path(&mut self, at: u32, number: u32, before: Modes, after: Modes) -> (&str, bool) {
         let (path, watchers) = self.paths.get_mut(at);
+
         self.heap_bytes -= watchers.heap_bytes();
         if is_prefix(path, before) == is_prefix(path, after) {
             watchers.change(number, before, after);
@@ -516,6 +535,7 @@ impl Watches {
             }
             self.above.is_known = false;
         }
+
         self.heap_bytes += watchers.heap_bytes();
         self.total = self.total + after.count() - before.count();
         self.here.of = None;
@@ -538,6 +558,7 @@ impl Watches {
         if excess == 0 {
             return Vec::new();
         }
+
         let bytes_min = 2 * TIMES_FREE_MAX * self.free_bytes();
         let holders = self
             .by_conn
@@ -545,6 +566,7 @@ impl Watches {
             .map(|conn| (*conn, self.bytes_of(*conn)));
         let mut holders = Vec::from_iter(holders.filter(|(_, bytes)| *bytes > bytes_min));
         holders.sort_unstable_by_key(|(conn, bytes)| Reverse((*bytes, *conn)));
+
         holders.retain(|(_, bytes)| {
             let is_needed = excess > 0;
             excess = excess.saturating_sub(*bytes);
@@ -592,6 +614,7 @@ impl Watches {
             work += watched.map_or(1, |(_, watchers)| watchers.len());
             *next += 1;
         }
+
         let watched = (first..*next).filter_map(|at| self.paths.get(at));
         (work > 0).then_some(watched.map(|(path, watchers)| {
             let watchers = watchers.iter(Modes::DATA_TABLE);

@@ -63,6 +63,7 @@ impl<T> Slots<T> {
             self.chunks.push(None);
             self.vacant.insert(index);
         }
+
         self.len += 1;
         let place = self.change(index, |chunk| chunk.insert(name, value));
         (index * PLACES) as u32 + u32::from(place)
@@ -79,11 +80,13 @@ impl<T> Slots<T> {
         let chunk = slot.get_or_insert_with(|| Box::new(Chunk::new()));
         let was_full = chunk.is_full();
         let result = change(chunk);
+
         if chunk.is_full() {
             self.vacant.remove(&index);
         } else if was_full {
             self.vacant.insert(index);
         }
+
         if chunk.entries.is_empty() {
             *slot = None;
         } else {
@@ -171,10 +174,12 @@ impl<T> Chunk<T> {
         if self.names.capacity() - self.names.len() < name.len() {
             self.repack(name.len() + self.names_len / 4);
         }
+
         let place = self.places[self.entries.len()];
         self.names_len += name.len();
         let name = append(&mut self.names, name);
         self.entries.push(SlotEntry { name, value });
+
         if self.is_full() && self.names.capacity() > allocated(self.names_len) {
             self.repack(0);
         }
@@ -184,12 +189,14 @@ impl<T> Chunk<T> {
     fn remove(&mut self, number: u32) -> T {
         let position = self.position(number);
         let entry = self.entries.swap_remove(position);
+
         let last = self.entries.len();
         self.places.swap(position, last);
         for moved in [position, last] {
             self.positions[usize::from(self.places[moved])] = moved as u8;
         }
         self.names_len -= entry.name.len();
+
         if self.entries.len() <= self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
         }
