@@ -58,10 +58,12 @@ impl AlarmMonitor {
             self.poll_ensemble(alarms, member, now);
             member.poll_connections();
         }
+
         let disk_space = &status.context.disk_space;
         let refusal = disk_space.refusal().or_else(|| status.memory.refusal());
         alarms.set(AlarmKind::WritesRefused, refusal);
         alarms.set(AlarmKind::DiskLow, disk_space.warning());
+
         let causes = [
             self.slow_disk(&status.pipeline, now),
             slow_data_dir(data_dir),
@@ -71,6 +73,7 @@ impl AlarmMonitor {
             .flatten()
             .reduce(|log, other| format!("{log}; {other}"));
         alarms.set(AlarmKind::SlowDisk, slow_disk);
+
         alarms.set(AlarmKind::CertificateExpiring, self.expiring_certificate());
         alarms.sweep(now);
     }
@@ -81,6 +84,7 @@ impl AlarmMonitor {
             let of_kind = outage.as_ref().filter(|outage| outage.alarm == Some(kind));
             alarms.set(kind, of_kind.map(|outage| outage.text.clone()));
         }
+
         let lack = member.lack_of_spare_voter();
         let lack = self.no_spare_voter.filter(lack, now);
         alarms.set(AlarmKind::NoSpareVoter, lack);
@@ -104,6 +108,7 @@ impl AlarmMonitor {
         } else {
             return None;
         };
+
         Some(format!(
             "{what}: check the disk of dataLogDir, or give the log a faster disk or a dedicated one"
         ))
@@ -115,6 +120,7 @@ impl AlarmMonitor {
         let due =
             all.filter(|(_, validity)| is_expiring(*validity.start(), *validity.end(), now_s));
         let (what, validity) = due.min_by_key(|(_, validity)| *validity.end())?;
+
         Some(format!(
             "a certificate in the key store for {what} {}, at {}: renew the certificate, and send SIGHUP to the \
              server",
@@ -153,7 +159,8 @@ struct Lasting(Option<Instant>);
 impl Lasting {
     fn filter<T>(&mut self, condition: Option<T>, now: Instant) -> Option<T> {
         self.0 = condition.as_ref().map(|_| self.0.unwrap_or(now));
-        condition.filter(|_| self.0.is_some_and(|since| now - since >= GRACE))
+        let has_lasted = self.0.is_some_and(|since| now - since >= GRACE);
+        if has_lasted { condition } else { None }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::{ServerError, data, sasl};
 /// Call before the process starts a thread.
 pub fn run(config: &Config) -> Vec<Finding> {
     sasl::select_krb5_conf(&config.sasl.kerberos);
+
     let mut found = findings::check(config);
     for finding in of_ports(config).into_iter().chain(of_data(config)) {
         found.retain(|earlier| earlier.text != finding.text);
@@ -30,6 +31,7 @@ fn of_data(config: &Config) -> Option<Finding> {
     if let Err(error) = storage::check_access(&files) {
         return Some(of_storage(error));
     }
+
     Some(match storage::preview(&files) {
         Ok(view) => {
             let refusal = data::check_restored(config, &view?.epochs).err()?;
@@ -83,6 +85,7 @@ fn of_ports(config: &Config) -> Vec<Finding> {
                     opened.push((port.name, address));
                     continue;
                 };
+
                 let text = format!(
                     "{other} and {} are both {}: change one of them",
                     port.name,
@@ -91,7 +94,10 @@ fn of_ports(config: &Config) -> Vec<Finding> {
                 Finding::new(Impact::CannotStart, text)
             }
         };
-        found.extend(port.is_required.then_some(failure));
+
+        if port.is_required {
+            found.push(failure);
+        }
     }
     found
 }
@@ -107,6 +113,7 @@ fn ports(config: &Config) -> Vec<Port> {
             is_required,
         });
     };
+
     // One election address is enough, and the first that this machine has cannot fail.
     let of_elections = election_addresses(config);
     let has_local = of_elections
@@ -115,6 +122,7 @@ fn ports(config: &Config) -> Vec<Port> {
     for address in &of_elections {
         add("the election port", address, !has_local);
     }
+
     if config.admin.enabled {
         add(
             "admin.serverPort",
@@ -125,12 +133,14 @@ fn ports(config: &Config) -> Vec<Port> {
     if config.metrics.provider == MetricsProvider::Prometheus {
         add("the metrics port", &config.metrics.address, true);
     }
+
     if let Some(address) = &config.client_address {
         add("the client port", address, true);
     }
     if let Some(address) = &config.secure_client_address {
         add("the secure client port", address, true);
     }
+
     ports
 }
 
@@ -154,6 +164,7 @@ fn local_address(name: &ListenAddress, config: &Config) -> Result<SocketAddr, Se
         address.set_port(0);
         UdpSocket::bind(address)
     };
+
     let address = addresses.preferred;
     match bind(address) {
         Ok(_) => Ok(address),
@@ -169,7 +180,8 @@ fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
     let covers = |wide: SocketAddr, other: SocketAddr| {
         wide.ip().is_unspecified() && (wide.is_ipv6() || other.is_ipv4())
     };
-    first.port() != 0
-        && first.port() == second.port()
-        && (first == second || covers(first, second) || covers(second, first))
+
+    // Port 0 stands for any free port.
+    let is_same_port = first.port() != 0 && first.port() == second.port();
+    is_same_port && (first == second || covers(first, second) || covers(second, first))
 }

@@ -26,6 +26,7 @@ impl Containers {
         } else {
             settings.check_interval
         };
+
         Containers {
             interval,
             pause: Duration::from_millis(60_000 / per_minute.max(1)),
@@ -40,10 +41,12 @@ impl Containers {
         if now < self.next {
             return;
         }
+
         if self.outdated.len() == 0 && now >= self.next_look {
             self.next_look = now + self.interval;
             self.outdated = outdated(pipeline.context()).into_iter();
         }
+
         let next = self.outdated.next();
         if next.is_some_and(|path| pipeline.remove_outdated(&path)) {
             self.next = now + self.pause;
@@ -63,11 +66,13 @@ fn outdated(context: &Context) -> Vec<String> {
     if !context.owns_sessions() {
         return Vec::new();
     }
+
     let now = WallTime::now();
     let candidates: Vec<NodeId> = {
         let tree = context.tree.read();
         tree.containers().chain(tree.ttls()).collect()
     };
+
     let check = |batch: &[NodeId]| {
         let tree = context.tree.read();
         let due = batch

@@ -36,8 +36,10 @@ pub(crate) fn load(
     let total_bytes = settings.memory.total_bytes;
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
     avoid_huge_pages_if_small(total_bytes);
+
     let storage = storage_config(config);
     let (store, mut tree) = open_store(config, &storage)?;
+
     // Writes a snapshot if orphans were removed, because the removal is not logged, and a replay would skip a later
     // create of the same path. A tree that is still fuzzy gets no snapshot, which would lack znodes.
     if remove_orphans(&mut tree)
@@ -48,10 +50,12 @@ pub(crate) fn load(
             "cannot write a snapshot, so version-2 still has the ephemeral znodes without a session: {e}"
         );
     }
+
     let opened = store.opened;
     store.files.set_tree_bytes(tree.stored_bytes());
     store.files.ensure_ballast();
     log_loaded(&store, &tree, began);
+
     let pipeline = Pipeline::new(tree, rules, settings);
     let context = pipeline.context();
     if let Some(text) = loss_at_start(opened) {
@@ -61,6 +65,7 @@ pub(crate) fn load(
     metrics.dbinittime.record(opened.took.millis_i64());
     metrics.startup_txns_loaded.record(opened.replayed as i64);
     pipeline.poll_free_space(&store.log);
+
     let log = store.log;
     let state = Arc::new(store.state);
     let stores = Stores {
@@ -70,6 +75,7 @@ pub(crate) fn load(
         epochs: store.epochs,
         ran_out_of_space: opened.ran_out_of_space,
     };
+
     let (checkpoints, stop_checkpoints) = checkpoint::channel();
     let writers = Writers {
         log,
@@ -100,6 +106,7 @@ fn log_loaded(store: &Storage, tree: &Tree, began: Instant) {
         store.opened.replayed,
         began.elapsed().as_millis()
     );
+
     match store.log.handle().txns_after(tree.applied_zxid()) {
         0 => tracing::info!("{loaded}"),
         waiting => tracing::info!(
@@ -117,6 +124,7 @@ fn loss_at_start(opened: Opened) -> Option<String> {
                     writes are missing. The whole file is in ferrokeeper/quarantine/logs";
         return opened.may_have_cut_writes.then(|| text.to_owned());
     };
+
     let from_state = opened.newer_state.map_or(String::new(), |zxid| {
         format!(
             ". If no server has those, `ferrokeeper recover zoo.cfg --quarantine rolled-back` returns to zxid {zxid}"
@@ -180,6 +188,7 @@ pub(crate) fn open_store(
     } else {
         storage::open(storage)?
     };
+
     check_restored(config, &store.epochs)?;
     check_types(&tree).map_err(ServerError::config)?;
     Ok((store, tree))

@@ -45,12 +45,14 @@ impl DataDirMonitor {
         let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
         let writing_since = *self.writing_since.lock();
         let running_time = |since| now - since - events.paused_during(since..now);
+
         if writing_since.is_some_and(|since| running_time(since) >= SLOW_ROUND) {
             self.last_slow_at = Some(now);
             self.behind_since = self.behind_since.or(has_committed.then_some(now));
         } else {
             self.behind_since = None;
         }
+
         match (self.behind_since, self.last_slow_at) {
             (Some(since), _) if running_time(since) >= self.hang_limit => DataDirHealth::Hangs,
             (_, Some(at)) if now - at < SLOW_DISK_MEMORY => DataDirHealth::Slow,

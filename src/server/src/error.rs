@@ -63,6 +63,7 @@ impl ServerError {
             ) => (source, false),
             _ => return "",
         };
+
         match (error.kind(), is_port) {
             (ErrorKind::AddrInUse, _) => {
                 ". Another program has this port: stop it, or configure another port."

@@ -34,6 +34,7 @@ pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Findin
     }
     of_enforcement(config, &mut findings);
     findings.extend(SessionSecrets::read(config).err());
+
     if let Some(finding) = unavailable_for_sasl(&config.sasl) {
         findings.push(finding);
     } else if let Err(e) = sasl::accounts(&config.sasl, &mut findings) {
@@ -42,16 +43,19 @@ pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Findin
             format!("{JAAS_FILE}: {e}"),
         ));
     }
+
     let available = without_unavailable_stores(config.clone(), &mut findings);
     if let Err(e) = TlsContexts::with_cache(&available, contexts, &mut findings) {
         findings.push(of_error(Impact::CannotStart, e));
     }
+
     if let Err(e) = ports::client_addresses(config, &mut findings) {
         findings.push(of_error(Impact::Unavailable, e));
     }
     if let Err(e) = storage::check_access(&storage_config(config)) {
         findings.push(of_error(Impact::Unavailable, e.into()));
     }
+
     findings
 }
 
@@ -71,6 +75,7 @@ pub(crate) fn of_enforcement(config: &Config, findings: &mut Vec<Finding>) {
             scheme::IP => "accepts every address",
             _ => continue,
         };
+
         let text = format!(
             "enforce.auth.schemes keeps no stranger out, because the scheme {name} {why}. Enforce only sasl or x509, \
              or rely on ACLs (`ferrokeeper help security require-logins`)"
@@ -108,6 +113,8 @@ fn without_unavailable_stores(mut config: Config, findings: &mut Vec<Finding>) -
         let before = findings.len();
         findings.extend(tls.stores().filter_map(unavailable_store));
         let is_unavailable = findings.len() > before;
+
+        // These settings are about to be removed, so a key store that can be opened is checked here.
         if is_unavailable
             && unavailable_store(&tls.key_store).is_none()
             && let Err(e) = store::read_keys(&tls.key_store)
@@ -116,6 +123,7 @@ fn without_unavailable_stores(mut config: Config, findings: &mut Vec<Finding>) -
         }
         is_unavailable
     };
+
     config
         .client_tls
         .take_if(|own| !own.is_spare && is_unavailable(&own.tls));
@@ -135,6 +143,7 @@ fn unavailable_for_sasl(config: &Sasl) -> Option<Finding> {
     if let Some(finding) = unavailable(JAAS_FILE, file) {
         return Some(finding);
     }
+
     // `sasl::accounts` reports a file that cannot be parsed.
     let jaas = Jaas::from_bytes(&std::fs::read(file).ok()?).ok()?;
     let members = config.members.as_ref();
@@ -142,6 +151,7 @@ fn unavailable_for_sasl(config: &Sasl) -> Option<Finding> {
         .filter(|own| own.learner_requires)
         .map(|own| &own.learner_section);
     let server = members.map(|own| &own.server_section);
+
     [learner, server, Some(&config.clients_section)]
         .into_iter()
         .filter_map(|name| jaas.section(name?))
@@ -161,6 +171,7 @@ fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Find
         }
         _ => None,
     };
+
     conf().or_else(keytab).or_else(library)
 }
 
@@ -173,6 +184,7 @@ fn unavailable(key: &str, file: &Path) -> Option<Finding> {
         io::ErrorKind::PermissionDenied => "may not be read by this user".to_owned(),
         other => format!("cannot be opened: {other}"),
     };
+
     let text = format!("{key}: {} {why}", file.display());
     Some(Finding::new(Impact::Unavailable, text))
 }

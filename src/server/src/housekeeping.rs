@@ -48,6 +48,7 @@ pub(crate) fn write_files(
         context, member, ..
     } = status;
     let events = &context.events;
+
     // Like the text log, this file stays out of simulations.
     let events_file = (!hooks::shares_process()).then(|| Events::file(data_dir, server));
     if let Some(file) = &events_file {
@@ -58,12 +59,14 @@ pub(crate) fn write_files(
             .as_ref()
             .map_or(Ok(()), |file| events.save(file))
     };
+
     let mut is_last = false;
     let mut positions_due = Instant::now();
     let mut has_warned = false;
     while !is_last {
         std::thread::park_timeout(SWEEP);
         is_last = stop.load(Ordering::Relaxed);
+
         *writing_since.lock() = Some(Instant::now());
         if let Some(member) = member {
             member.store_progress();
@@ -72,6 +75,7 @@ pub(crate) fn write_files(
                 positions_due = Instant::now() + POSITIONS_INTERVAL;
             }
         }
+
         // The last free space is for deletes and a restart. Meanwhile the entries wait in memory.
         if !context.disk_space.is_low()
             && let Err(e) = events.client_log.write(data_dir).and(save_events())
@@ -82,6 +86,7 @@ pub(crate) fn write_files(
                 data_dir.display()
             );
         }
+
         *writing_since.lock() = None;
     }
 }
@@ -115,13 +120,16 @@ impl Housekeeper {
         let Status {
             pipeline, context, ..
         } = status;
+
         // Pauses of the process are detected from the first check on.
         pipeline.session_tracker().expire_sessions();
+
         while !stop.load(Ordering::Relaxed) {
             let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
             let wait = self.until_due(pipeline).min(until_overdue);
             let events = &context.events;
             events.sleep(Instant::now() + wait, || std::thread::park_timeout(wait));
+
             pipeline.session_tracker().expire_sessions();
             let now = Instant::now();
             if now >= self.next_sweep {
@@ -129,6 +137,7 @@ impl Housekeeper {
                 self.sweep(status, now);
             }
             self.containers.act(pipeline, now);
+
             if release_thread_memory_if_asked(free_thread_buffers) {
                 for runtime in runtimes {
                     spread(runtime, WORKER_WAIT_MAX, || {
@@ -154,10 +163,12 @@ impl Housekeeper {
             member,
             ..
         } = status;
+
         pipeline
             .session_tracker()
             .check_connections(self.handshake_timeout);
         connections.check_probes();
+
         let applied = context.tree.read().applied_zxid();
         let data_dir = self.data_dir.poll(applied, &context.events, now);
         if let Some(member) = member {
@@ -165,13 +176,16 @@ impl Housekeeper {
             member.send_heartbeat_if_due();
             member.compare_trees();
         }
+
         status.large_nodes.advance(context);
         context.hot_paths.end_interval(&context.stats.received);
         context.stats.end_interval(now);
         logging::level::revert_if_due(now);
+
         status.memory.check();
         connections.enforce_watch_budget();
         self.alarms.poll(status, data_dir, now);
+
         if !context.disk_space.is_low() {
             self.last_had_space = now;
         }
@@ -195,11 +209,13 @@ fn spread(runtime: &Handle, wait_max: Duration, job: impl Fn() + Clone + Send + 
     let tasks = (runtime.metrics().num_workers() - 1).max(1);
     let deadline = Instant::now() + wait_max;
     let progress = Arc::new((Mutex::new(0), Condvar::new()));
+
     for _ in 0..tasks {
         let progress = progress.clone();
         let job = job.clone();
         runtime.spawn(async move {
             job();
+
             let (done, changed) = &*progress;
             let mut done = done.lock();
             *done += 1;

@@ -63,16 +63,19 @@ pub fn run(
 ) -> ! {
     signals::ignore_until_started();
     sasl::select_krb5_conf(&config.sasl.kerberos);
+
     if data::has_other_voter(config)
         && let Err(e) = restart::enable()
     {
         tracing::warn!("a self-repair will need a restart by hand: {e}");
     }
+
     let code = telemetry::logging::write_in_background()
         .and_then(|()| Notifier::start())
         .map_err(ServerError::from)
         .and_then(|systemd| serve(config, systemd, Some(properties), signals::catch))
         .map_or_else(explain, |()| 0);
+
     // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
     // running.
     end_process(code.into())
@@ -95,6 +98,7 @@ fn serve<Stop: Future<Output = ()>>(
     listen_for_stop: impl FnOnce(Hangup) -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();
+
     // Errors in the configuration come first, because loading the data takes long.
     let rules = rules(config).map_err(ServerError::config)?;
     findings::logged(|found| findings::of_enforcement(config, found));
@@ -110,10 +114,12 @@ fn serve<Stop: Future<Output = ()>>(
     restart::wait_for_previous_stop(&config.data_dir);
     let (pipeline, stores, writers) = data::load(config, rules, settings)?;
     let backup = data::backup(config, &pipeline, &writers);
+
     let counts = ThreadCounts::choose(config, &pipeline.context().settings.memory);
     let runtime = runtime(config, counts.workers)?;
     let joining = join(config, &pipeline, stores, &tls, sasl.members);
     let (member, inbox) = runtime.block_on(joining)?.unzip();
+
     let in_runtime = runtime.enter();
     if let Some(mechanism) = sasl.clients {
         sasl_pool::serve(config, mechanism, &pipeline);
@@ -125,6 +131,7 @@ fn serve<Stop: Future<Output = ()>>(
         member.clone(),
         writers.log.handle(),
     ));
+
     let file = properties.and_then(|properties| ConfigFile::new(config, properties, &status));
     let self_check = file
         .clone()
@@ -135,6 +142,7 @@ fn serve<Stop: Future<Output = ()>>(
         file,
         self_check: self_check.clone(),
     })?;
+
     ports::open_admin(&tls, &status)?;
     if let Some((self_check, member)) = self_check.zip(member.as_ref()) {
         self_check.start(&status, member);
@@ -143,6 +151,7 @@ fn serve<Stop: Future<Output = ()>>(
 
     let threads = Threads::start(config, counts.io, &status, writers, &tls, runtime.handle())?;
     let listeners = ports::open_for_clients(config, listen, &tls, &threads.loops, &status)?;
+
     audit_start(config);
     match member.zip(inbox) {
         Some((member, inbox)) => member.begin(inbox, listeners),
@@ -162,6 +171,7 @@ fn serve<Stop: Future<Output = ()>>(
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
+
     threads.stop();
     // Do not wait for AdminServer commands: they may be blocked on the log thread or a checkpoint, and both have
     // stopped.

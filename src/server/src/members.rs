@@ -22,6 +22,7 @@ pub fn ask_all(
     sasl::select_krb5_conf(&config.sasl.kerberos);
     let auth = findings::logged(|found| sasl::accounts(&config.sasl, found))?.members;
     let security = findings::logged(|found| TlsContexts::new(config, found))?.peers;
+
     let net = Arc::new(quorum::election_config(config, own, security, auth));
     let limit = net.connect_timeout + net.handshake_timeout;
     let configs = std::iter::once(&config.membership).chain(&config.last_seen);
@@ -35,10 +36,12 @@ pub fn ask_all(
         let net = net.clone();
         runtime.spawn(async move { timeout(limit, net.ask(id)).await? })
     };
+
     let queries: Vec<_> = others.iter().map(ask).collect();
     let wait = |query: JoinHandle<io::Result<String>>| runtime.block_on(query)?;
     let responses = others.into_iter().zip(queries.into_iter().map(wait));
     let responses = responses.collect();
+
     // A DNS lookup cannot be cancelled.
     runtime.shutdown_background();
     Ok(responses)

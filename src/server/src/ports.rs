@@ -44,6 +44,7 @@ pub(crate) fn open_for_clients(
         }
         Ok::<_, ServerError>(port)
     };
+
     let is_unified = config.client_tls.as_ref().is_some_and(|tls| tls.unified);
     let unified = tls.clients.clone().filter(|_| is_unified);
     let secure = tls.clients.clone().map(Security::Tls);
@@ -52,6 +53,7 @@ pub(crate) fn open_for_clients(
         secure: secure.map(|tls| open(secure_at, tls)).transpose()?,
         dashboard: status.dashboard.get().map(|url| browsable_url(url)),
     };
+
     if let Some(own) = config.own_line() {
         listeners.follow(own);
     }
@@ -81,6 +83,7 @@ pub(crate) fn client_addresses(
         let why = "a secure port without certificates";
         return Err(ServerError::Config(why.to_owned()));
     }
+
     let mut resolved = |name: &ListenAddress| {
         let addresses = resolve(name, config.preferred_family).map_err(ServerError::config)?;
         if let Some(other) = addresses.other {
@@ -93,6 +96,7 @@ pub(crate) fn client_addresses(
         }
         Ok::<_, ServerError>((name.clone(), addresses))
     };
+
     let plain = config.client_address.as_ref().map(&mut resolved);
     let secure = config.secure_client_address.as_ref().map(resolved);
     Ok([plain.transpose()?, secure.transpose()?])

@@ -67,6 +67,7 @@ impl ConfigFile {
                     is_reload: true,
                 });
         };
+
         match self.try_reload(&mut in_force) {
             Ok(changes) => {
                 for change in &changes {
@@ -87,10 +88,12 @@ impl ConfigFile {
         for finding in findings.iter().filter(|found| found.warns_of_line()) {
             tracing::warn!("{finding}");
         }
+
         let keys = Vec::from_iter(in_force.keys_awaiting_restart(&on_disk)).join(", ");
         if !keys.is_empty() {
             tracing::warn!("this server waits for a restart to apply {keys}");
         }
+
         let changes = self.apply(in_force, &on_disk);
         self.report_pending(in_force, &on_disk);
         changes
@@ -105,6 +108,7 @@ impl ConfigFile {
         let new = in_force.reloaded(on_disk)?;
         let changes = in_force.source.changes_to(&new.source);
         let mut changes = Vec::from_iter(changes.iter().map(ToString::to_string));
+
         let pipeline = &self.status.pipeline;
         let mut mechanism = pipeline.sasl().map(|sasl| sasl.mechanism.clone());
         match &mut mechanism {

@@ -39,6 +39,7 @@ pub(crate) fn enable() -> io::Result<()> {
             );
         }
     })?;
+
     storage::restart_after_damage(move || {
         if !IS_STOPPING.load(Ordering::Relaxed) && request.send(()).is_ok() {
             loop {

@@ -45,8 +45,10 @@ pub(crate) fn accounts(
         }
         return Ok(SaslAccounts::default());
     };
+
     let jaas = read_jaas(path)?;
     let found = accounts_of(&jaas, path, config, findings)?;
+
     let uses_md5 = found
         .members
         .as_deref()
@@ -62,6 +64,7 @@ pub(crate) fn accounts(
         );
         findings.push(Finding::new(Impact::Warning, text));
     }
+
     if matches!(found.clients, Some(Mechanism::RefusedByFips)) {
         let text = format!(
             "clients cannot authenticate by SASL: {} has accounts for DIGEST-MD5, which fips-mode=true refuses; \
@@ -70,6 +73,7 @@ pub(crate) fn accounts(
         );
         findings.push(Finding::new(Impact::RefusesLogins, text));
     }
+
     Ok(found)
 }
 
@@ -83,6 +87,7 @@ pub(crate) fn reread_client_accounts(config: &Sasl) -> Result<Accounts, ServerEr
     let name = &config.clients_section;
     let section = jaas.section(name).ok_or_else(|| missing(name, path))?;
     let place = place(path, name);
+
     match section.offer().map_err(|e| unusable(&place, e))? {
         Offer::DigestMd5(accounts) => Ok(with_super_password(accounts, config)),
         Offer::Gssapi(_) => Err(unusable(place, "a change to Kerberos needs a restart")),
@@ -114,6 +119,7 @@ fn accounts_of(
         .as_ref()
         .map(|members| peer_auth(jaas, path, members, config, findings))
         .transpose()?;
+
     let clients = match jaas.section(&config.clients_section) {
         Some(section) => {
             let place = place(path, &config.clients_section);
@@ -137,6 +143,7 @@ fn accounts_of(
             None
         }
     };
+
     Ok(SaslAccounts { clients, members })
 }
 
@@ -156,17 +163,20 @@ fn gssapi(
 ) -> Result<Mechanism, ServerError> {
     let default_realm = default_realm(config)?;
     let (service, acceptor) = acceptor(login, default_realm.as_deref(), place, findings)?;
+
     // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
     let host = config.removes_host;
     let realm = config.removes_realm;
     let names = LocalNames::new(&config.name_rules, &default_realm, host, realm)
         .map_err(|e| unusable("security.auth_to_local", e))?;
+
     let text = format!(
         "Clients authenticate by Kerberos as {service}, with the keys of {}",
         login.keytab.display()
     );
     findings.push(Finding::new(Impact::Hint, text));
+
     Ok(Mechanism::Gssapi {
         acceptor: Arc::new(acceptor),
         names: Arc::new(names),
@@ -183,12 +193,14 @@ fn acceptor(
         .map_err(|e| unusable(place, format!("principal: {e}")))?;
     let acceptor = Acceptor::new(&login.keytab, &service.to_string())
         .map_err(|e| unusable(place, format!("keyTab {}: {e}", login.keytab.display())))?;
+
     if login.has_ignored_accounts {
         let text = format!(
             "{place}: only Kerberos is offered, as with ZooKeeper; the DIGEST-MD5 accounts have no effect"
         );
         findings.push(Finding::new(Impact::Warning, text));
     }
+
     Ok((service, acceptor))
 }
 
@@ -259,6 +271,7 @@ fn peer_auth(
         is_required: members.server_requires,
         hosts: Arc::new(MemberHosts::new(members.canonicalizes_hosts)),
     };
+
     if auth.uses_digest_md5() && config.fips == Some(true) {
         let why = "members authenticate by DIGEST-MD5, which fips-mode=true refuses; set fips-mode=false, or use \
                    Kerberos";
@@ -276,6 +289,7 @@ fn kerberos_learner(
     let default_realm = default_realm(config)?;
     let server = ServiceName::parse(&members.service_principal)
         .map_err(|e| unusable("quorum.auth.kerberos.servicePrincipal", e))?;
+
     // The library does not know `java.security.krb5.realm`.
     if let Source::Keytab { principal, .. } = &mut source {
         let full = Principal::parse(principal, default_realm.as_deref());
@@ -283,6 +297,7 @@ fn kerberos_learner(
             .map_err(|e| unusable(place, format!("principal: {e}")))?
             .to_string();
     }
+
     let initiator = Initiator::new(source).map_err(|e| unusable(place, e))?;
     let learner = KerberosLearner::new(initiator, server);
     Ok(LearnerMechanism::Gssapi(Arc::new(learner)))

@@ -42,6 +42,7 @@ fn read(setting: &str, file: Option<&PathBuf>) -> Result<Option<SessionSecret>, 
     let Some(file) = file else {
         return Ok(None);
     };
+
     SessionSecret::read(file).map(Some).map_err(|e| {
         let impact = match e {
             KeyFileError::Unreadable(_) => Impact::Unavailable,

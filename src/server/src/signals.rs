@@ -48,6 +48,7 @@ pub(crate) fn catch(on_hangup: Hangup) -> Result<impl Future<Output = ()>, Serve
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let mut quit = signal(SignalKind::quit())?;
+
     Ok(async move {
         let name = loop {
             tokio::select! {
@@ -71,6 +72,7 @@ fn log_threads() {
     let threads: Vec<_> = tasks
         .filter_map(|task| describe_thread(&task.ok()?.path()))
         .collect();
+
     tracing::info!("SIGQUIT: {} threads", threads.len());
     for thread in threads {
         tracing::info!("{thread}");
@@ -90,6 +92,7 @@ fn describe_thread(dir: &Path) -> Option<String> {
         "D" => "blocked on I/O",
         other => other,
     };
+
     let mut text = format!("thread {id} {name:?}: {state}");
     // Not every kernel shows these two files.
     if let Some(function) = read("wchan").filter(|name| !matches!(name.trim(), "" | "0")) {

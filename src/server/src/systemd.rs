@@ -28,6 +28,7 @@ impl Notifier {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return Ok(Notifier::default());
         }
+
         let (sender, receiver) = mpsc::channel();
         let reporter = spawn_named("systemd", move || {
             if let Err(e) = report(&receiver) {
@@ -65,8 +66,10 @@ fn report(channel: &Receiver<Arc<Status>>) -> io::Result<()> {
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
     };
+
     let mut shown = describe(&status);
     notify(&[NotifyState::Ready, NotifyState::Status(&shown)])?;
+
     while let Err(RecvTimeoutError::Timeout) = channel.recv_timeout(INTERVAL) {
         let text = describe(&status);
         // After a failure the next round tries again.
@@ -74,6 +77,7 @@ fn report(channel: &Receiver<Arc<Status>>) -> io::Result<()> {
             shown = text;
         }
     }
+
     notify(&[NotifyState::Stopping, NotifyState::Status("stopping")])
 }
 
@@ -84,6 +88,7 @@ fn describe(status: &Status) -> String {
         (None, Some(state)) => format!("serving ({})", state.name()),
         (None, None) => "not serving".to_owned(),
     };
+
     let alarms = status.context.alarms.list();
     let mut names: Vec<_> = alarms.iter().map(|alarm| alarm.kind.name()).collect();
     names.dedup();

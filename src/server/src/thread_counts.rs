@@ -29,11 +29,13 @@ impl ThreadCounts {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let descriptors = net::descriptors::limit().unwrap_or(u64::MAX);
         let default = ThreadCounts::within(cores, memory, descriptors);
+
         // Java's setting may only raise the count, because there it counts only selector threads.
         let raised = default
             .io
             .max(config.client_threads_min.min(IO_THREADS_MAX));
         let io = config.client_threads.unwrap_or(raised);
+
         tracing::info!("client threads: {io}, cores: {cores}");
         if io > default.io && io + default.workers > memory.threads_max() {
             tracing::warn!(
@@ -43,6 +45,7 @@ impl ThreadCounts {
                 default.io
             );
         }
+
         ThreadCounts { io, ..default }
     }
 

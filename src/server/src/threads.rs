@@ -44,8 +44,10 @@ impl Threads {
         let checkpoints = writers.checkpoints.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
+
         let (sync, checkpoint) = start_writers(config, status, writers)?;
         let (loops, io) = Loops::start(io_threads)?;
+
         let housekeeper = Housekeeper::new(config, alarms);
         let since = housekeeper.data_dir.writing_since.clone();
         let housekeeping = {
@@ -55,6 +57,7 @@ impl Threads {
             let run = move || housekeeper.run(&status, &stop, &runtimes);
             spawn_named("clock", run)?
         };
+
         let files = {
             let status = status.clone();
             let stop = stop.clone();
@@ -63,6 +66,7 @@ impl Threads {
             let run = move || write_files(&status, &stop, &data_dir, server, &since);
             spawn_named("files", run)?
         };
+
         let mut periodic = vec![housekeeping, files];
         periodic.extend(tls.watch(stop.clone())?);
         Ok(Threads {
@@ -82,17 +86,21 @@ impl Threads {
         if let Some(member) = &self.status.member {
             member.hand_over_before_stop();
         }
+
         self.loops.stop();
         for thread in self.io {
             let _ = thread.join();
         }
+
         if let Some(member) = &self.status.member {
             member.leave();
         }
+
         self.status.pipeline.stop_sync();
         let _ = self.sync.join();
         self.checkpoints.make_last();
         let _ = self.checkpoint.join();
+
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.periodic {
             thread.thread().unpark();
@@ -115,6 +123,7 @@ fn start_writers(
             Err(e) => fatal(&e),
         })?
     };
+
     let checkpoint = {
         let context = status.context.clone();
         let member = status.member.clone();
@@ -127,6 +136,7 @@ fn start_writers(
             retained_txns: hooks::scaled(config.retained_txns_min as usize) as u64,
             retained_age: config.log_retention,
         };
+
         spawn_named("checkpoint", move || {
             let checkpointer = Checkpointer {
                 context: &context,
@@ -140,5 +150,6 @@ fn start_writers(
             }
         })?
     };
+
     Ok((sync, checkpoint))
 }

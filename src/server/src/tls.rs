@@ -48,6 +48,7 @@ impl Certificates {
         if self.0.is_empty() {
             tracing::info!("SIGHUP: there are no certificates to reload");
         }
+
         for (what, context) in &self.0 {
             match context.force_reload() {
                 Ok(()) => {
@@ -112,6 +113,7 @@ impl TlsContexts {
             all.push((what, context.clone()));
             Ok::<_, ServerError>(context)
         };
+
         let clients = match &config.client_tls {
             None => None,
             Some(own) => match context("clients", &own.tls) {
@@ -128,6 +130,7 @@ impl TlsContexts {
                 })),
             },
         };
+
         let peers = match &config.quorum_tls {
             None => PeerSecurity::default(),
             Some(own) => {
@@ -137,6 +140,7 @@ impl TlsContexts {
                 PeerSecurity::new(context, own.dials, own.unified)
             }
         };
+
         let mut optional = |what, tls: Option<&config::Tls>, consequence: &str| {
             let warn =
                 |e| findings.push(Finding::new(Impact::Warning, format!("{consequence}: {e}")));
@@ -148,8 +152,10 @@ impl TlsContexts {
         let users = config.admin.users.as_ref().filter(|_| admin.is_some());
         let consequence = "AdminServer users cannot authenticate by certificate";
         let admin_users = optional("users of the AdminServer", users, consequence);
+
         let metrics = config.metrics.tls.as_ref();
         let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
+
         findings.extend(all.iter().flat_map(|(_, context)| warnings(context)));
         let contexts = TlsContexts {
             clients,
@@ -159,6 +165,7 @@ impl TlsContexts {
             metrics,
             certificates: Arc::new(Certificates(all)),
         };
+
         let outdated = contexts.outdated(config);
         findings.extend(
             outdated
@@ -172,18 +179,19 @@ impl TlsContexts {
     pub(crate) fn outdated(&self, config: &Config) -> Vec<(Dates, String)> {
         let now = UnixTime::now();
         let mut all = Vec::new();
+
         if let Some(clients) = &self.clients
             && config.client_tls.as_ref().is_some_and(|own| !own.is_spare)
         {
             all.push(("clients", clients.context.current().server_dates(now)));
         }
+
+        let mut contexts = self.certificates.0.iter();
+        let of_members = contexts.find(|(what, _)| *what == MEMBERS);
+        let dials_with_tls = config.quorum_tls.as_ref().is_some_and(|own| own.dials);
         // Members accept an expired certificate that is in their trust store.
-        if let Some((_, context)) = self
-            .certificates
-            .0
-            .iter()
-            .find(|(what, _)| *what == MEMBERS)
-            && config.quorum_tls.as_ref().is_some_and(|own| own.dials)
+        if let Some((_, context)) = of_members
+            && dials_with_tls
             && context.check_own_chains().is_err()
         {
             let current = context.current();
@@ -192,6 +200,7 @@ impl TlsContexts {
                 current.server_dates(now).max(current.client_dates(now)),
             ));
         }
+
         for (what, context) in [("the AdminServer", &self.admin), ("metrics", &self.metrics)] {
             // Probes and scrapers often verify nothing.
             let dates = context
@@ -199,6 +208,7 @@ impl TlsContexts {
                 .map(|context| context.current().server_dates(now));
             all.extend(dates.map(|dates| (what, dates.min(Dates::Doubtful))));
         }
+
         all.retain(|(_, dates)| *dates != Dates::Valid);
         let text = |what| {
             format!("the key store for {what} has a certificate that is expired or not yet valid")
@@ -215,6 +225,7 @@ impl TlsContexts {
         if contexts.is_empty() {
             return Ok(None);
         }
+
         let run = move || {
             while !stop.load(Ordering::Relaxed) {
                 std::thread::park_timeout(POLL_INTERVAL);
@@ -235,6 +246,7 @@ impl TlsContexts {
                 }
             }
         };
+
         base::threads::spawn_named("tls-reload", run).map(Some)
     }
 }
@@ -277,6 +289,7 @@ fn refusal_by_members(config: &Config, tls: &QuorumTls, context: &TlsContext) ->
             format!("issue one that names {host}, or set ssl.quorum.hostnameVerification=false")
         }
     };
+
     let file = tls.tls.key_store.path.display();
     let text = format!("{file}: members with these settings refuse this certificate: {why}");
     let impact = if tls.dials {

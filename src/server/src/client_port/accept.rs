@@ -26,6 +26,7 @@ impl ClientPort {
             Ok(listener) => listener,
             Err(e) => return tracing::error!("cannot accept on {address}: {e}"),
         };
+
         let mut trouble = RepeatFilter::default();
         loop {
             for _ in 0..ACCEPTED_AT_ONCE {
@@ -39,6 +40,7 @@ impl ClientPort {
                     }
                 }
             }
+
             tokio::task::yield_now().await;
         }
     }
@@ -54,11 +56,13 @@ impl ClientPort {
                     .metrics
                     .connection_rejected
                     .add(1);
+
                 // Closes with a reset, as Java does, so that the client notices at once.
                 let _ = socket.set_linger(Some(Duration::ZERO));
                 return tracing::warn!("{why}");
             }
         };
+
         let port = self.clone();
         self.loops.serve(|outbox| async move {
             let begun = match Socket::new(socket) {
@@ -69,6 +73,7 @@ impl ClientPort {
                 }
                 Err(e) => return tracing::warn!(%remote, "cannot wait for a connection: {e}"),
             };
+
             if let Some((socket, tls_ids)) = begun {
                 let pipeline = port.pipeline.clone();
                 let commands = port.commands.clone();

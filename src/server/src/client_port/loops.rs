@@ -27,10 +27,12 @@ impl Loops {
         let (stop, stopped) = watch::channel(());
         let mut loops = Vec::new();
         let mut threads = Vec::new();
+
         for n in 0..count {
             let outbox = Arc::new(Outbox::of_thread(n));
             let runtime = io_thread::runtime()?;
             loops.push((runtime.handle().clone(), outbox.clone()));
+
             let mut stopped = stopped.clone();
             let run = move || {
                 runtime.spawn(flush_outbox(outbox.clone()));
@@ -39,6 +41,7 @@ impl Loops {
             };
             threads.push(base::threads::spawn_named(&format!("net-{n}"), run)?);
         }
+
         let next = AtomicUsize::new(0);
         Ok((Arc::new(Loops { loops, next, stop }), threads))
     }
@@ -73,6 +76,7 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
     let mut clients = Vec::new();
     loop {
         poll_fn(|cx| outbox.poll_take(cx, &mut clients)).await;
+
         let mut rest = clients.iter().peekable();
         while rest.peek().is_some() {
             let mut slice = TimeSlice::new(Instant::now(), TimeSlice::BRIEF);
@@ -84,6 +88,7 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
             }
             tokio::task::yield_now().await;
         }
+
         clients.clear();
     }
 }

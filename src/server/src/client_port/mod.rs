@@ -88,6 +88,7 @@ impl quorum::Listeners for ClientPorts {
         if !own.has_client_ports() {
             return;
         }
+
         self.plain.follow(own.client.as_ref());
         match (&self.secure, &own.secure_client) {
             (Some(port), address) => port.follow(address.as_ref()),
@@ -145,6 +146,7 @@ impl ClientPort {
         let accept = self
             .clone()
             .accept_on_all(resolved.bind(|at| self.bind(&address, at))?);
+
         let mut state = self.state.lock();
         state.address = Some(address);
         state.accepting = Some(self.loops.spawn(accept));
@@ -159,6 +161,7 @@ impl ClientPort {
         if !state.is_of_line || state.address.as_ref() == address {
             return;
         }
+
         match (&state.address, address) {
             (Some(old), Some(new)) => {
                 tracing::info!("the client port moves from {old} to {new}")
@@ -166,6 +169,7 @@ impl ClientPort {
             (Some(old), None) => tracing::info!("closing the client port on {old}"),
             (None, _) => {}
         }
+
         state.address = address.cloned();
         if let Some(accepting) = state.accepting.take() {
             accepting.abort();
@@ -177,6 +181,7 @@ impl ClientPort {
             clients.retain(|client| client.is_secure() == is_secure);
             return clients.iter().for_each(|client| client.shed());
         };
+
         state.accepting = Some(self.loops.spawn(self.clone().accept_when_free(address)));
     }
 
@@ -215,6 +220,7 @@ impl ClientPort {
     fn bind(&self, name: &ListenAddress, address: SocketAddr) -> io::Result<Bound> {
         let listener = listener::bind(address, self.backlog, self.keepalive)?;
         let address = listener.local_addr()?.as_socket().unwrap_or(address);
+
         // Testcontainers set-ups wait for exactly this line of Java's.
         let host = self.java_host(name, address);
         tracing::info!("binding to port {host}:{}", address.port());

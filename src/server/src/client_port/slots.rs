@@ -50,12 +50,14 @@ impl Slots {
         if max > 0 && counts.open >= max {
             return Err(format!("Too many connections max allowed is {max}"));
         }
+
         let of_ip = counts.open_by_ip.entry(ip).or_default();
         if per_ip_max > 0 && *of_ip >= per_ip_max {
             return Err(format!(
                 "Too many connections from {ip} - max is {per_ip_max}"
             ));
         }
+
         *of_ip += 1;
         counts.open += 1;
         Ok(Slot {

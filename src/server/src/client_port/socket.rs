@@ -111,6 +111,7 @@ impl Socket {
             let Ok(peeked) = ready.try_io(|fd| fd.get_ref().peek(&mut first)) else {
                 continue;
             };
+
             // SAFETY: both bytes were initialized above.
             match (peeked?, first.map(|byte| unsafe { byte.assume_init() })) {
                 // If the peer has closed, the socket stays ready and no second byte will arrive.
@@ -126,11 +127,13 @@ impl Socket {
         let raw = self.fd.get_ref().clone();
         let remote = raw.peer_addr()?.as_socket();
         let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
+
         let step = || {
             let session = session.clone();
             let raw = raw.clone();
             handshakes::OF_CLIENTS.run(remote, move || session.handshake(&mut &*raw))
         };
+
         let mut waits_for = step().await??;
         loop {
             match waits_for {
@@ -149,6 +152,7 @@ impl Socket {
                 }
             }
         }
+
         self.tls = Some(session);
         Ok(self)
     }
@@ -166,6 +170,7 @@ impl Socket {
         if let Some(tls) = &self.tls {
             return self.poll_read_tls(tls, cx, buf);
         }
+
         loop {
             let mut ready = ready!(self.fd.poll_read_ready(cx))?;
             match (&**self.fd.get_ref()).read(buf) {
@@ -193,6 +198,7 @@ impl Socket {
             raw: self.fd.get_ref(),
             is_empty: false,
         };
+
         loop {
             let Poll::Ready(ready) = self.fd.poll_read_ready(cx) else {
                 // Decrypted bytes may be buffered, and those do not make the socket readable.
@@ -201,12 +207,14 @@ impl Socket {
                     None => Poll::Pending,
                 };
             };
+
             let mut ready = ready?;
             let read = tls.read(&mut raw, buf);
             if raw.is_empty {
                 ready.clear_ready();
                 raw.is_empty = false;
             }
+
             match read {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {
@@ -259,6 +267,7 @@ impl Socket {
                     send()
                 }
             };
+
             if is_sent {
                 self.room = None;
                 return Poll::Ready(Ok(()));

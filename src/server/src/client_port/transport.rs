@@ -73,6 +73,7 @@ impl Security {
             Security::Either(security) => (security, true),
             Security::Tls(security) => (security, false),
         };
+
         // Boxed, so that the connection's task does not retain the handshake's memory.
         let began = Box::pin(security.begin(socket, remote, is_either, context));
         let refused = match tokio::time::timeout(HANDSHAKE_LIMIT, began).await {
@@ -80,6 +81,7 @@ impl Security {
             Ok(Err(refused)) => refused,
             Err(_) => Refused::Io(io::ErrorKind::TimedOut.into()),
         };
+
         let metrics = &context.stats.metrics;
         match refused {
             Refused::Quietly => {}
@@ -119,14 +121,17 @@ impl ClientSecurity {
             counter.fetch_add(1, Ordering::Relaxed);
             return Ok((socket, Vec::new()));
         }
+
         let metrics = &context.stats.metrics;
         if self.early_drop && !context.serves_clients() {
             metrics.cnxn_closed_without_zk_server_running.add(1);
             return Err(Refused::Quietly);
         }
+
         let handshakes = &context.stats.handshakes;
         handshakes.fetch_add(1, Ordering::Relaxed);
         let under_way = UnderWay(handshakes);
+
         let current = self.context.current();
         let securing = async {
             if socket.is_probe().await {
@@ -140,15 +145,19 @@ impl ClientSecurity {
             None => securing.await,
             Some(slot) => slot.wait(HANDSHAKE_LIMIT, securing).await,
         };
-        if matches!(&secured, Err(e) if e.kind() == io::ErrorKind::ConnectionAborted) {
+
+        let is_evicted = matches!(&secured, Err(e) if e.kind() == io::ErrorKind::ConnectionAborted);
+        if is_evicted {
             metrics.tls_handshake_exceeded.add(1);
         }
         let socket = secured.map_err(Refused::Io)?.ok_or(Refused::Quietly)?;
         drop(under_way);
+
         let session = socket.tls();
         let ip = remote.ip();
         let checked = check_peer(&self.checks, &self.context, current, session, ip, None);
         checked.await.map_err(Refused::Untrusted)?;
+
         let chain = session.and_then(|session| session.peer_certificates());
         let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
             // The client was not asked for a certificate, or needs none.

@@ -48,6 +48,7 @@ impl Examiner {
         let position = self.member.position();
         let has_admin = self.status.dashboard.get().is_some();
         let ports = OwnPorts::new(&running, &position.membership, has_admin);
+
         let mut doubts = Vec::new();
         let settings = self.read(&running).and_then(|next| {
             let mut keys = running.unverified_changes(&position.membership, &next);
@@ -57,16 +58,19 @@ impl Examiner {
             keys.extend(moved.map(|dir| dir.key.to_owned()));
             keys.extend(ports.try_next(&next)?.into_iter().map(str::to_owned));
             keys.extend(self.lacks_memory(&next).then(|| "memory.limit".to_owned()));
+
             if !keys.is_empty() {
                 let keys = Vec::from_iter(keys).join(", ");
                 doubts.push(format!("no check covers the change of {keys}"));
             }
             self.load(&next, &mut doubts)
         });
+
         let cannot_write = storage::try_writes(&storage_config(&running)).is_err();
         let is_port_taken = position
             .leader
             .is_some_and(|leader| ports.is_quorum_port_taken(leader));
+
         NextStart {
             settings,
             doubts,
@@ -98,8 +102,10 @@ impl Examiner {
         if let Some(fault) = found.iter().find(|one| is_fault(one.impact)) {
             return Err(fault.clone());
         }
+
         storage::try_writes(&storage_config(next))
             .map_err(|e| Finding::new(Impact::Unavailable, e))?;
+
         let tls =
             TlsContexts::with_cache(next, &self.contexts, &mut Vec::new()).map_err(cannot_start)?;
         for (dates, text) in tls.outdated(next) {
@@ -108,6 +114,7 @@ impl Examiner {
             }
             doubts.push(text);
         }
+
         let unchecked = found
             .into_iter()
             .find(|one| one.impact == Impact::Unchecked);
@@ -116,6 +123,7 @@ impl Examiner {
         if let Some(auth) = &sasl.members {
             auth.hosts.set(&next.membership, next.last_seen.as_ref());
         }
+
         let id = next.member_id().expect("`read` has compared the ids");
         Ok(quorum::election_config(next, id, tls.peers, sasl.members).into())
     }

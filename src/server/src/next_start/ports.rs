@@ -42,6 +42,7 @@ impl<'a> OwnPorts<'a> {
             wanted.retain(|port| port.0 != ADMIN || !held.contains(port));
             held.retain(|port| port.0 != ADMIN);
         }
+
         let mut claimed = member_ports(next);
         let mut doubtful = Vec::new();
         for (key, address) in wanted {
@@ -51,15 +52,18 @@ impl<'a> OwnPorts<'a> {
                     format!("{key}: cannot listen on {address}: {why}"),
                 )
             };
+
             if let Some((other, _)) = claimed.iter().find(|(_, at)| self.overlap(at, &address)) {
                 return Err(fault(format!("{other} has that port too")));
             }
+
             let own = held.iter().find(|(_, at)| self.overlap(at, &address));
             match (self.bind(&address), own) {
                 (Ok(()), _) => {}
                 (Err(e), Some((_, own))) if e.kind() == ErrorKind::AddrInUse => {
                     // Our socket hides whether another process has this port at another address.
-                    if address.is_wildcard() && !own.is_wildcard() && key != ADMIN {
+                    let is_wider = address.is_wildcard() && !own.is_wildcard();
+                    if is_wider && key != ADMIN {
                         doubtful.push(key);
                     }
                 }
@@ -69,8 +73,10 @@ impl<'a> OwnPorts<'a> {
                 }),
                 (Err(e), _) => return Err(fault(e.to_string())),
             }
+
             claimed.push((key, address));
         }
+
         Ok(doubtful)
     }
 
@@ -82,6 +88,7 @@ impl<'a> OwnPorts<'a> {
         let Some((own, leader)) = own.zip(self.members.servers.get(&leader)) else {
             return false;
         };
+
         own.addresses.iter().all(|at| {
             let address = member_address(self.running, &at.host, at.quorum_port);
             let is_released = self.running.ensemble.observer_master_port == Some(at.quorum_port)
@@ -98,9 +105,9 @@ impl<'a> OwnPorts<'a> {
 
     fn overlap(&self, one: &ListenAddress, other: &ListenAddress) -> bool {
         let resolved = |at| Some(resolve(at, self.running.preferred_family).ok()?.preferred);
-        one.port != 0
-            && one.port == other.port
-            && (one.is_wildcard() || other.is_wildcard() || resolved(one) == resolved(other))
+        let is_same_port = one.port != 0 && one.port == other.port;
+        let has_wildcard = one.is_wildcard() || other.is_wildcard();
+        is_same_port && (has_wildcard || resolved(one) == resolved(other))
     }
 
     /// As in a start, the other address family is enough if this machine lacks the preferred address.
@@ -132,6 +139,7 @@ fn service_ports(config: &Config, line: Option<&ServerLine>) -> Vec<Port> {
         Some(_) => "metricsProvider.httpsPort",
         None => "metricsProvider.httpPort",
     };
+
     let all = [
         ("clientPort", plain.or(config.client_address.as_ref())),
         (

@@ -84,6 +84,7 @@ pub(crate) fn serve(
         .connections()
         .add(remote, tls_ids, socket.output(), outbox);
     let mut connection = Connection::new(socket, client, pipeline, commands);
+
     async move {
         poll_fn(|cx| connection.poll(cx)).await;
         if let Some(forgetting) = connection.end() {
@@ -143,6 +144,7 @@ impl Connection {
             while connections.forget_some(&client) {}
             return None;
         }
+
         self.socket.end();
         Some(Box::pin(
             async move { remove_watches(&pipeline, &client).await },
@@ -161,13 +163,16 @@ impl Connection {
                 };
                 self.respond_to_command(answer);
             }
+
             if ready!(self.poll_output(cx)).is_break() {
                 return Poll::Ready(());
             }
+
             if steps_left == 0 {
                 net::io_thread::wake_after_others(cx);
                 return Poll::Pending;
             }
+
             if self.pacer.is_waiting() {
                 self.read_ahead(cx);
                 let needed_memory = self.needs_memory();
@@ -176,6 +181,7 @@ impl Connection {
                     self.begin_transfer();
                 }
             }
+
             if self.has_request() {
                 self.handle_unread();
             } else if self.needs_memory() {
@@ -184,6 +190,7 @@ impl Connection {
             } else if ready!(self.read(cx)).is_break() {
                 return Poll::Ready(());
             }
+
             // Requests are left over after a whole time slice, or after large responses. Yield then, because the socket
             // may accept such responses immediately, again and again.
             steps_left = if self.has_request() {
@@ -239,11 +246,13 @@ impl Connection {
                     };
                 }
             }
+
             // A connection in a wait queue must keep polling that queue, or the waiters behind would stall. Leaving the
             // queue is no option: a client with frequent watch events would never reach the front.
             if self.pacer.is_waiting() {
                 return Poll::Ready(Continue(()));
             }
+
             self.read_ahead(cx);
             return Poll::Pending;
         }
@@ -262,6 +271,7 @@ impl Connection {
                     .poll_handshake(&self.client, cx.waker(), is_overdue)
             );
         }
+
         self.handshake_timer = None;
         Poll::Ready(())
     }
@@ -323,6 +333,7 @@ impl Connection {
                 }
                 return Poll::Ready(Break(()));
             };
+
             net::io_thread::worked();
             let input = &scratch[..n];
             if self.receive_buffer.is_empty() {
@@ -338,6 +349,7 @@ impl Connection {
                     self.charge_unread();
                 }
             }
+
             if !self.receive_buffer.is_empty() {
                 // A large request may take longer than the session timeout to arrive.
                 self.pipeline
@@ -363,6 +375,7 @@ impl Connection {
                 self.pacer.arrived(n);
             }
         });
+
         if self.receive_buffer.len() > before {
             self.pipeline
                 .session_tracker()
@@ -393,6 +406,7 @@ impl Connection {
                 Detection::Command(command) => {
                     self.pipeline.context().stats.received.increment();
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
+
                     let commands = self.commands.clone();
                     let remote = self.client.remote;
                     let argument = input[Command::LEN..].to_vec();
@@ -407,11 +421,13 @@ impl Connection {
                 }
             }
         }
+
         let grants = self.pacer.begin_batch();
         let received = self.pipeline.receive(&self.client, input, grants);
         self.receive_buffer
             .extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
+
         if received.consumed > 0 && self.pacer.has_input_permit() {
             self.client.end_transfer();
         }
