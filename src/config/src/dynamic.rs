@@ -47,11 +47,13 @@ pub(super) fn is_moved(key: &str, own: &[ServerLine]) -> bool {
         "dynamicConfigFile",
         "peerType",
     ];
-    members.iter().any(|prefix| key.starts_with(prefix))
-        || own.iter().any(|own| {
-            (own.client.is_some() && key.starts_with("clientPort"))
-                || (own.secure_client.is_some() && key.starts_with("secureClientPort"))
-        })
+    let is_of_members = members.iter().any(|prefix| key.starts_with(prefix));
+
+    let is_port_of = |own: &ServerLine| {
+        (own.client.is_some() && key.starts_with("clientPort"))
+            || (own.secure_client.is_some() && key.starts_with("secureClientPort"))
+    };
+    is_of_members || own.iter().any(is_port_of)
 }
 
 /// zoo.cfg with `members` in place of the members from `entries`. Comments are lost.
@@ -165,6 +167,8 @@ impl DynamicFiles {
         } else {
             atomic_file::replace(&file, text.as_bytes())?;
         }
+
+        // The proposal is removed last, so that a crash in between does not lose the new membership.
         if seen_version <= members.version {
             atomic_file::remove(&proposed_file(&self.base))?;
         }
@@ -182,11 +186,13 @@ impl DynamicFiles {
         // A port that was removed from the line stays closed.
         let earlier = earlier.filter(|_| own.is_some_and(ServerLine::has_client_ports));
         let own: Vec<ServerLine> = own.cloned().into_iter().chain(earlier).collect();
+
         let before = fs::read(&self.base)?;
         let entries = properties::parse(&before).map_err(|error| {
             let at = format!("{}:{}: {error}", self.base.display(), error.line);
             io::Error::new(io::ErrorKind::InvalidData, at)
         })?;
+
         let pointer = fs::canonicalize(file)?.display().to_string();
         let text = static_text(&entries, &pointer, &own);
         atomic_file::replace_as(&self.base, text.as_bytes(), &self.base)

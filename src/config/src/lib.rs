@@ -216,10 +216,12 @@ impl SessionKeyFiles {
         const KEY_BYTES_MIN: usize = 32;
         // Two in five characters of a random key are capital letters. A path has few.
         const CAPITALS_MIN: usize = 5;
+
         let is_base64_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/');
         let capitals = value.matches(char::is_uppercase).count();
         let is_base64 =
             value.ends_with('=') || (value.chars().all(is_base64_char) && capitals >= CAPITALS_MIN);
+
         let is_path = value.starts_with(['/', '.']) && !is_base64;
         if value.len() < KEY_BYTES_MIN || is_path {
             value

@@ -49,6 +49,7 @@ pub(crate) fn read(
         let entry = entries.iter().rfind(|entry| entry.key == key)?;
         (!entry.value.is_empty()).then_some(Path::new(&entry.value))
     };
+
     let dynamic_file = match last("dynamicConfigFile") {
         Some(file) => match read_file(file) {
             Err(error) if !file.exists() => missing(error).map(|()| None),
@@ -56,6 +57,7 @@ pub(crate) fn read(
         }?,
         None => None,
     };
+
     let data_dir = last("dataDir");
     let named = dynamic_file.as_ref();
     let named = named.map_or(Zxid::ZERO, |file| dynamic::version_of(&file.name));
@@ -63,6 +65,7 @@ pub(crate) fn read(
         .and_then(dynamic::newest_in_data_dir)
         .filter(|(_, version)| *version >= named);
     let is_dynamic_in_data_dir = kept.is_some();
+
     let mut earlier = Vec::new();
     let (dynamic_file, base) = match (kept, data_dir) {
         (Some((file, _)), Some(dir)) => {
@@ -73,6 +76,7 @@ pub(crate) fn read(
         }
         _ => (dynamic_file, path.to_owned()),
     };
+
     let if_present = |file: Option<PathBuf>| {
         let file = file.filter(|file| file.is_file());
         file.as_deref().map(read_file).transpose()

@@ -36,6 +36,7 @@ pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
         weights: lines("weight.", r, |_, value| number(value, "a number")),
         ..Membership::default()
     };
+
     // Only a warning, because a reconfiguration may have written the negative weight.
     for (suffix, line) in r.family("weight.") {
         if let Some(weight @ ..0_i64) = values::integer(&line.value) {
@@ -43,6 +44,7 @@ pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
             r.warn(&key, format!("{key}: {weight} counts as 0"));
         }
     }
+
     check_groups(&membership, r);
     // Further checks would only produce misleading errors.
     if !r.diagnostics.has_error_in(is_membership_key) {
@@ -80,6 +82,7 @@ fn check_groups(membership: &Membership, r: &mut Reader<'_>) {
             r.error(&format!("group.{group}"), message);
         }
     }
+
     for voter in membership.voters() {
         if membership.is_hierarchical() && !grouped.contains(&voter.id) {
             let message = format!("Server {} is not in a group", voter.id);
@@ -92,6 +95,7 @@ fn check_groups(membership: &Membership, r: &mut Reader<'_>) {
 fn check(membership: &Membership, standalone_enabled: bool, diagnostics: &mut Diagnostics) {
     let voters = membership.voters().count();
     let has_observers = membership.observers().next().is_some();
+
     let mut error = |text: &str| diagnostics.general_error(text);
     match voters {
         0 if !standalone_enabled => {

@@ -64,6 +64,7 @@ fn logical_lines(text: &str) -> Vec<(u32, String)> {
     let mut lines = Vec::new();
     let mut joined = String::new();
     let mut first = 0;
+
     // The additional empty line completes a last line that ends with a backslash.
     let text = text.replace("\r\n", "\n") + "\n";
     for (number, line) in (1..=u32::MAX).zip(text.split(['\n', '\r'])) {
@@ -75,6 +76,7 @@ fn logical_lines(text: &str) -> Vec<(u32, String)> {
             }
             first = number;
         }
+
         match continued(part) {
             Some(head) => joined.push_str(head),
             None => lines.push((first, std::mem::take(&mut joined) + part)),

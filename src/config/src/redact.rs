@@ -20,6 +20,7 @@ pub(super) fn text(text: &str) -> String {
     if entries(&shown).iter().all(is_hidden) {
         return shown;
     }
+
     properties::write(entries(text).iter().map(|entry| {
         if has_secret(entry) {
             (&*entry.key, HIDDEN)
@@ -40,12 +41,14 @@ fn line_by_line(text: &str) -> String {
             hides = continues;
             continue;
         }
+
         // Redact commented-out secrets too, because they may be in use elsewhere.
         let key = content.trim_start_matches([' ', '\t', '\u{c}', '#', '!']);
         let key_end = key
             .find(['=', ':', ' ', '\t', '\u{c}'])
             .unwrap_or(key.len());
         let (key, value) = key.split_at(key_end);
+
         // Ignore backslashes in a key, so that they cannot defeat redaction.
         if is_secret(&key.replace('\\', "")) && !value.is_empty() {
             let before = &content[..content.len() - key.len() - value.len()];

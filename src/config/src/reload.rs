@@ -75,6 +75,7 @@ impl Config {
         let text = &on_disk.source.text;
         let unfinished_line = (!text.ends_with(['\n', '\r'])).then(|| text.lines().count() as u32);
         let warnings = std::mem::take(&mut found.findings);
+
         let changes = self.source.changes_to(&source);
         for Setting { key, origin, .. } in changes.iter().filter_map(|change| change.new) {
             // The first letters of a user or a password would admit somebody else.
@@ -86,6 +87,7 @@ impl Config {
                 found.error(origin, key.name, "the value is invalid");
             }
         }
+
         if !found.errors.is_empty() {
             return Err(found);
         }
@@ -138,6 +140,7 @@ impl ConfigSource {
             };
             Some((name.to_owned(), chosen?.clone()))
         });
+
         let settings = Settings::from_iter(settings);
         ConfigSource {
             path: self.path.clone(),

@@ -37,11 +37,13 @@ pub fn check(
         missing.push(error.to_string());
         Ok(())
     });
+
     let loaded = sources.map_err(Invalid::from).and_then(|sources| {
         let settings = build::settings(&sources, properties, &mut Diagnostics::default());
         section("Understood", &understood(&settings), &mut text);
         as_a_member(sources, &settings, properties, &mut missing)
     });
+
     let mut is_in_servers_place = false;
     let mut findings = match loaded {
         Ok((config, findings)) => {
@@ -56,12 +58,14 @@ pub fn check(
             findings
         }
     };
+
     findings.extend(
         missing
             .iter()
             .map(|text| Finding::new(Impact::Unavailable, text)),
     );
     findings.dedup();
+
     judge(findings, is_in_servers_place, text)
 }
 
@@ -95,6 +99,7 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
         };
         list.push(finding);
     }
+
     section("Good to know", &hints, &mut text);
     section("Warnings", &warnings, &mut text);
     section(
@@ -103,6 +108,7 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
         &mut text,
     );
     section("Errors: the server would not start", &errors, &mut text);
+
     let is_valid = errors.is_empty();
     if is_valid && unchecked.is_empty() {
         text.push_str("The configuration is valid.\n");
@@ -124,10 +130,13 @@ fn as_a_member(
     let result = Config::from_sources(&sources, properties);
     let is_missed = |e: &ConfigError| e.line.is_none() && e.key.as_deref() == Some(MY_ID);
     let is_unknown = matches!(&result, Err(invalid) if invalid.errors.iter().any(is_missed));
-    let first = settings.family("server.").next().map(|(id, _)| id);
-    let Some(first) = first.filter(|_| is_unknown) else {
+    if !is_unknown {
+        return result;
+    }
+    let Some((first, _)) = settings.family("server.").next() else {
         return result;
     };
+
     let data_dir = settings.get("dataDir").map_or("", |dir| &dir.value);
     let name = format!("{data_dir}/myid");
     missing.push(format!(

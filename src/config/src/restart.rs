@@ -21,6 +21,7 @@ impl Config {
                 keys.insert(change.key.to_owned());
             }
         }
+
         if on_disk.client_listeners().is_empty() && !self.client_listeners().is_empty() {
             keys.insert("clientPort".to_owned());
         }

@@ -101,6 +101,7 @@ impl Settings {
             value,
             origin,
         } = line;
+
         // Java ignores such a line, so it must not take effect after a migration to this server.
         let unprefixed = spelling.strip_prefix("zookeeper.").and_then(keys::find);
         if let Some(Found { name, .. }) = unprefixed {
@@ -111,6 +112,7 @@ impl Settings {
             diagnostics.warn(&origin, text);
             return;
         }
+
         let Some(Found { key, name }) = keys::find(&spelling) else {
             let text = format!("{spelling}: {}", unknown("key", &spelling));
             return diagnostics.add(Impact::UnknownKey, &origin, text);
@@ -123,6 +125,7 @@ impl Settings {
                 format!("{spelling}: taken as {name}"),
             );
         }
+
         if let Some(earlier) = self.get(&name).map(|earlier| &earlier.origin) {
             if is_alias {
                 let text = format!("{spelling}: ignored, {name} is set at {earlier}");
@@ -131,6 +134,7 @@ impl Settings {
             let text = format!("{spelling}: set before at {earlier}; the last value counts");
             diagnostics.warn(&origin, text);
         }
+
         if counts(key, &spelling, &origin, diagnostics) {
             self.values.insert(name, Setting { key, value, origin });
         }
@@ -144,7 +148,10 @@ impl Settings {
                  metricsProvider.className for Prometheus: see `ferrokeeper help monitoring`"
             );
             diagnostics.general(Impact::Warning, text);
-        } else if let Some((property, value)) = crate::system_properties::definition(flag)
+            return;
+        }
+
+        if let Some((property, value)) = crate::system_properties::definition(flag)
             && let Some(Found { key, name }) = keys::find_property(&property)
             && key.is_read()
             && !self.values.contains_key(&name)
@@ -171,6 +178,7 @@ impl Settings {
             }
             return;
         };
+
         if !self.values.contains_key(&name) && counts(key, property, &origin, diagnostics) {
             let value = value.to_owned();
             self.values.insert(name, Setting { key, value, origin });
@@ -257,6 +265,7 @@ fn unknown_property(property: &str) -> Option<String> {
     if JVM_NAMES.iter().any(|prefix| property.starts_with(prefix)) {
         return None;
     }
+
     let name = property.strip_prefix("zookeeper.").unwrap_or(property);
     let Some(Found { key, name }) = keys::find(name) else {
         return Some(unknown("property", name));
@@ -426,6 +435,7 @@ impl<'a> Reader<'a> {
         if let Some(value) = parse(&setting.value) {
             return value;
         }
+
         let value = &setting.value;
         let message = format!("For input string: \"{value}\": expected {expected}");
         if setting.key.is_strict() {
@@ -445,6 +455,7 @@ impl<'a> Reader<'a> {
         if value.eq_ignore_ascii_case("true") {
             return true;
         }
+
         if !value.eq_ignore_ascii_case("false") {
             if setting.key.is_strict() {
                 let message =
@@ -464,7 +475,8 @@ impl<'a> Reader<'a> {
         let value = self.text(name).unwrap_or_default();
         let confusing = ["yes", "no", "true", "false", "on", "off", "0", "1"];
         let other = if word == "no" { "yes" } else { "no" };
-        if value != word && value != other && confusing.contains(&&*value.to_ascii_lowercase()) {
+        let is_exact = value == word || value == other;
+        if !is_exact && confusing.contains(&&*value.to_ascii_lowercase()) {
             let text =
                 format!("{name}: only the exact word {word} changes anything, not '{value}'");
             self.warn(name, text);

@@ -94,6 +94,7 @@ pub fn split_flags(name: &str, text: &str) -> Vec<String> {
             _ => flag.push(next),
         }
     }
+
     flags.retain(|flag| !flag.is_empty());
     flags
 }

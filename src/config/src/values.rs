@@ -64,6 +64,7 @@ fn signed(input: &str) -> IResult<&str, i64> {
         hexadecimal,
         map_opt(digit1, |digits: &str| digits.parse::<i64>().ok()),
     ));
+
     let sign = opt(alt((value(-1, char('-')), value(1, char('+')))));
     (sign, magnitude)
         .map(|(sign, magnitude)| sign.unwrap_or(1) * magnitude)

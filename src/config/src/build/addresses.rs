@@ -18,6 +18,7 @@ pub(super) fn directories(r: &mut Reader<'_>) -> (PathBuf, PathBuf) {
             r.warn(key, format!("{key}: {text}"));
         }
     }
+
     let Some(data_dir) = r.nonempty("dataDir") else {
         let message = "dataDir is not set: name the directory that keeps this server's data";
         r.diagnostics.general_error(message);
@@ -38,12 +39,14 @@ fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<
     if r.diagnostics.has_error_in(|key| key == port_key) {
         return None;
     }
+
     // As in Java, `clientPort=0` means any free port.
     let is_set = port != 0 || (port_key == "clientPort" && r.text(port_key).is_some());
     if !is_set && host.is_some() {
         let message = format!("{host_key} is set but {port_key} is not set");
         r.error(host_key, message);
     }
+
     let bare = host.map(|host| host.trim_start_matches('[').trim_end_matches(']'));
     is_set.then(|| ListenAddress::new(bare, port))
 }
@@ -54,11 +57,10 @@ fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
         let host = address.host.as_deref();
         host.is_some_and(|host| !host.contains(':') && host.parse::<Ipv4Addr>().is_err())
     };
-    from_file.port == line.port
-        && (from_file.is_wildcard()
-            || from_file.host == line.host
-            || is_name(from_file)
-            || is_name(line))
+
+    let has_name = is_name(from_file) || is_name(line);
+    let may_be_same_host = from_file.is_wildcard() || from_file.host == line.host || has_name;
+    from_file.port == line.port && may_be_same_host
 }
 
 /// The plaintext and TLS client addresses. Addresses in this server's own line take precedence. `only` is the sole
@@ -75,6 +77,7 @@ pub(super) fn for_clients(
     let has_other_port = secure_port.is_some_and(|port| values::integer(port) != Some(0))
         || own.is_some()
         || only.is_some_and(ServerLine::has_client_ports);
+
     let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
         let from_file = listen_address(key, &format!("{key}Address"), r)
             .filter(|address| !has_other_port || address.port != 0);
@@ -89,9 +92,11 @@ pub(super) fn for_clients(
             }
             return Some(line.clone());
         }
+
         if from_file.is_some() {
             return from_file;
         }
+
         // Java would start without listening on any port, because without myid no `server.N` line is known to be this
         // server's.
         let id = only?.id;
@@ -100,13 +105,16 @@ pub(super) fn for_clients(
         r.diagnostics.general(Impact::Warning, text);
         Some(line.clone())
     };
+
     let plain = read("clientPort", "client address", |line| line.client.as_ref());
     let secure = read("secureClientPort", "secure client address", |line| {
         line.secure_client.as_ref()
     });
+
     let gives_port = |key: &str| key.starts_with("clientPort") || is_membership_key(key);
     let failed_port = r.diagnostics.has_error_in(gives_port);
-    if plain.is_none() && secure.is_none() && !failed_port {
+    let has_port = plain.is_some() || secure.is_some();
+    if !has_port && !failed_port {
         let text = "clientPort is not set, and no server line gives a client port: no client can connect. \
                     Set clientPort=2181";
         r.diagnostics.general(Impact::Warning, text);
@@ -124,6 +132,7 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (Duration, Duration, Duration
         }
         _ => r.int("tickTime", 3000, POSITIVE, MILLISECONDS),
     };
+
     let from_ticks = |ticks: i64| (tick * ticks).min(i64::from(i32::MAX));
     let mut bound = |key: &str, ticks| match r.int(key, -1, INT, MILLISECONDS) {
         -1 => from_ticks(ticks),
@@ -131,6 +140,7 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (Duration, Duration, Duration
     };
     let min = bound("minSessionTimeout", 2);
     let max = bound("maxSessionTimeout", 20);
+
     if min > max {
         let message = format!(
             "minSessionTimeout must not be larger than maxSessionTimeout ({min} > {max} ms)"
@@ -140,5 +150,6 @@ pub(super) fn session_times(r: &mut Reader<'_>) -> (Duration, Duration, Duration
             None => r.error("maxSessionTimeout", message),
         }
     }
+
     (millis(tick), millis(min), millis(max))
 }

@@ -52,9 +52,11 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
                 .add(Impact::RefusesLogins, &setting.origin, text);
         }
     }
+
     if has_tls {
         provider_classes.push(X509_CLASS.to_owned());
     }
+
     Auth {
         digest_enabled: r.boolean("DigestAuthenticationProvider.enabled", true),
         digest_algorithm: digest_algorithm(r),
@@ -87,6 +89,7 @@ pub(super) fn sasl_super_users(r: &mut Reader<'_>) -> Vec<String> {
 fn digest_algorithm(r: &mut Reader<'_>) -> String {
     const KEY: &str = "DigestAuthenticationProvider.digestAlg";
     let name = r.nonempty_or(KEY, "SHA1");
+
     let upper = name.to_ascii_uppercase();
     let is_named = |known: &&str| *known == upper || known.replace("SHA-", "SHA") == upper;
     if !DIGESTS.iter().any(is_named) {
@@ -104,12 +107,14 @@ pub(super) fn enforced_schemes(auth: &Auth, r: &mut Reader<'_>) -> Vec<String> {
         check_schemes("sessionRequireClientSASLAuth", &schemes, auth, r);
         return schemes;
     }
+
     let enabled = r.boolean("enforce.auth.enabled", false);
     let listed = values::list(r.text("enforce.auth.schemes").unwrap_or_default());
     let schemes: Vec<String> = listed.into_iter().map(str::to_lowercase).collect();
     if !enabled {
         return Vec::new();
     }
+
     if schemes.is_empty() {
         let message = "zookeeper.enforce.auth.enabled is true zookeeper.enforce.auth.schemes must be  configured.";
         r.error("enforce.auth.enabled", message);
@@ -126,6 +131,7 @@ fn check_schemes(key: &str, schemes: &[String], auth: &Auth, r: &mut Reader<'_>)
         let is_available = scheme == "ip"
             || (scheme == "digest" && auth.digest_enabled)
             || classes.any(|class| class.eq_ignore_ascii_case(&wanted));
+
         if !is_available {
             let advice = match scheme.as_str() {
                 "sasl" => {

@@ -27,6 +27,7 @@ pub(super) fn ensemble(
         0 => init_limit_ticks,
         ticks => ticks,
     };
+
     if is_distributed && init_limit_ticks == 0 {
         r.diagnostics.general_error("initLimit is not set");
     }
@@ -44,6 +45,7 @@ pub(super) fn ensemble(
             ..ConfigError::general(message)
         });
     }
+
     Ensemble {
         init_limit_ticks,
         sync_limit_ticks,
@@ -105,6 +107,7 @@ fn election_port(sync_limit: Duration, r: &mut Reader<'_>) -> ElectionPort {
     let notification_min = r.positive_duration("fastleader.minNotificationInterval", 200);
     let notification_max = r.positive_duration("fastleader.maxNotificationInterval", 60_000);
     let connect_timeout = r.duration_unless_zero("cnxTimeout", 5000, INT);
+
     ElectionPort {
         connect_timeout: connect_timeout.unwrap_or(KERNEL_CONNECT_TIMEOUT),
         handshake_timeout: handshake_timeout.unwrap_or(sync_limit),
@@ -128,8 +131,10 @@ fn role(server_id: Option<ServerId>, membership: &Membership, r: &mut Reader<'_>
         r.error("peerType", message);
         Role::Participant
     });
+
     let own = server_id.and_then(|id| membership.servers.get(&id));
     let listed = own.map_or(Role::Participant, |own| own.role);
+
     if listed != configured {
         let upper = |role: Role| role.to_string().to_uppercase();
         let text = format!(

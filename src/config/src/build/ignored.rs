@@ -25,6 +25,7 @@ pub(super) fn check_classes(r: &mut Reader<'_>) {
             r.warn(key, text);
         }
     };
+
     check(
         "serverCnxnFactory",
         ["NIOServerCnxnFactory", "NettyServerCnxnFactory"],
@@ -43,14 +44,17 @@ pub(super) fn check_classes(r: &mut Reader<'_>) {
 }
 
 pub(super) fn warn(config: &Config, r: &mut Reader<'_>) {
-    for (name, setting) in r.settings.iter().filter(|_| config.is_distributed()) {
-        if let Verdict::IgnoredByMembers { default, reason } = setting.key.verdict
-            && !setting.value.eq_ignore_ascii_case(default)
-        {
-            let text = format!("{name} has no effect: {reason}");
-            r.report(impact_of_ignoring([name]), name, text);
+    if config.is_distributed() {
+        for (name, setting) in r.settings.iter() {
+            if let Verdict::IgnoredByMembers { default, reason } = setting.key.verdict
+                && !setting.value.eq_ignore_ascii_case(default)
+            {
+                let text = format!("{name} has no effect: {reason}");
+                r.report(impact_of_ignoring([name]), name, text);
+            }
         }
     }
+
     warn_once(JAVA_FILES, r);
     if config.request_throttle.is_some() {
         warn_once(THROTTLE_SHUTDOWN, r);
@@ -68,6 +72,7 @@ fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
     let Some(((first, _), others)) = ignored.split_first() else {
         return;
     };
+
     let verb = if others.is_empty() { "has" } else { "have" };
     let located = |(name, setting): &(&str, &Setting)| format!(", {name} ({})", setting.origin);
     let others: String = others.iter().map(located).collect();

@@ -52,6 +52,7 @@ pub(super) fn connection_throttle(
 ) -> Option<ConnectionThrottleSettings> {
     let freeze = r.duration_unless_negative("connection_throttle_freeze_time");
     let [local, global, renewed] = connection_weights(r).map(i64::from);
+
     let settings = ConnectionThrottleSettings {
         tokens_max: i64::from(r.count("connection_throttle_tokens", 0)) * global,
         fill_interval: r.positive_duration("connection_throttle_fill_time", 1),
@@ -70,6 +71,7 @@ pub(super) fn connection_throttle(
 fn connection_weights(r: &mut Reader<'_>) -> [u32; 3] {
     let is_enabled = r.boolean("connection_throttle_weight_enabled", false);
     let local = r.positive("connection_throttle_local_session_weight", 1);
+
     let mut at_least_local = |key: &str, default| {
         let configured = r.positive(key, default);
         if configured < local {
@@ -81,6 +83,7 @@ fn connection_weights(r: &mut Reader<'_>) -> [u32; 3] {
     };
     let global = at_least_local("connection_throttle_global_session_weight", 3);
     let renewed = at_least_local("connection_throttle_renew_session_weight", 2);
+
     if is_enabled {
         [local, global, renewed]
     } else {
@@ -96,6 +99,7 @@ pub(super) fn large_request(r: &mut Reader<'_>) -> LargeRequestSettings {
         r.warn("largeRequestThreshold", text);
         threshold = -1;
     }
+
     LargeRequestSettings {
         threshold_bytes: usize::try_from(threshold).unwrap_or(usize::MAX),
         in_flight_bytes_max: r.int("largeRequestMaxBytes", 104_857_600, POSITIVE, BYTES) as usize,

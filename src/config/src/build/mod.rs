@@ -59,10 +59,12 @@ impl Config {
         if let Some(text) = addresses::warning_if_relative(name) {
             diagnostics.general(Impact::Hint, text);
         }
+
         let settings = settings(sources, properties, &mut diagnostics);
         let server_id = my_id(sources, &mut diagnostics);
         let last_seen = members_of(sources.next.as_ref(), str::parse, &mut diagnostics);
         let own = members_of(sources.own.as_ref(), Membership::part, &mut diagnostics);
+
         let dynamic = sources.dynamic.as_ref();
         let files = Files {
             source: ConfigSource {
@@ -107,6 +109,7 @@ impl Config {
             ("clientPortAddress", "127.0.0.1"),
             ("tickTime", "2000"),
         ];
+
         let text = "no configuration file is given: this server keeps its data in ./data";
         let mut diagnostics = Diagnostics::default();
         diagnostics.general(Impact::Hint, text);
@@ -154,11 +157,13 @@ fn finish(
     let mut config = read(files, &mut Reader::new(settings, &mut diagnostics));
     config.source.properties = redact::properties(settings);
     config.source.settings = settings.clone();
+
     // Sorted by line. Messages without a line come first.
     diagnostics.errors.sort_by_key(|error| error.line);
     diagnostics.errors.dedup();
     diagnostics.findings.sort_by_key(|finding| finding.line);
     diagnostics.findings.dedup();
+
     if diagnostics.errors.is_empty() {
         Ok((config, diagnostics.findings))
     } else {
@@ -209,6 +214,7 @@ fn drop_superseded(
         dynamic.name, sources.zoo_cfg.name
     );
     diagnostics.general(Impact::Warning, text);
+
     let id = my_id(sources, &mut Diagnostics::default());
     let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&id?);
     let in_file = |file: &SourceFile| own_line(&String::from_utf8_lossy(&file.bytes));
@@ -220,6 +226,7 @@ fn drop_superseded(
         own.extend(first.filter_map(|line| own_line(&format!("{}={}", line.key, line.value))));
         own.extend(sources.earlier.iter().filter_map(in_file));
     }
+
     given.retain(|line| !dynamic::is_moved(&line.key, &own));
 }
 
@@ -265,15 +272,18 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let standalone_enabled = r.boolean("standaloneEnabled", true);
     let mut membership = membership::read(standalone_enabled, r);
     membership.version = files.version;
+
     let listed = server_id.and_then(|id| membership.servers.get(&id));
     let unlisted = files.own.filter(|_| listed.is_none());
     let own = listed.or(unlisted.as_ref());
+
     // A server that is missing from the membership must not run standalone, even if only one member is listed.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
         let text = "Either no config or no quorum defined in config, running in standalone mode";
         r.diagnostics.general(Impact::Harmless, text);
     }
+
     let first = membership.servers.values().next();
     let only = first.filter(|_| membership.servers.len() == 1 && server_id.is_none());
     let (client_address, secure_client_address) = addresses::for_clients(own, only, r);
@@ -281,10 +291,12 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         let text = format!("clientPortAddress is {address}");
         r.diagnostics.general(Impact::Hint, text);
     }
+
     let (tick, session_timeout_min, session_timeout_max) = addresses::session_times(r);
     let frame_bytes_max = r.int("jute.maxbuffer", 0xf_ffff, POSITIVE, BYTES);
     let frame_bytes_extra = r.int("jute.maxbuffer.extrasize", frame_bytes_max, INT, BYTES);
     let read_only_mode = r.boolean("readonlymode.enabled", false);
+
     let skip_acl = r.is_word("skipACL", "yes");
     if skip_acl {
         let text = "skipACL=\"yes\", ACL checks will be skipped: every client may do everything";
@@ -295,11 +307,13 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         let text = "forceSync=no: writes are acknowledged before they are on the disk, and a power failure LOSES them";
         r.diagnostics.general(Impact::Warning, text);
     }
+
     ignored::check_classes(r);
     if r.int("electionAlg", 3, INT, COUNT) != 3 {
         let message = "Invalid electionAlg value. Only 3 is supported.";
         r.error("electionAlg", message);
     }
+
     let reconfig_enabled = r.boolean("reconfigEnabled", false);
     let may_get_port = is_distributed && reconfig_enabled;
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
@@ -308,6 +322,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let auth = auth::auth(has_tls, r);
     let reloadable = reloadable(&auth, read_only_mode, r);
     let sasl_is_enforced = reloadable.enforces_sasl();
+
     let is_member = server_id.is_some() && is_distributed;
     let quorum_tls = tls::quorum(is_member, r);
     if is_member
@@ -317,9 +332,11 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         let message = format!("My id {id} not in the peer list: add a line server.{id}=...");
         r.diagnostics.general_error(message);
     }
+
     let ensemble = cluster::ensemble(server_id, &membership, is_distributed, tick, r);
     let local_sessions = r.boolean("localSessionsEnabled", false) && is_distributed;
     ignored::check_values(r);
+
     let config = Config {
         source: files.source,
         reloadable,
@@ -376,6 +393,7 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
         metrics: operation::metrics(r),
         audit_enabled: r.boolean("audit.enable", false),
     };
+
     cluster::check_extended_server_ids(&config, r);
     ignored::warn(&config, r);
     if config.admin.enabled && !config.admin.is_address_explicit {

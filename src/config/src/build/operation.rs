@@ -20,6 +20,7 @@ pub(super) fn four_letter_whitelist(read_only_mode: bool, r: &mut Reader<'_>) ->
     if read_only_mode {
         whitelist.insert(Isro);
     }
+
     for word in values::list(r.text(KEY).unwrap_or_default()) {
         match Command::parse(word) {
             None if word == "*" => {
@@ -50,6 +51,7 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
         r.diagnostics
             .general(Impact::Hint, format!("{key} set to {count}"));
     }
+
     let enabled = |limit: i64| u64::try_from(limit).ok().filter(|limit| *limit > 0);
     let bytes = |kilobytes: i64| enabled(kilobytes.saturating_mul(1024));
     Files {
@@ -67,6 +69,7 @@ pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     let key = "autopurge.purgeInterval";
     let parse = values::hours_or_duration_ms;
     let count = r.parsed(key, 0, expected, parse);
+
     let (retention, text) = match r.setting(key) {
         Some(setting) => (
             (count > 0).then(|| millis(count)),
@@ -96,6 +99,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
     let unified = r.boolean("admin.portUnification", false);
     let forced = r.boolean("admin.forceHttps", false);
     let needs_certificates = r.boolean("admin.needClientAuth", false);
+
     let user = match (forced, unified) {
         _ if !enabled => None,
         (true, _) => Some("admin.forceHttps"),
@@ -107,13 +111,17 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
     // As in Java, the server starts without the AdminServer if its settings are wrong.
     let consequence = "the AdminServer is not started";
     enabled &= !r.diagnostics.tolerate(errors_before, consequence);
+
     let asking = tls.as_ref().filter(|_| needs_certificates);
     let users = asking.and_then(|tls| super::tls::admin_users(tls, r));
-    if user.is_none() && enabled && needs_certificates {
+
+    let is_plaintext_only = enabled && user.is_none();
+    if is_plaintext_only && needs_certificates {
         let text =
             "admin.needClientAuth has no effect without admin.forceHttps or admin.portUnification";
         r.warn("admin.needClientAuth", text);
     }
+
     Admin {
         enabled,
         is_explicit: r.setting("admin.enableServer").is_some(),
@@ -155,6 +163,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
             MetricsProvider::Default
         }
     };
+
     let host = r.nonempty("metricsProvider.httpHost");
     let is_served = provider == MetricsProvider::Prometheus;
     let [http, https] = [HTTP_PORT, HTTPS_PORT].map(|key| {
@@ -166,6 +175,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         };
         u16::try_from(port).ok()
     });
+
     let accepts_plaintext = https.is_none() || https == http;
     if let Some(given) = r.text(HTTP_PORT).filter(|_| is_served) {
         if https.is_none() && values::integer(given) == Some(-1) {
@@ -180,6 +190,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
             r.warn(HTTP_PORT, text);
         }
     }
+
     let port = https.or(http).unwrap_or(7000);
     let user = (is_served && https.is_some()).then_some(HTTPS_PORT);
     Metrics {

@@ -27,6 +27,7 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
         );
         r.error(ENABLE, message);
     }
+
     let fips = r.setting(FIPS).map(|_| r.boolean(FIPS, false));
     let named = r.nonempty(CLIENTS_SECTION);
     Sasl {
@@ -66,6 +67,7 @@ fn path(key: &str, r: &mut Reader<'_>) -> Option<PathBuf> {
 
 fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
     let [enabled, learner, server] = [ENABLE, LEARNER, SERVER].map(|key| r.boolean(key, false));
+
     let rules = [
         (!enabled && server, ENABLE, SERVER),
         (!enabled && learner, ENABLE, LEARNER),
@@ -76,6 +78,7 @@ fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
         let message = format!("{missing} is disabled, so cannot enable {key}");
         r.error(key, message);
     }
+
     enabled.then_some(QuorumSasl {
         learner_requires: learner,
         server_requires: server,

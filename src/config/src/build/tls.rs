@@ -58,6 +58,7 @@ pub(super) fn client(
     let handshakes_max = r.limit("netty.server.outstandingHandshake.limit");
     let early_drop = r.boolean("netty.server.earlyDropSecureConnectionHandshakes", false);
     let reload = r.boolean("client.certReload", false);
+
     let required_by = match (has_secure_port, unified) {
         (true, _) => Some("secureClientPort"),
         (_, true) => Some("client.portUnification"),
@@ -66,6 +67,7 @@ pub(super) fn client(
     let is_spare =
         required_by.is_none() && may_get_port && r.nonempty("ssl.keyStore.location").is_some();
     let required_by = required_by.or(is_spare.then_some("ssl.keyStore.location"));
+
     let errors_before = r.diagnostics.errors.len();
     check_provider(required_by.is_some(), r);
     let tls = read_key_set(&CLIENT, required_by, reload, r);
@@ -73,6 +75,7 @@ pub(super) fn client(
     if is_spare && r.diagnostics.tolerate(errors_before, consequence) {
         return None;
     }
+
     Some(ClientTls {
         tls: tls?,
         is_spare,
@@ -99,6 +102,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     let dials = r.boolean("sslQuorum", false);
     let unified = is_unified("portUnification", &QUORUM, r);
     let reload = r.boolean("sslQuorumReloadCertFiles", false);
+
     let required_by = match (dials, unified) {
         _ if !is_member => None,
         (true, _) => Some("sslQuorum"),
@@ -106,6 +110,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
         _ => None,
     };
     let tls = read_key_set(&QUORUM, required_by, reload, r);
+
     if let Some(setting) = r
         .setting("fips-mode")
         .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
@@ -113,6 +118,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
         let text = "fips-mode: interpreted as in ZooKeeper; this server's cryptography is not FIPS 140 validated";
         r.diagnostics.add(Impact::Hint, &setting.origin, text);
     }
+
     Some(QuorumTls {
         tls: tls?,
         dials,
@@ -137,6 +143,7 @@ pub(super) fn admin(
         }),
         ..QUORUM
     };
+
     let reload = r.boolean("sslQuorumReloadCertFiles", false);
     let tls = read_key_set(&names, Some(required_by), reload, r)?;
     Some(Tls {
@@ -154,10 +161,12 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     // `client` has already reported any errors in these keys.
     let mut reported = Diagnostics::default();
     let r = &mut Reader::new(r.settings, &mut reported);
+
     let mut stores = [CLIENT.server_trust_store?, CLIENT.trust_store].into_iter();
     let Some(key) = stores.find(|key| r.nonempty(&format!("{key}.location")).is_some()) else {
         return Some(admin.clone());
     };
+
     let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
     Some(Tls {
         trust_store: Some(store(key, true, r)?),
@@ -174,19 +183,23 @@ pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<T
     const NEED: &str = "metricsProvider.ssl.need.client.auth";
     const WANT: &str = "metricsProvider.ssl.want.client.auth";
     const ENABLED: &str = "metricsProvider.ssl.enabledProtocols";
+
     let is_used = required_by.is_some();
     let [key_store, trust_store] = [KEYS, TRUST].map(|key| store_with(key, None, is_used, r));
     let protocols = protocols(ENABLED, ENABLED, is_used, r);
     let cipher_suites = cipher_suites("metricsProvider.ssl.ciphersuites", protocols, is_used, r);
+
     let [needs, wants] = [NEED, WANT].map(|key| {
         let value = r.text(key).unwrap_or("true");
         let is = |word| value.eq_ignore_ascii_case(word);
-        if is_used && !is("true") && !is("false") {
+        let is_boolean = is("true") || is("false");
+        if is_used && !is_boolean {
             let text = format!("{key}: '{value}' counts as false. Choose true or false");
             r.warn(key, text);
         }
         is("true")
     });
+
     let required_by = required_by?;
     if r.nonempty(&format!("{KEYS}.location")).is_none() {
         r.error(required_by, format!("{KEYS}.location is not set"));
@@ -197,6 +210,7 @@ pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<T
         );
         r.error(required_by, message);
     }
+
     let client_auth = match (needs, wants && trust_store.is_some()) {
         (true, _) => ClientAuth::Need,
         (_, true) => ClientAuth::Want,
@@ -233,12 +247,14 @@ fn read_key_set(
     let trust_store = store(names.trust_store, is_used, r);
     let [client_key_store, server_trust_store] =
         [names.client_key_store, names.server_trust_store].map(|key| store(key?, is_used, r));
+
     let key = |suffix: &str| format!("{}.{suffix}", names.prefix);
     let is_quorum = names.prefix == QUORUM.prefix;
     let protocols = protocols(&key("protocol"), &key("enabledProtocols"), is_used, r);
     let cipher_suites = cipher_suites(&key("ciphersuites"), protocols, is_used, r);
     let configured = client_auth(&key("clientAuth"), is_used, r);
     let client_auth = names.client_auth.unwrap_or(configured);
+
     let detection = key("handshakeDetectionTimeoutMillis");
     let mut detection_timeout = r.int(&detection, DETECTION_MS, INT, MILLISECONDS);
     let verify_server_host = r.boolean(&key("hostnameVerification"), true);
@@ -247,6 +263,7 @@ fn read_key_set(
     let reverse_lookup = r.boolean(&key("allowReverseDnsLookup"), is_quorum);
     let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
     let crl = r.boolean(&key("crl"), crl_by_default);
+
     let ocsp = key("ocsp");
     let supplier = key("context.supplier.class");
     let wants_ocsp = r.boolean(&ocsp, false);
@@ -259,6 +276,7 @@ fn read_key_set(
         r.warn(&detection, text);
         detection_timeout = DETECTION_MS;
     }
+
     if wants_ocsp && crl {
         let why = "revocation is checked against the CRL that the certificate names";
         r.warn(&ocsp, format!("{ocsp} has no effect: {why}"));
@@ -275,6 +293,7 @@ fn read_key_set(
                        trusted; remove the setting";
         r.error(&supplier, message);
     }
+
     // An invalid location has already been reported, so it counts as set.
     let keys = key("keyStore.location");
     let trust = key("trustStore.location");
@@ -291,6 +310,7 @@ fn read_key_set(
         }
         r.error(required_by, message);
     }
+
     if r.diagnostics.errors.len() > before {
         return None;
     }
@@ -328,6 +348,7 @@ fn store_with(
     let password = r.nonempty_or(&format!("{key}.password"), "");
     let kind = r.nonempty(&type_key);
     let location = r.nonempty(&location_key).filter(|_| is_used)?;
+
     let path = Path::new(&location);
     let (name, named_by) = match (kind.as_deref(), path.extension().and_then(|e| e.to_str())) {
         (Some(kind), _) => (kind, &type_key),
@@ -342,6 +363,7 @@ fn store_with(
             return None;
         }
     };
+
     let format = match name.to_uppercase().as_str() {
         "JKS" => StoreFormat::Jks,
         "PKCS12" => StoreFormat::Pkcs12,
@@ -358,6 +380,7 @@ fn store_with(
             return None;
         }
     };
+
     Some(TlsStore {
         key_path: None,
         key,
@@ -376,17 +399,21 @@ fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -
     if listed.is_none() && names.contains(&"TLS") {
         names.clear();
     }
+
     let mut broken = Vec::new();
-    for name in names.iter().filter(|_| is_used) {
-        match *name {
-            "TLSv1.2" | "TLSv1.3" => {}
-            "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello" | "SSLv2" => broken.push(*name),
-            _ => r.error(
-                key,
-                format!("'{name}' is not known: choose from TLSv1.3, TLSv1.2"),
-            ),
+    if is_used {
+        for name in &names {
+            match *name {
+                "TLSv1.2" | "TLSv1.3" => {}
+                "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello" | "SSLv2" => broken.push(*name),
+                _ => r.error(
+                    key,
+                    format!("'{name}' is not known: choose from TLSv1.3, TLSv1.2"),
+                ),
+            }
         }
     }
+
     if !broken.is_empty() {
         let text = format!(
             "{key}: insecure and ignored: {}. Peers that support neither TLSv1.3 nor TLSv1.2 cannot connect",
@@ -394,6 +421,7 @@ fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -
         );
         r.warn(key, text);
     }
+
     let v1_3 = names.contains(&"TLSv1.3");
     // As the highest version, TLSv1.3 also enables 1.2, as Java's context of that name does.
     let v1_2 = names.contains(&"TLSv1.2") || (v1_3 && listed.is_none());
@@ -413,6 +441,7 @@ fn cipher_suites(
     let Some(given) = r.text(key).filter(|_| is_used) else {
         return Vec::new();
     };
+
     let listed = values::list(given);
     let (known, unknown): (Vec<&str>, Vec<&str>) = listed
         .iter()
@@ -420,6 +449,7 @@ fn cipher_suites(
     let is_of_1_2 = |name: &&str| name.contains("_WITH_");
     let usable = (protocols.v1_2 && known.iter().any(is_of_1_2))
         || (protocols.v1_3 && !known.iter().all(is_of_1_2));
+
     let all = CIPHER_SUITES.join(", ");
     if !usable {
         let text = format!(
@@ -434,6 +464,7 @@ fn cipher_suites(
         r.report(impact, key, text);
         return Vec::new();
     }
+
     if !unknown.is_empty() {
         let text = format!(
             "{key}: not available and left out: {}. Choose from {all}",
@@ -441,6 +472,7 @@ fn cipher_suites(
         );
         r.warn(key, text);
     }
+
     known.into_iter().map(str::to_owned).collect()
 }
 
@@ -463,6 +495,7 @@ fn check_provider(is_used: bool, r: &mut Reader<'_>) {
     let Some(scheme) = r.text("ssl.authProvider") else {
         return;
     };
+
     let class = r.settings.get(&format!("authProvider.{scheme}"));
     let is_known = class.map_or(scheme == "x509", |class| class.value == X509_CLASS);
     if is_used && !is_known {
