@@ -128,6 +128,7 @@ impl Alarm {
         if names.len() < self.paths.len() {
             names.push("see the server's log for the paths that ACLs hide".to_owned());
         }
+
         if names.is_empty() {
             self.text.clone()
         } else {
@@ -171,6 +172,7 @@ impl Alarms {
         let key = (alarm.kind, alarm.member);
         let now = Instant::now();
         let mut all = self.raised.lock();
+
         if let Some(raised) = all.get_mut(&key) {
             alarm.since = raised.alarm.since;
             raised.alarm = alarm;
@@ -224,6 +226,7 @@ impl Alarms {
             let age = now.saturating_duration_since(raised.raised_at);
             raised.alarm.lifetime.is_some_and(|limit| age >= limit)
         });
+
         for raised in self.raised.lock().values_mut() {
             if now.saturating_duration_since(raised.logged_at) >= LOG_INTERVAL {
                 raised.logged_at = now;
@@ -237,6 +240,7 @@ impl Alarms {
             if !has_ended(raised) {
                 return true;
             }
+
             let about = member.map_or_else(String::new, |id| format!(" about server {id}"));
             tracing::info!("the alarm {}{about} has ended", kind.name());
             self.events.record(ServerEvent::AlarmEnded {

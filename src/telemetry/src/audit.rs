@@ -31,6 +31,7 @@ pub fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> AuditRecord 
         text.extend(value.chars().map(|c| if c.is_control() { '?' } else { c }));
         text.push('\t');
     }
+
     let _ = write!(text, "result={outcome}");
     AuditRecord { text, outcome }
 }

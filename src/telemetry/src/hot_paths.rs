@@ -90,9 +90,12 @@ impl HotPaths {
     #[cold]
     pub fn note<'a>(&self, path_of: impl FnOnce() -> Option<(&'a str, bool)>) {
         let every = self.every.load(Ordering::Relaxed);
-        if RANDOM.with_borrow_mut(SplitMix64::next_u32) & every.saturating_sub(1) != 0 {
+        let random = RANDOM.with_borrow_mut(SplitMix64::next_u32);
+        let is_sampled = random & every.saturating_sub(1) == 0;
+        if !is_sampled {
             return;
         }
+
         let Some(mut samples) = self.samples.try_lock() else {
             return;
         };
@@ -100,6 +103,7 @@ impl HotPaths {
             self.is_counting.store(false, Ordering::Relaxed);
             return;
         }
+
         samples.taken += 1;
         if let Some((path, is_write)) = path_of() {
             let (reads, writes) = if is_write { (0.0, 1.0) } else { (1.0, 0.0) };
@@ -115,6 +119,7 @@ impl HotPaths {
         let received = received.get();
         let (since, before) = began.replace((now, received)).unwrap_or((now, 0));
         drop(began);
+
         // `srst` resets the counter.
         let requests = received.checked_sub(before).unwrap_or(received);
         self.beat(requests, now - since);
@@ -123,11 +128,13 @@ impl HotPaths {
     fn beat(&self, requests: u64, length: Duration) {
         let every = (requests / (SAMPLES_MAX * PART_OF_TIME)).max(1);
         let every = every.next_power_of_two().min(EVERY_MAX);
+
         let samples = {
             let mut samples = self.samples.lock();
             self.is_counting.store(true, Ordering::Relaxed);
             std::mem::take(&mut *samples)
         };
+
         let every_before = self.every.swap(every as u32, Ordering::Relaxed);
         let is_census = every_before == 1 && samples.taken < SAMPLES_MAX;
         let weight = if is_census {
@@ -136,6 +143,7 @@ impl HotPaths {
             requests as f64 / samples.taken.max(1) as f64
         };
         let paths = estimate(samples.paths, weight);
+
         let mut intervals = self.intervals.lock();
         intervals.truncate(INTERVALS_MAX - 1);
         intervals.push_front(Interval { length, paths });
@@ -157,6 +165,7 @@ impl HotPaths {
             }
             covered += interval.length;
         }
+
         let rate = |(path, (reads, writes)): (&str, (f64, f64))| HotPath {
             path: path.into(),
             reads_per_s: reads / covered.as_secs_f64(),
@@ -176,18 +185,21 @@ impl HotPaths {
 fn estimate(mut sampled: Vec<Requests>, weight: f64) -> Vec<Requests> {
     let busiest_first = |a: &Requests, b: &Requests| b.count().total_cmp(&a.count());
     sampled.sort_by(busiest_first);
+
     let is_exact = weight <= 1.0 && sampled.len() <= PATHS_MAX;
     let mut paths = Vec::new();
     for (rank, one) in sampled.iter().enumerate() {
         let reads = one.reads * weight;
         let writes = one.writes * weight;
-        if is_exact || rank < PATHS_MAX / 2 && one.count() > 1.0 {
+        let is_busy = rank < PATHS_MAX / 2 && one.count() > 1.0;
+        if is_exact || is_busy {
             add(&mut paths, &one.path, reads, writes);
         } else {
             let (parent, _) = one.path.rsplit_once('/').unwrap_or_default();
             add(&mut paths, &format!("{parent}/*"), reads, writes);
         }
     }
+
     paths.sort_by(busiest_first);
     paths.truncate(PATHS_MAX);
     paths.shrink_to_fit();

@@ -26,18 +26,21 @@ impl LineFile {
         if records.is_empty() {
             return Ok(());
         }
+
         let mut lines = Vec::new();
         for record in records {
             // The newline comes first, because a crash may have left a partial last line.
             lines.push(b'\n');
             serde_json::to_writer(&mut lines, record)?;
         }
+
         if fs::metadata(&self.path).is_ok_and(|file| file.len() >= self.bytes_max) {
             fs::rename(&self.path, self.older())?;
         }
         if atomic_file::is_linked(&self.path) {
             self.unshare()?;
         }
+
         let mut options = OpenOptions::new();
         // Addresses and user names are sensitive.
         options.append(true).create(true).mode(0o600);
@@ -67,6 +70,7 @@ impl LineFile {
         if free_bytes < FREE_BYTES_FOR_COPY {
             return Ok(());
         }
+
         let copy = self.path.with_extension("tmp");
         atomic_file::remove_if_linked(&copy)?;
         fs::copy(&self.path, &copy)?;

@@ -28,15 +28,18 @@ pub fn environment() -> Vec<(&'static str, String)> {
         fs::read_to_string(format!("/proc/sys/kernel/{name}"))
             .map_or_else(|_| NOT_JAVA.to_owned(), |text| text.trim().to_owned())
     };
+
     // Java uses this name for the architecture.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
     };
+
     let megabytes = |file, key| format!("{}MB", kilobytes(file, key) / 1024);
     let free = megabytes("/proc/meminfo", "MemAvailable:");
     let max = megabytes("/proc/meminfo", "MemTotal:");
     let used = megabytes("/proc/self/status", "VmRSS:");
+
     vec![
         ("zookeeper.version", version::FULL.to_owned()),
         ("host.name", host_name()),
@@ -104,6 +107,7 @@ impl Usage {
             .map(|field| field.trim().parse().unwrap_or(0))
             .collect();
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
+
         let ticks = ticks_per_second();
         let booted = base::proc_file::number("/proc/stat", "btime ", 0).unwrap_or(0) as f64;
         Usage {

@@ -57,11 +57,14 @@ impl Exposition {
     }
 
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
-        if !self.wanted.is_empty() && !self.wanted.iter().any(|wanted| wanted == name) {
+        let is_wanted = self.wanted.is_empty() || self.wanted.iter().any(|wanted| wanted == name);
+        if !is_wanted {
             return;
         }
+
         self.text.push_str(&self.head);
         self.head.clear();
+
         self.text.push_str(name);
         if !labels.is_empty() {
             self.text.push('{');
@@ -71,6 +74,7 @@ impl Exposition {
             }
             self.text.push('}');
         }
+
         let value = match value {
             f64::INFINITY => "+Inf".to_owned(),
             f64::NEG_INFINITY => "-Inf".to_owned(),

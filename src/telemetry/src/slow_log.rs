@@ -104,6 +104,7 @@ impl SlowLog {
     /// Keeps the first requests of each second and the slowest of the others. Returns whether a log line is due.
     pub fn add(&self, request: &SlowRequest) -> bool {
         self.counts.add(request.cause, request.count);
+
         let mut by_cause = self.by_cause.lock();
         let kept = by_cause.entry(request.cause).or_default();
         let shares_interval = |index: usize, length: Duration| {
@@ -111,6 +112,7 @@ impl SlowLog {
             kept.get(index).map(interval) == Some(interval(request))
         };
         let is_log_line_due = !shares_interval(0, LOG_INTERVAL);
+
         if shares_interval(RECORDS_PER_SECOND - 1, Duration::from_secs(1)) {
             let count = kept[0].count + request.count;
             if request.waited > kept[0].waited {
@@ -121,6 +123,7 @@ impl SlowLog {
             kept.truncate(RECORDS_MAX - 1);
             kept.push_front(request.clone());
         }
+
         is_log_line_due
     }
 }

@@ -53,6 +53,7 @@ impl Stats {
         self.metrics.fsynctime.record(took.millis_i64());
         self.metrics.sync_processor_batch_size.record(txns as i64);
         self.stages.sync.record(took.as_micros() as i64);
+
         // Requests leave a stage right after entering, so the per-stage counters are all updated here.
         for counter in [
             &self.metrics.commit_count,
@@ -121,6 +122,7 @@ impl Stats {
             OpCode::WHO_AM_I => &metrics.op_count_who_am_i,
             _ => return,
         };
+
         counter.add(count);
         metrics.op_count_total.add(count);
     }

@@ -60,6 +60,7 @@ impl ClientLog {
         let entries = Arc::new(std::mem::take(&mut *waiting).entries);
         waiting.writing = entries.clone();
         drop(waiting);
+
         let written = files::write(data_dir, &entries);
         self.waiting.lock().writing = Arc::default();
         written
@@ -80,6 +81,7 @@ impl ClientLog {
             "session {} has expired. At this server, {connection}",
             entry.session
         );
+
         if let ClientEvent::Connection(record) = entry.event {
             self.expiries.add(record.state, 1);
         }
@@ -94,6 +96,7 @@ impl ClientLog {
         };
         let bytes =
             size_of::<ClientLogEntry>() + names.iter().map(|name| size(name)).sum::<usize>();
+
         let mut waiting = self.waiting.lock();
         if waiting.bytes < WAITING_BYTES_MAX {
             waiting.bytes += bytes;

@@ -74,6 +74,7 @@ impl Records {
             }
             self.all.remove(oldest);
         }
+
         self.all.push(record);
         self.unsaved += 1;
     }
@@ -102,6 +103,7 @@ impl Events {
     pub fn record(&self, event: ServerEvent) {
         event.log();
         self.counts.add(event.kind(), 1);
+
         let time = WallTime::now();
         if let ServerEvent::Outage { outage, length } = event {
             self.outage_ms
@@ -110,6 +112,7 @@ impl Events {
             self.client_log
                 .push(ClientLogEntry::new(time, SessionId::NONE, outage));
         }
+
         self.records.lock().push(EventRecord { time, event });
     }
 
@@ -129,6 +132,7 @@ impl Events {
             .filter(|record| record.time <= WallTime::now())
             .for_each(|record| earlier.push(record));
         earlier.unsaved = 0;
+
         let mut records = self.records.lock();
         for record in std::mem::replace(&mut *records, earlier).all {
             records.push(record);

@@ -24,10 +24,12 @@ pub(super) fn append(line: &[u8]) -> io::Result<()> {
     let Some(path) = PATH.get() else {
         return Ok(());
     };
+
     if fs::symlink_metadata(path).is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
         // If the directory is not writable, the file grows.
         let _ = fs::rename(path, path.with_added_extension("1"));
     }
+
     File::options()
         .append(true)
         .create(true)

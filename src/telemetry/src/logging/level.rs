@@ -60,7 +60,10 @@ pub fn revert_if_due(now: Instant) {
 }
 
 fn raised() -> Option<(Level, Instant)> {
-    IS_RAISED.load(Ordering::Acquire).then(|| *RAISED.lock())?
+    if !IS_RAISED.load(Ordering::Acquire) {
+        return None;
+    }
+    *RAISED.lock()
 }
 
 fn update(change: impl FnOnce(Option<(Level, Instant)>) -> Option<(Level, Instant)>) {

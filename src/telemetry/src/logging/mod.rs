@@ -53,6 +53,7 @@ pub fn begin(level: &str, shape: LogFormat) {
             flood: Default::default(),
         })
         .with_writer(|| LogOutput);
+
     let targets = wanted.or_else(|| level.parse().ok()).unwrap_or_default();
     tracing_subscriber::registry()
         .with(level::Filter::new(targets))
@@ -72,6 +73,7 @@ pub fn write_in_background() -> io::Result<()> {
             }
         }
     })?;
+
     QUEUE.get_or_init(LineQueue::default);
     Ok(())
 }
@@ -172,6 +174,7 @@ where
         if is_audit && let Some(queue) = QUEUE.get() {
             queue.wait_for_space();
         }
+
         // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
         if *about.level() <= Level::INFO && !is_audit {
             let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
@@ -189,6 +192,7 @@ where
         } else {
             event.record(&mut said);
         }
+
         let thread = std::thread::current();
         let line = Line {
             time: WallTime::now(),
@@ -228,6 +232,7 @@ impl Line<'_> {
             out,
             "{time} [myid:{id}] - {level:<5} [{thread}:{logger}@{number}] - "
         )?;
+
         one_line(out, &self.said.message)?;
         for (name, value) in &self.said.fields {
             write!(out, " {name}=")?;
@@ -242,6 +247,7 @@ impl Line<'_> {
         if let Some(id) = self.my_id {
             write!(out, ",\"myid\":{id}")?;
         }
+
         write!(out, ",\"thread\":{}", json!(self.thread))?;
         write!(out, ",\"logger\":{}", json!(self.logger))?;
         write!(out, ",\"message\":{}", json!(self.said.message))?;

@@ -43,6 +43,7 @@ impl LineQueue {
             backlog.dropped_lines += 1;
             return;
         }
+
         backlog.bytes += line.len();
         match backlog.chunks.back_mut() {
             Some(last) if last.len() + line.len() <= CHUNK_BYTES => last.extend_from_slice(line),
@@ -77,10 +78,12 @@ impl LineQueue {
         self.pushed
             .wait_while(&mut backlog, |backlog| backlog.chunks.is_empty());
         let chunk = backlog.chunks.pop_front().unwrap_or_default();
+
         MutexGuard::unlocked(&mut backlog, || write(&chunk));
         backlog.bytes -= chunk.len();
         backlog.is_hung = false;
         self.written.notify_all();
+
         if backlog.bytes > BACKPRESSURE_BYTES {
             return 0;
         }

@@ -34,9 +34,11 @@ impl<K: Eq + Hash> CallSiteLimiter<K> {
             since: now,
             left_out: 0,
         });
+
         let seconds = now.saturating_duration_since(call_site.since).as_secs();
         call_site.since += Duration::from_secs(seconds);
         call_site.left = BURST_LINES.min(call_site.left.saturating_add(seconds * LINES_PER_SECOND));
+
         match call_site.left.checked_sub(1) {
             Some(left) => {
                 call_site.left = left;

@@ -101,6 +101,7 @@ impl Summary {
         slot.add(&cell.count, count);
         slot.add(&cell.sum, sum.cast_unsigned());
         cell.last.store(max, Relaxed);
+
         // The extremes rarely change, and a load is cheaper than an atomic read-modify-write.
         if min < cell.min.load(Relaxed) {
             cell.min.fetch_min(min, Relaxed);
@@ -132,6 +133,7 @@ impl Summary {
         let sums = cells().map(|cell| cell.sum.load(Relaxed));
         let min = cells().map(|cell| cell.min.load(Relaxed)).min();
         let max = cells().map(|cell| cell.max.load(Relaxed)).max();
+
         Totals {
             count: counts.fold(0, u64::wrapping_add),
             sum: sums.fold(0, u64::wrapping_add).cast_signed(),

@@ -137,6 +137,7 @@ pub(super) fn counts_since(before: &[u64], now: &[u64]) -> Vec<u64> {
 pub(super) fn percentile(counts: &[u64], max: i64, fraction: f64) -> Option<i64> {
     let all: u64 = counts.iter().sum();
     let wanted = (fraction * all as f64).ceil() as u64;
+
     let mut seen = 0;
     for (at, count) in counts.iter().enumerate() {
         seen += count;
@@ -157,6 +158,7 @@ fn bucket(value: i64) -> usize {
     if power >= BITS_MAX {
         return BUCKETS - 1;
     }
+
     let within = (value >> (power + 1 - EXACT_BITS)) as usize - PER_POWER;
     EXACT + (power - EXACT_BITS) as usize * PER_POWER + within
 }

@@ -69,6 +69,7 @@ impl<T: Default> Keyed<T> {
             return None;
         }
         let key = str::from_utf8(key).ok()?;
+
         Some(link.get_or_init(|| {
             self.len.fetch_add(1, Relaxed);
             Box::new(KeyedEntry {

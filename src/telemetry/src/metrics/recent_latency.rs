@@ -33,6 +33,7 @@ impl RecentLatency {
             intervals.means.truncate(INTERVALS - 1);
             intervals.means.push_front((now, mean));
         }
+
         intervals.means.retain(|(ended, _)| now - *ended < AGE_MAX);
         intervals.sum_us = totals.sum;
         intervals.count = totals.count;

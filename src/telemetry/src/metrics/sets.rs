@@ -95,6 +95,7 @@ impl SummarySet {
         let nothing = Arc::<Summary>::default();
         let first = always.filter(|_| self.iter().next().is_none());
         let first = first.map(|key| (key, &nothing));
+
         for (key, summary) in first.into_iter().chain(self.iter()) {
             let totals = summary.totals();
             let key = ("key", key);

@@ -91,6 +91,7 @@ fn claim() -> Slot {
     let Some(mine) = TAKEN.iter().position(try_take) else {
         return Slot(SHARED);
     };
+
     let ownership = Ownership(mine);
     if OWNERSHIP
         .try_with(|cell| cell.set(Some(ownership)))
@@ -99,6 +100,7 @@ fn claim() -> Slot {
         // The thread is exiting, and dropping `ownership` has released the cell.
         return Slot(SHARED);
     }
+
     MINE.set(mine);
     Slot(mine)
 }

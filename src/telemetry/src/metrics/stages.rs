@@ -31,12 +31,14 @@ impl Stages {
         ] {
             let bucket = format!("{name}_bucket");
             let totals = stage.totals();
+
             out.family(name, Kind::Histogram);
             for (limit, count) in LIMITS_US.iter().zip(stage.at_most(LIMITS_US)) {
                 let limit = (*limit as f64 / 1e6).to_string();
                 out.sample(&bucket, &[("le", &limit)], count as f64);
             }
             out.sample(&bucket, &[("le", "+Inf")], totals.count as f64);
+
             out.sample(&format!("{name}_sum"), &[], totals.sum as f64 / 1e6);
             out.sample(&format!("{name}_count"), &[], totals.count as f64);
         }

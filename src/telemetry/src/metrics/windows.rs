@@ -72,6 +72,7 @@ impl Windows {
                 self.newer.insert(remembered, counts);
             }
         }
+
         let label = key.map(|key| ("key", key));
         for (quantile, fraction) in quantiles {
             let value = percentile(&recent, totals.max, *fraction);
@@ -79,6 +80,7 @@ impl Windows {
             let labels: Vec<_> = label.into_iter().chain([("quantile", *quantile)]).collect();
             out.sample(name, &labels, value);
         }
+
         let labels = label.as_slice();
         out.sample(&format!("{name}_count"), labels, totals.count as f64);
         out.sample(&format!("{name}_sum"), labels, totals.sum as f64);
