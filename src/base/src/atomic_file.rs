@@ -38,6 +38,7 @@ fn write(
     beside.push(".tmp");
     let beside = Path::new(&beside);
     remove_if_linked(beside)?;
+
     // The directory may be another user's.
     let mut file = File::options()
         .write(true)
@@ -45,9 +46,12 @@ fn write(
         .truncate(true)
         .custom_flags(O_NOFOLLOW)
         .open(beside)?;
+    // The permissions are set while the file is still empty, because the content may hold secrets.
     prepare(&file)?;
+
     file.write_all(content)?;
     file.sync_all()?;
+
     fs::rename(beside, path).inspect_err(|_| {
         // The temporary file may hold secrets and is no longer needed.
         let _ = fs::remove_file(beside);
@@ -117,6 +121,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(e),
     };
+
     let mut content = Vec::new();
     file.take(BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
     if content.len() > BYTES_MAX {

@@ -63,6 +63,7 @@ fn lowest_of(mounted: &Path, groups: &str, measure: fn(&Cgroup) -> Option<u64>) 
             _ if controllers.split(',').any(|one| one == "memory") => (mounted.join("memory"), &V1),
             _ => return None,
         };
+
         let own = top.join(group.trim_start_matches('/'));
         let all = own.ancestors().take_while(|dir| dir.starts_with(&top));
         let dirs = all.map(Path::to_owned);

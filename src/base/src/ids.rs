@@ -57,8 +57,9 @@ impl Zxid {
     /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
     /// counter overflows, a standalone server continues with the next number instead of starting a new epoch.
     pub fn follows(self, last: Zxid) -> bool {
-        last.0.checked_add(1) == Some(self.0)
-            || (self.epoch() > last.epoch() && self.counter() == 1)
+        let is_next = last.0.checked_add(1) == Some(self.0);
+        let begins_later_epoch = self.epoch() > last.epoch() && self.counter() == 1;
+        is_next || begins_later_epoch
     }
 }
 

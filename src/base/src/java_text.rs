@@ -16,10 +16,12 @@ impl fmt::Display for Double {
         if value.is_infinite() {
             return f.write_str(if value > 0.0 { "Infinity" } else { "-Infinity" });
         }
+
         // Rust's debug format keeps one digit after the point. Outside this range Java uses an exponent.
         if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
             return write!(f, "{value:?}");
         }
+
         let scientific = format!("{value:e}");
         let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
         let fraction = if digits.contains('.') { "" } else { ".0" };
@@ -32,6 +34,7 @@ pub fn average(sum: i64, count: u64) -> f64 {
     if count == 0 {
         return 0.0;
     }
+
     let average = sum as f64 / count as f64;
     // A double is an exact tie between two four-decimal numbers only if it is a multiple of 1/32. Rust would round such
     // ties to even.
@@ -41,6 +44,7 @@ pub fn average(sum: i64, count: u64) -> f64 {
         let rounded = (hundred_thousandths + 5) / 10;
         return (rounded as f64 / 1e4).copysign(average);
     }
+
     format!("{average:.4}").parse().unwrap_or(average)
 }
 

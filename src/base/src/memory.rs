@@ -77,6 +77,7 @@ impl MemoryBudget {
     pub fn new(total_bytes: usize) -> MemoryBudget {
         let percent = total_bytes / 100;
         let tree = Account::with_limit(percent * TREE.0);
+
         let borrower = |Share(guaranteed, borrowed), lenders| {
             Account(Arc::new(Counters {
                 guaranteed: percent * guaranteed,
@@ -87,6 +88,7 @@ impl MemoryBudget {
         };
         let watches = borrower(WATCHES, vec![tree.clone()]);
         let account = |share| borrower(share, vec![tree.clone(), watches.clone()]);
+
         MemoryBudget {
             total_bytes,
             input: account(INPUT),

@@ -50,9 +50,13 @@ pub fn local_zone() -> TimeZone {
 pub fn utc_seconds(text: &[u8]) -> Option<i64> {
     let digits = text.strip_suffix(b"Z")?;
     let is_complete = digits.len() == 14 && digits.iter().all(u8::is_ascii_digit);
+    if !is_complete {
+        return None;
+    }
+
     // A certificate that never expires names the last second of 9999, which is too late for a `Timestamp`.
     let time = DateTime::strptime("%Y%m%d%H%M%S", digits).ok()?;
-    is_complete.then(|| time.duration_since(date(1970, 1, 1).into()).as_secs())
+    Some(time.duration_since(date(1970, 1, 1).into()).as_secs())
 }
 
 #[cfg(test)]

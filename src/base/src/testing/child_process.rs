@@ -28,6 +28,7 @@ fn run_under(launcher: &[&str], test: impl FnOnce()) {
     if directory().is_some() {
         return test();
     }
+
     let child = Command::new(launcher[0])
         .args(&launcher[1..])
         .arg(std::env::current_exe().unwrap())
@@ -35,6 +36,7 @@ fn run_under(launcher: &[&str], test: impl FnOnce()) {
         .env(DIRECTORY, "")
         .output()
         .unwrap();
+
     let [stdout, stderr] = [&child.stdout, &child.stderr].map(|text| String::from_utf8_lossy(text));
     // Indented, so that the child's report is not mistaken for the parent's.
     let report = format!("{stdout}{stderr}").replace('\n', "\n    ");

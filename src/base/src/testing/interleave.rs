@@ -25,6 +25,7 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
     // A whole request passes so many atomics that a window before one of its few locks would rarely be hit.
     let only_locks = rng.chance(500);
     let turn_lengths: &[u64] = if only_locks { &[2] } else { &TURN_LENGTHS };
+
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for run in all {
@@ -37,6 +38,7 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
             });
             threads.push((grant, paused, thread));
         }
+
         while !threads.is_empty() {
             let at = rng.index(threads.len());
             let (grant, paused, _) = &threads[at];
