@@ -78,6 +78,7 @@ impl Greeting {
             V2 => GreetingVersion::V2,
             other => return Err(GreetingError::Version(other)),
         };
+
         let (Ok(server_id), Ok(claimed)) = (rest.try_get_i64(), rest.try_get_i32()) else {
             return Ok(None);
         };
@@ -88,8 +89,10 @@ impl Greeting {
         let Some(text) = rest.get(..length) else {
             return Ok(None);
         };
+
         let text = std::str::from_utf8(text).map_err(|_| GreetingError::Encoding)?;
         let addresses = addresses(text)?;
+
         src.advance(8 + 8 + 4 + length);
         Ok(Some(Greeting {
             server_id: ServerId(server_id),
@@ -105,6 +108,7 @@ impl Greeting {
             GreetingVersion::V1 => out.put_i64(V1),
             GreetingVersion::V2 => out.put_i64(V2),
         }
+
         let addresses = self.addresses.join("|");
         out.put_i64(self.server_id.0);
         out.put_i32(
@@ -122,9 +126,13 @@ fn addresses(text: &str) -> Result<Vec<String>, GreetingError> {
         let bare = host
             .strip_prefix('[')
             .map_or(Some(host), |inner| inner.strip_suffix(']'))
-            .filter(|bare| !bare.is_empty() && (host.starts_with('[') || !bare.contains(':')))
             .ok_or_else(wrong)?;
+        let lacks_brackets = bare.contains(':') && !host.starts_with('[');
+        if bare.is_empty() || lacks_brackets {
+            return Err(wrong());
+        }
         port.parse::<u16>().map_err(|_| wrong())?;
+
         let is_wildcard = bare
             .parse::<std::net::IpAddr>()
             .is_ok_and(|ip| ip.is_unspecified());
@@ -191,12 +199,14 @@ impl Notification {
         if length < 28 {
             return Err(NotificationError::TooShort(length));
         }
+
         let mut rest = payload;
         let state = rest.get_i32();
         let state = PeerState::from_number(state).ok_or(NotificationError::State(state))?;
         let leader = ServerId(rest.get_i64());
         let zxid = Zxid(rest.get_i64());
         let election_epoch = rest.get_i64();
+
         let mut notification = Notification {
             state,
             leader,
@@ -210,16 +220,19 @@ impl Notification {
         if length == 28 {
             return Ok(notification);
         }
+
         let too_short = |_| NotificationError::TooShort(length);
         notification.peer_epoch = Epoch(rest.try_get_i64().map_err(too_short)?);
         if length <= 40 {
             return Ok(notification);
         }
+
         notification.version = rest.try_get_i32().map_err(too_short)?;
         // Only version 2 carries a configuration.
         if notification.version <= 1 {
             return Ok(notification);
         }
+
         let claimed = rest.try_get_i32().map_err(too_short)?;
         let wrong = NotificationError::ConfigLength {
             length: claimed,
@@ -230,6 +243,7 @@ impl Notification {
             .and_then(|length| rest.split_at_checked(length));
         let (config, rest) = config.ok_or(wrong)?;
         notification.config = Some(Bytes::copy_from_slice(config));
+
         let trailer = std::str::from_utf8(rest).ok();
         let trailer = trailer.and_then(|text| text.strip_prefix(Trailer::NAME));
         notification.trailer = trailer.and_then(Trailer::decode).map(Box::new);
@@ -244,6 +258,7 @@ impl Notification {
         out.put_i64(self.election_epoch);
         out.put_i64(self.peer_epoch.0);
         out.put_i32(self.version);
+
         if let Some(config) = &self.config {
             out.put_i32(i32::try_from(config.len()).expect("a configuration is far below 2 GiB"));
             out.put_slice(config);

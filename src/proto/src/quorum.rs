@@ -168,8 +168,10 @@ impl QuorumPacket {
             }
             Err(Stop::Wrong(error)) => return Err(error),
         };
+
         progress.ids = 0;
         progress.bytes = 0;
+
         let authinfo = shape.ids.map(|at| progress.last.ids(&src[at..shape.end]));
         let behind_data = shape.end - shape.data.as_ref().map_or(0, |data| data.end);
         let data = shape.data.map(|data| {
@@ -177,6 +179,7 @@ impl QuorumPacket {
             src.split_to(data.len()).freeze()
         });
         src.advance(behind_data);
+
         Ok(Some(QuorumPacket {
             kind: shape.kind,
             zxid: shape.zxid,
@@ -292,6 +295,7 @@ impl LastIds {
         if self.bytes == bytes {
             return self.ids.clone();
         }
+
         let mut scan = Scan::new(bytes, bytes.len());
         let text = |range: Option<Range>| match range {
             Some(range) => jute::decode_utf8(&bytes[range]).into_owned().into(),
@@ -302,6 +306,7 @@ impl LastIds {
             id: text(id),
         };
         let ids: Arc<[Id<'static>]> = std::iter::from_fn(|| scan.id().ok()).map(id).collect();
+
         if bytes.len() <= Self::BYTES_MAX {
             bytes.clone_into(&mut self.bytes);
             self.ids = ids.clone();
@@ -357,6 +362,7 @@ impl<'a> Scan<'a> {
         let Ok(count) = usize::try_from(count) else {
             return Err(too_many);
         };
+
         let began = self.at;
         self.take(progress.bytes)?;
         for missing in (1..=count.saturating_sub(progress.ids)).rev() {
@@ -365,6 +371,7 @@ impl<'a> Scan<'a> {
             if bytes > IDS_BYTES_MAX {
                 return Err(too_many);
             }
+
             self.id()?;
             progress.ids += 1;
             progress.bytes = self.at - began;
@@ -432,6 +439,7 @@ impl LearnerInfo {
         if data.is_empty() {
             return Ok(None);
         }
+
         let serverid = ServerId(packet.part(data.try_get_i64(), "no server id of 8 bytes")?);
         let protocol_version = match data.len() {
             0 => 0,
@@ -444,6 +452,7 @@ impl LearnerInfo {
             0 => 0,
             _ => packet.part(data.try_get_i64(), "a config version of less than 8 bytes")?,
         };
+
         Ok(Some(LearnerInfo {
             serverid,
             protocol_version,
@@ -508,6 +517,7 @@ impl ForwardedRequest {
         out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + USUAL_IDS_LEN);
         let length = length_of(record) + ForwardedRequest::HEAD_LEN as i32;
         put_head(out, PacketKind::REQUEST, joined_at, length);
+
         out.extend_from_slice(&session_id.0.to_be_bytes());
         out.extend_from_slice(&cxid.to_be_bytes());
         out.extend_from_slice(&op.0.to_be_bytes());

@@ -157,6 +157,7 @@ impl MemberRecord {
             lines.flag("confirmed", identity.is_confirmed);
             lines.value("predecessor", identity.predecessor);
         }
+
         lines.list("timeline", self.timeline.epochs());
         let standalone = |run: StandaloneRun| format!("{},{}", run.id, run.began_at.0);
         lines.value("standalone", self.standalone.map(standalone));
@@ -166,6 +167,7 @@ impl MemberRecord {
             "reached",
             reached.map(|(id, zxid)| format!("{id}:{}", zxid.0)),
         );
+
         lines.flag("lost-data", self.has_lost_data);
         lines.flag("imported", self.is_imported);
         lines.value("copy-of", self.copy_of);
@@ -210,6 +212,7 @@ impl Trailer {
     pub fn encode(&self) -> String {
         let mut lines = Lines::default();
         self.record.write(&mut lines);
+
         lines.value("history", self.history.map(|zxid| zxid.0));
         lines.value("log-end", self.log_end.map(|zxid| zxid.0));
         lines.value("current-epoch", self.current_epoch);

@@ -163,10 +163,13 @@ impl EpochEnds {
         if snapshot.counter() != 0 {
             return snapshot == last;
         }
+
         // A member that has entered an epoch has all that was committed before that epoch.
         let is_reached = |end: &Zxid| *end <= last || (end.counter() == 0 && end.epoch() <= epoch);
         let end = self.0.iter().find(|end| **end <= snapshot);
-        end.is_some_and(is_reached) && last <= snapshot && self.has(last) != Some(false)
+        let lacks_nothing = end.is_some_and(is_reached);
+        let has_nothing_more = last <= snapshot && self.has(last) != Some(false);
+        lacks_nothing && has_nothing_more
     }
 
     /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.

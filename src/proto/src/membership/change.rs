@@ -51,12 +51,14 @@ fn check_length(list: &str) -> Result<(), ChangeError> {
 /// Replaces all members. `text` has one entry per member, separated by commas or newlines.
 pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
     check_length(text)?;
+
     let text = text.replace(',', "\n");
     let mut next = Membership::default();
     for (key, value) in entries(&text) {
         let read = next.read_line(key, value, limits.multiple_addresses);
         read.map_err(of_line)?;
     }
+
     next.check().map_err(of_line)?;
     let weights = next.effective_weights();
     let mut grouped = next.groups.values().flatten();
@@ -65,6 +67,7 @@ pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
             "server {id} is in a group and has no weight"
         )));
     }
+
     let voters = next.voters().count();
     let observers = next.observers().count();
     match voters {
@@ -87,14 +90,17 @@ pub fn adjust(
         let why = "incremental reconfig is not supported with hierarchical quorums (groups)";
         return Err(BadArguments(why.to_owned()));
     }
+
     let joining = joining.unwrap_or_default();
     let leaving = leaving.unwrap_or_default();
     check_length(joining)?;
     check_length(leaving)?;
+
     let mut next = last.clone();
     for leaving in parts(leaving, ',') {
         next.servers.remove(&number(leaving)?);
     }
+
     let mut taken: Taken = next.servers.values().flat_map(addresses).collect();
     for joining in parts(joining, ',') {
         let line = joiner(joining, limits)?;
@@ -104,6 +110,7 @@ pub fn adjust(
         take_addresses(&line, &mut taken)?;
         next.servers.insert(line.id, line);
     }
+
     enough(next, limits)
 }
 
@@ -117,14 +124,17 @@ pub fn describe(before: &Membership, after: &Membership) -> String {
             Some(_) => {}
         }
     }
+
     let gone = before.servers.values();
     let gone = gone.filter(|line| !after.servers.contains_key(&line.id));
     parts.extend(gone.map(|line| format!("removes {line}")));
+
     if before.group_of() != after.group_of() {
         parts.push("changes the groups".to_owned());
     } else if before.effective_weights() != after.effective_weights() {
         parts.push("changes the weights".to_owned());
     }
+
     if parts.is_empty() {
         return "changes nothing".to_owned();
     }
@@ -139,6 +149,7 @@ fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
             "{text} does not have the form server.N=..."
         )));
     };
+
     let id = number(key.rsplit('.').next().unwrap_or(key))?;
     let line = server_line::parse(id, value, limits.multiple_addresses).map_err(of_server)?;
     if !line.has_client_ports() {

@@ -109,12 +109,14 @@ impl Membership {
 
     fn lines(&self) -> impl Iterator<Item = String> {
         let servers = in_java_order(&self.servers, |id| id.0).map(|(_, line)| line.to_string());
+
         let mut members: BTreeMap<i64, Vec<String>> = BTreeMap::new();
         for (id, group) in in_java_order(self.group_of(), |id| id.0) {
             members.entry(group).or_default().push(id.to_string());
         }
         let groups = in_java_order(members, |group| *group)
             .map(|(group, ids)| format!("group.{group}={}", ids.join(":")));
+
         let weights = in_java_order(self.effective_weights(), |id| id.0)
             .map(|(id, weight)| format!("weight.{id}={weight}"));
         servers.chain(groups).chain(weights)
@@ -141,6 +143,7 @@ fn in_java_order<K, V>(
     while entries.len() * 4 > buckets * 3 {
         buckets *= 2;
     }
+
     entries.sort_by_key(|(key, _)| {
         let number = number_of(key);
         let hash = (number ^ ((number as u64) >> 32) as i64) as u32;
@@ -224,6 +227,7 @@ impl Membership {
             text: text.to_owned(),
         };
         let number = |text: &str| text.parse::<i64>().map_err(|_| no_number(text));
+
         match key.split_once('.') {
             Some(("server", id)) => {
                 let id = ServerId(number(id)?);
@@ -255,12 +259,14 @@ impl Membership {
         if self.voters().next().is_none() && !self.servers.is_empty() {
             return Err(MembershipError::OnlyObservers);
         }
+
         let mut grouped = BTreeSet::new();
         for id in self.groups.values().flatten() {
             if !grouped.insert(*id) {
                 return Err(MembershipError::SeveralGroups(*id));
             }
         }
+
         let mut voters = self.voter_ids();
         match voters.find(|id| self.is_hierarchical() && !grouped.contains(id)) {
             Some(id) => Err(MembershipError::NoGroup(id)),

@@ -51,6 +51,7 @@ impl fmt::Display for ServerLine {
             write!(f, "{separator}{quorum}:{election_port}")?;
         }
         write!(f, ":{}", self.role)?;
+
         match (&self.client, &self.secure_client) {
             (None, None) => Ok(()),
             (Some(client), None) => write!(f, ";{client}"),
@@ -136,18 +137,21 @@ pub fn parse(
     if members.len() > 1 && !multiple_addresses {
         return Err(ServerLineError::MultipleAddresses(id));
     }
+
     // The role is optional on each address. Addresses that have one must agree.
     let mut roles = members.iter().filter_map(|(_, role)| *role);
     let role = roles.next().unwrap_or(Role::Participant);
     if roles.any(|other| other != role) {
         return Err(ServerLineError::Roles(text.to_owned()));
     }
-    if members
+
+    let has_same_ports = members
         .iter()
-        .any(|(address, _)| address.quorum_port == address.election_port)
-    {
+        .any(|(address, _)| address.quorum_port == address.election_port);
+    if has_same_ports {
         return Err(ServerLineError::SamePorts(id));
     }
+
     members.sort_by(|(a, _), (b, _)| a.host.cmp(&b.host));
     Ok(ServerLine {
         id,
@@ -187,6 +191,7 @@ fn member(input: &str) -> IResult<&str, (PeerAddress, Option<Role>)> {
         value(Role::Observer, tag_no_case("observer")),
     ));
     let port = || preceded(char(':'), address::port);
+
     (
         address::host,
         port(),
@@ -210,6 +215,7 @@ fn diagnose(text: &str) -> ServerLineError {
     let form = || ServerLineError::Form(text.to_owned());
     let mut parts = text.split(';');
     let server_config = parts.next().unwrap_or_default();
+
     for address in server_config.split('|').map(str::trim) {
         let after_host = match address.strip_prefix('[') {
             Some(bracketed) => match bracketed.split_once("]:") {
@@ -222,6 +228,7 @@ fn diagnose(text: &str) -> ServerLineError {
                 None => return form(),
             },
         };
+
         let fields: Vec<&str> = after_host.split(':').map(str::trim).collect();
         if !(2..=3).contains(&fields.len()) || fields.contains(&"") {
             return form();
@@ -239,6 +246,7 @@ fn diagnose(text: &str) -> ServerLineError {
             return ServerLineError::Role((*role).to_owned());
         }
     }
+
     for client_config in parts.map(str::trim) {
         if client_config.starts_with('[') && !client_config.contains("]:") {
             return ServerLineError::Bracket(client_config.to_owned());
@@ -251,6 +259,7 @@ fn diagnose(text: &str) -> ServerLineError {
             return bad_port(port);
         }
     }
+
     form()
 }
 
