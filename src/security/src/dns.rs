@@ -26,6 +26,7 @@ pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
             libc::NI_NAMEREQD,
         )
     };
+
     let name = CStr::from_bytes_until_nul(&name).ok()?.to_str().ok()?;
     (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
 }

@@ -36,6 +36,7 @@ impl SessionSecret {
         if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
             return Err(KeyFileError::Invalid);
         }
+
         let secret = std::fs::read(path)?.trim_ascii().to_vec();
         if secret.len() < SECRET_BYTES_MIN {
             return Err(KeyFileError::Invalid);

@@ -139,6 +139,7 @@ impl Context {
         let api = credentials.api;
         let mut context = Context::new(credentials, Name::null(api));
         let mut initiator = Name::null(api);
+
         // Kerberos needs one token. Only DCE's variant, which SASL does not use, continues.
         let reply = api.call("accept the ticket", COMPLETE, |minor, output| {
             // SAFETY: the credentials and the input are live, and the null pointers are for optional parameters.
@@ -158,6 +159,7 @@ impl Context {
                 )
             }
         })?;
+
         let name = api.call("read the client's name", COMPLETE, |minor, output| {
             // SAFETY: the successful call above has set the name. The name's type is optional.
             unsafe { (api.gss_display_name)(minor, initiator.handle, output, null_mut()) }
@@ -280,11 +282,13 @@ impl Credentials {
             count: entries.len() as u32,
             entries: entries.as_ptr(),
         };
+
         let mechanism = Oid::new(KERBEROS_MECHANISM);
         let mechanisms = OidSet {
             count: 1,
             oids: &mechanism,
         };
+
         let action = match usage {
             Usage::Initiate => "log in to Kerberos",
             Usage::Accept => "use the keytab",
@@ -365,6 +369,7 @@ impl Profile {
         if code == 0 {
             return Ok(Profile { api, handle });
         }
+
         // SAFETY: the result is a C string that is static, or valid until this thread's next call.
         let why = unsafe { text((api.error_message)(code.into())) };
         Err(Error::failed("read krb5.conf", why.unwrap_or_default()))
@@ -423,8 +428,12 @@ impl Drop for Profile {
 ///
 /// `string` must be null or a C string.
 unsafe fn text(string: *const c_char) -> Option<String> {
+    if string.is_null() {
+        return None;
+    }
+
     // SAFETY: the caller's promise.
-    let string = (!string.is_null()).then(|| unsafe { CStr::from_ptr(string) })?;
+    let string = unsafe { CStr::from_ptr(string) };
     (!string.is_empty()).then(|| string.to_string_lossy().into_owned())
 }
 
@@ -441,6 +450,7 @@ impl Api {
         if major == expected {
             return Ok(bytes);
         }
+
         // The minor status is more specific, but may stand for "no error".
         let detail = Some(self.describe(minor, MINOR_CODE))
             .filter(|text| minor != 0 && !["", "Success", "Unknown code 0"].contains(&&**text));
@@ -469,6 +479,7 @@ impl Api {
         if output.bytes.is_null() {
             return (major, Vec::new());
         }
+
         // SAFETY: the library has allocated `length` bytes, which are copied before they are released.
         unsafe {
             let bytes = std::slice::from_raw_parts(output.bytes, output.length).to_vec();

@@ -121,6 +121,7 @@ impl LocalNames {
                 asserted: other.to_owned(),
             });
         }
+
         let mapped = self.map(client);
         Ok(LocalName {
             rule_matched: mapped.is_some(),
@@ -137,6 +138,7 @@ impl LocalNames {
             Rule::Pattern(pattern) => pattern.apply(client),
         });
         let mut id = short_name.filter(|name| !name.contains(['/', '@']))?;
+
         if let Some(host) = client.instance().filter(|_| self.keeps_host) {
             id = format!("{id}/{host}");
         }
@@ -153,6 +155,7 @@ impl Pattern {
         let regex = |pattern: &str, whole: &str| {
             Regex::new(whole).map_err(|why| RuleError::Pattern(pattern.to_owned(), why))
         };
+
         let substitution = part("from").map(|from| {
             let from = regex(from, from)?;
             let to = pieces(&rule["to"], from.captures_len() - 1, true);
@@ -160,6 +163,7 @@ impl Pattern {
             to.map(|to| Substitution { from, to, limit })
         });
         let fits = part("fits").map(|fits| regex(fits, &format!("^(?:{fits})$")));
+
         Ok(Pattern {
             components,
             format: pieces(&rule["format"], components, false)?,
@@ -177,6 +181,7 @@ impl Pattern {
         if client.components().len() != self.components || !fits {
             return None;
         }
+
         let Some(Substitution { from, to, limit }) = &self.substitution else {
             return Some(base);
         };
@@ -195,6 +200,7 @@ fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> 
 
 fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
     let syntax = Regex::new(RULE).expect("the pattern is valid");
+
     let mut rules = Vec::new();
     let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
@@ -207,6 +213,7 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
         });
         rest = rest[rule[0].len()..].trim_ascii_start();
     }
+
     Ok(rules)
 }
 
@@ -216,6 +223,7 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
 fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, RuleError> {
     let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);
+
     let mut pieces = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(next) = rest.next() {
@@ -229,6 +237,7 @@ fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, R
                     number = number.saturating_mul(10).saturating_add(digit);
                     rest.next();
                 }
+
                 if number > most {
                     let text = text.to_owned();
                     return Err(RuleError::OutOfRange { number, text, most });
@@ -238,6 +247,7 @@ fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, R
             other => Piece::Literal(other),
         });
     }
+
     Ok(pieces)
 }
 

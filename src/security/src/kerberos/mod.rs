@@ -62,6 +62,7 @@ pub fn check_selected(path: &Path) -> Result<(), Error> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
         return Ok(());
     }
+
     Err(Error::Config(format!(
         "cannot be applied; set {CONFIG_VARIABLE}={} instead",
         path.display()
@@ -92,6 +93,7 @@ impl Acceptor {
             principal: principal.to_owned(),
             replay_cache,
         };
+
         acceptor.credentials()?;
         Ok(acceptor)
     }
@@ -156,11 +158,13 @@ impl Initiator {
         let realm = profile.realm_of(&c_string(host.as_str())?);
         let realm = realm.or_else(|| profile.default_realm());
         let target = format!("{service}/{host}@{}", realm.unwrap_or_default());
+
         let initiate = |own: Option<&str>, store: &[(&CStr, &CStr)]| {
             let own = own.map(Name::new).transpose()?;
             let credentials = Credentials::acquire(Usage::Initiate, own.as_ref(), store)?;
             Context::initiate(credentials, Name::new(&target)?)
         };
+
         match &self.source {
             Source::Keytab { path, principal } => {
                 /// Serialises logins. A login empties the ticket cache, so concurrent logins could remove each other's
@@ -171,6 +175,7 @@ impl Initiator {
                     let store = [(c"client_keytab", keytab), (c"ccache", &*cache)];
                     initiate(Some(principal), &store)
                 };
+
                 // With the real keytab, the library would wait for the KDC after half of a ticket's lifetime.
                 let from_cache = || with_keytab(c"MEMORY:empty");
                 from_cache().or_else(|_| {

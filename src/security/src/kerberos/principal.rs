@@ -25,6 +25,7 @@ impl Principal {
             components: name.split('/').map(str::to_owned).collect(),
             realm: realm.to_owned(),
         };
+
         if principal.is_well_formed() {
             Ok(principal)
         } else {

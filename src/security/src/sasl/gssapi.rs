@@ -80,12 +80,14 @@ impl Server {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Refusal::TooLong(token.len()));
         }
+
         let (context, client, reply) = acceptor.accept(token)?;
         let server = Server {
             client,
             context,
             stage: Stage::Replied,
         };
+
         if reply.is_empty() {
             server.offer()
         } else {
@@ -101,10 +103,12 @@ impl Server {
                 if token.len() > CHOICE_BYTES_MAX {
                     return Err(Refusal::TooLong(token.len()));
                 }
+
                 let choice = self.context.unwrap(token)?;
                 let Some((&[NO_LAYER, ..], name)) = choice.split_first_chunk::<4>() else {
                     return Err(Refusal::OtherLayer);
                 };
+
                 let name = std::str::from_utf8(name).map_err(|_| Refusal::NotUtf8)?;
                 Ok(Step::Proved {
                     client: self.client,
@@ -157,6 +161,7 @@ impl Client {
             self.is_server_verified = true;
             return Ok(ClientStep::Continue(self, Vec::new()));
         }
+
         match self.context.unwrap(token)?[..] {
             [layers, _, _, _] if layers & NO_LAYER != 0 => {
                 Ok(ClientStep::Last(self.context.wrap(&CHOICE)?))

@@ -151,12 +151,14 @@ impl Jaas {
             let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
             JaasError::Syntax { line, what }
         };
+
         let malformed = "not of the form Name { module.Class required option=\"value\"; };";
         let parsed = terminated(many0(section), filler).parse(text).finish();
         let (rest, listed) = parsed.map_err(|e| syntax(e.input, malformed))?;
         if !rest.is_empty() {
             return Err(syntax(rest, "a section should begin here: Name { ... };"));
         }
+
         let mut sections = BTreeMap::new();
         for (name, modules) in listed {
             if sections.insert(name.clone(), Section { modules }).is_some() {
@@ -203,6 +205,7 @@ impl Section {
         let Some(kerberos) = self.kerberos()? else {
             return Ok(Offer::DigestMd5(self.accounts()));
         };
+
         Ok(Offer::Gssapi(KeytabLogin {
             keytab: kerberos.keytab().ok_or(SectionError::NoKeytab)?,
             principal: kerberos.principal().ok_or(SectionError::NoPrincipal)?,
@@ -216,6 +219,7 @@ impl Section {
         let Some(kerberos) = self.kerberos()? else {
             return self.login().map(Credentials::Password);
         };
+
         let source = match (kerberos.keytab(), kerberos.principal()) {
             (Some(path), Some(principal)) => Source::Keytab { path, principal },
             (_, principal) if kerberos.is_on("useTicketCache") => Source::TicketCache {
@@ -242,10 +246,12 @@ impl Section {
         if let Some(other) = unknown.find(|module| !has_known || module.resembles_kerberos()) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
+
         // The JDK would expand a property.
         if let Some((name, _)) = self.options().find(|(_, value)| value.contains("${")) {
             return Err(SectionError::Expansion(name.clone()));
         }
+
         Ok(self.modules.iter().find(|module| module.name == KERBEROS))
     }
 
@@ -268,6 +274,7 @@ impl Section {
             let found = modules.find_map(|module| module.options.get(wanted));
             found.cloned().ok_or(SectionError::NoLogin)
         };
+
         Ok(Login {
             user: find("username")?,
             password: Password::new(find("password")?),

@@ -66,6 +66,7 @@ impl X509 {
                 sys::X509_NAME_add_entry_by_NID(subject, sys::NID_title, kind, text, -1, -1, 0);
             }
         }
+
         X509::new(raw, der)
     }
 
@@ -76,6 +77,7 @@ impl X509 {
             sys::ERR_clear_error();
             flags
         };
+
         (flags & sys::EXFLAG_INVALID as u32 == 0).then(|| X509 {
             raw: Arc::new(raw),
             der: der.into(),
@@ -111,11 +113,15 @@ impl X509 {
         // SAFETY: the certificate is alive and owns the key, which is used only if it is not null.
         unsafe {
             let key = sys::X509_get0_pubkey(self.raw.get());
-            key.is_null()
-                || (matches!(
-                    sys::EVP_PKEY_id(key),
-                    sys::EVP_PKEY_RSA | sys::EVP_PKEY_RSA_PSS | sys::EVP_PKEY_DSA
-                ) && sys::EVP_PKEY_bits(key) < RSA_AND_DSA_BITS_MIN)
+            if key.is_null() {
+                return true;
+            }
+
+            let is_rsa_or_dsa = matches!(
+                sys::EVP_PKEY_id(key),
+                sys::EVP_PKEY_RSA | sys::EVP_PKEY_RSA_PSS | sys::EVP_PKEY_DSA
+            );
+            is_rsa_or_dsa && sys::EVP_PKEY_bits(key) < RSA_AND_DSA_BITS_MIN
         }
     }
 }
@@ -124,6 +130,7 @@ impl Crl {
     /// Parses a CRL. Also returns `None` if the CRL has no nextUpdate, which Java requires.
     pub(crate) fn parse(der: &[u8]) -> Option<Crl> {
         let raw = decode(der, sys::d2i_X509_CRL, sys::X509_CRL_free)?;
+
         let mut this_update = 0;
         let mut next_update = 0;
         // SAFETY: the CRL is alive and owns both times. Only nextUpdate is optional.
@@ -134,6 +141,7 @@ impl Crl {
                 && sys::ASN1_TIME_to_posix(next, &raw mut next_update) == 1
                 && sys::ASN1_TIME_to_posix(this, &raw mut this_update) == 1
         };
+
         has_dates.then_some(Crl {
             raw,
             this_update,
@@ -146,6 +154,7 @@ impl Crl {
         if self.this_update != other.this_update {
             return self.this_update < other.this_update;
         }
+
         match (self.number(), other.number()) {
             // SAFETY: both numbers are alive.
             (Some(own), Some(other)) => unsafe {
@@ -206,6 +215,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
         Check::Chain { .. } => None,
         Check::Revocation(crl) => Some(&crl.raw),
     })?;
+
     // SAFETY: the context borrows the store, the stacks and their elements. It is declared last, so it is freed first.
     // The anyPolicy object is static, so freeing it with the parameters does nothing. The chain belongs to the context.
     unsafe {
@@ -218,6 +228,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
             return Err(OUT_OF_MEMORY);
         }
         sys::X509_STORE_CTX_set0_trusted_stack(context, trusted.get().cast());
+
         let flags = match check {
             Check::Chain { now } => {
                 let parameters = sys::X509_STORE_CTX_get0_param(context);
@@ -235,6 +246,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
                 sys::X509_V_FLAG_CRL_CHECK | sys::X509_V_FLAG_NO_CHECK_TIME
             }
         };
+
         // An intermediate CA can be the anchor too, whatever the peer sends above it.
         let flags = flags | sys::X509_V_FLAG_PARTIAL_CHAIN | sys::X509_V_FLAG_TRUSTED_FIRST;
         sys::X509_STORE_CTX_set_flags(context, flags as c_ulong);
@@ -244,6 +256,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
         if !is_valid {
             return Err(Error::of_code(sys::X509_STORE_CTX_get_error(context)));
         }
+
         let chain = sys::X509_STORE_CTX_get0_chain(context).cast();
         let links = (0..sys::OPENSSL_sk_num(chain)).map(|depth| {
             let raw = sys::OPENSSL_sk_value(chain, depth).cast();
@@ -378,6 +391,7 @@ fn decode<T>(der: &[u8], d2i: Decode<T>, free: Free<T>) -> Option<Owned<T>> {
         sys::ERR_clear_error();
         parsed
     };
+
     parsed.filter(|_| next == der.as_ptr_range().end)
 }
 
@@ -388,6 +402,7 @@ fn stack<'a, T: 'a>(
     // SAFETY: the stack is new, and `OPENSSL_sk_free` leaves the elements alone.
     let stack = unsafe { Owned::new(sys::OPENSSL_sk_new_null(), sys::OPENSSL_sk_free) };
     let stack = stack.ok_or(OUT_OF_MEMORY)?;
+
     for element in elements {
         // SAFETY: the stack is alive, and only stores the pointer.
         if unsafe { sys::OPENSSL_sk_push(stack.get(), element.get().cast()) } == 0 {

@@ -20,18 +20,20 @@ pub(crate) fn allow_common_name(chain: &[X509]) -> bool {
     let Some((tag, host)) = names::common_name(&leaf.subject).and_then(as_host) else {
         return true;
     };
+
     let has_type = |name: &&GeneralName<'_>| name.tag == tag;
     let mut alternatives = leaf.extensions.alternative_names.iter();
     if alternatives.any(|name| name.tag == tag) {
         return true;
     }
+
     let contains_host = |subtree: &GeneralName<'_>| contains(subtree, &host);
     intermediates.iter().all(|ca| {
         Certificate::parse(ca.der()).is_some_and(|Certificate { extensions, .. }| {
             let mut permitted = extensions.permitted.iter().filter(has_type).peekable();
             let mut excluded = extensions.excluded.iter().filter(has_type);
-            (permitted.peek().is_none() || permitted.any(contains_host))
-                && !excluded.any(contains_host)
+            let is_permitted = permitted.peek().is_none() || permitted.any(contains_host);
+            is_permitted && !excluded.any(contains_host)
         })
     })
 }
@@ -52,6 +54,7 @@ fn contains(subtree: &GeneralName<'_>, host: &[u8]) -> bool {
     if subtree.tag == DNS {
         return subtree.contents.is_empty() || subtree.contents.eq_ignore_ascii_case(host);
     }
+
     let (network, mask) = subtree.contents.split_at(subtree.contents.len() / 2);
     let mut bytes = host.iter().zip(network).zip(mask);
     host.len() == network.len() && bytes.all(|((byte, network), mask)| (byte ^ network) & mask == 0)

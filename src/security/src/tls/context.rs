@@ -76,13 +76,17 @@ impl Current {
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
     /// certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
-        let Some(trust) = self.trust.as_ref().filter(|_| session.is_resumed()) else {
+        let Some(trust) = &self.trust else {
             return Ok(());
         };
+        if !session.is_resumed() {
+            return Ok(());
+        }
         let chain = session.peer_certificates().unwrap_or_default();
         let Some((own, others)) = chain.split_first() else {
             return Ok(());
         };
+
         let checked = trust.check(own, others, Purpose::Client, now);
         checked.map_err(|why| {
             // Otherwise the client would resume again. A full handshake reports the reason to the client, or gets a new
@@ -157,6 +161,7 @@ impl TlsContext {
             Some(_) => (&trust.trust_in_servers, self.settings.verify_server_host),
             None => (&trust.trust, self.settings.verify_client_host),
         };
+
         // The handshake has already decided whether a peer without a certificate is allowed.
         if self.settings.crl
             && !chain.is_empty()
@@ -164,9 +169,10 @@ impl TlsContext {
         {
             self.lists.check(chain, trust)?;
         }
-        match chain.first().filter(|_| verifies) {
-            Some(own) => self.check_host(own, address, host),
-            None => Ok(()),
+
+        match chain.first() {
+            Some(own) if verifies => self.check_host(own, address, host),
+            _ => Ok(()),
         }
     }
 
@@ -176,6 +182,7 @@ impl TlsContext {
         let trust = current.trust.as_ref().ok_or(PeerError::NoTrustStore)?;
         let (own, others) = chain.split_first().ok_or(PeerError::NoCertificate)?;
         trust.check(own, others, Purpose::Client, UnixTime::now())?;
+
         if self.settings.crl {
             self.lists.check(chain, trust)
         } else {
@@ -194,6 +201,7 @@ impl TlsContext {
                 _ => Ok(()),
             })
         };
+
         check(
             &current.keys,
             current.trust_in_servers.as_deref(),
@@ -216,6 +224,7 @@ impl TlsContext {
             if !self.settings.verify_server_host || names::check_host(own, host).is_ok() {
                 return Ok(());
             }
+
             let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
             // A member's own line may have a wildcard, which no peer dials.
             let dialled = addresses
@@ -269,6 +278,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         Some(store) => Keys::read(store, &mut warnings)?,
         None => keys.clone(),
     };
+
     let mut trust_of = |store: &TlsStore| {
         let trust = read_trust(store, &mut warnings)?;
         for subject in trust.implicit_cas() {
@@ -280,10 +290,12 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         }
         Ok(trust)
     };
+
     let all_keys = keys.0.iter().chain(&client_keys.0);
     let own = all_keys.flat_map(|key| &key.cert);
     let validities = own.filter_map(|der| Some(Certificate::parse(der)?.validity));
     let validities = validities.collect();
+
     let trust_in_servers = settings
         .trust_store
         .as_ref()
@@ -293,6 +305,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         Some(store) => Some(trust_of(store)?),
         None => trust_in_servers.clone(),
     };
+
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
     let unusable = |e: rustls::Error| store::error(&settings.key_store, e);
@@ -307,6 +320,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         _ => server.with_no_client_auth(),
     };
     let mut server = server.with_cert_resolver(keys.clone());
+
     let resumable = Arc::<Resumable>::default();
     if settings.resumes {
         server.session_storage = resumable.clone();
@@ -317,6 +331,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
 
     let client = trust_in_servers.clone();
     let client = client.map(|trust| client_of(Some(client_keys.clone()), trust, protocols, suites));
+
     Ok(Current {
         server: Arc::new(server),
         client: client.transpose().map_err(unusable)?,
@@ -343,9 +358,11 @@ pub fn for_client(
     let keys = key_store
         .map(|store| Keys::read(store, &mut warnings))
         .transpose()?;
+
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+
     client_of(keys, trust, protocols, cipher_suites).map_err(|e| store::error(trust_store, e))
 }
 
@@ -357,6 +374,7 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
         .into_iter()
         .filter_map(|key| key.chain.into_iter().next());
     let trust = new_trust(store, own.collect())?;
+
     let shown = settings.client_key_store.as_ref().unwrap_or(store);
     // The server reports the warnings about its own stores.
     let keys = Keys::read(shown, &mut Vec::new())?;
@@ -379,6 +397,7 @@ fn client_of(
         None => client.with_no_client_auth(),
         Some(keys) => client.with_client_cert_resolver(keys),
     };
+
     client.resumption = Resumption::disabled();
     Ok(Arc::new(client))
 }
@@ -448,6 +467,7 @@ impl Keys {
                 Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),
             }
         }
+
         if keys.is_empty() {
             Err(store::error(store, why.join("; ")))
         } else {
@@ -458,19 +478,22 @@ impl Keys {
     fn dates(&self, now: UnixTime) -> Dates {
         let is_outdated =
             |one: &Certificate<'_>| !one.validity.contains(&now.as_secs().cast_signed());
+        let is_invalid_leaf =
+            |own: Certificate<'_>| is_outdated(&own) && own.issuer != own.subject.der;
+
         let mut leaves = self
             .0
             .iter()
             .map(|key| Certificate::parse(key.cert.first()?));
+        if leaves.all(|leaf| leaf.is_some_and(is_invalid_leaf)) {
+            return Dates::Invalid;
+        }
+
         let all = self.0.iter().flat_map(|key| &key.cert);
-        if leaves
-            .all(|leaf| leaf.is_some_and(|own| is_outdated(&own) && own.issuer != own.subject.der))
-        {
-            Dates::Invalid
-        } else if all
+        let has_outdated = all
             .filter_map(|der| Certificate::parse(der))
-            .any(|one| is_outdated(&one))
-        {
+            .any(|one| is_outdated(&one));
+        if has_outdated {
             Dates::Doubtful
         } else {
             Dates::Valid
@@ -506,6 +529,7 @@ fn certified(
     let key = keys.load_private_key(key).map_err(|e| e.to_string())?;
     let own = chain.first().ok_or("it has no certificate")?;
     let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
+
     match key.public_key() {
         Some(public) if *public != *own.key => Err("it does not match its certificate".to_owned()),
         _ => Ok(CertifiedKey::new(chain, key)),

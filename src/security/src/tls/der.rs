@@ -55,10 +55,14 @@ impl<'a> Reader<'a> {
                 let length = digits.iter().fold(0, |sum, d| sum << 8 | usize::from(*d));
                 // Only the shortest encoding of a length is valid, so that signed data is unambiguous.
                 let is_shortest = digits[0] != 0 && length > 0x7f;
-                (is_shortest.then_some(length)?, rest)
+                if !is_shortest {
+                    return None;
+                }
+                (length, rest)
             }
             _ => return None,
         };
+
         let (contents, rest) = rest.split_at_checked(length)?;
         let whole = &self.0[..self.0.len() - rest.len()];
         self.0 = rest;

@@ -32,6 +32,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     if !password.is_empty() && expected[..] != *digest {
         return Err("the password is wrong, or the file was damaged".to_owned());
     }
+
     let mut input = Input(content);
     if input.take(4)? != MAGIC {
         return Err("not a JKS store".to_owned());
@@ -40,12 +41,14 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     if !(1..=2).contains(&version) {
         return Err(format!("unsupported JKS version {version}"));
     }
+
     let entries = input.u32()?;
     let mut contents = Contents::default();
     for _ in 0..entries {
         let tag = input.u32()?;
         let alias = input.text()?;
-        input.take(8)?;
+        let _creation_time = input.take(8)?;
+
         match tag {
             1 => {
                 let hidden = input.bytes()?;
@@ -65,6 +68,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
             other => return Err(format!("unsupported entry type {other}")),
         }
     }
+
     Ok(contents)
 }
 
@@ -111,12 +115,14 @@ fn reveal(hidden: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     let protected = info.take(OCTET_STRING)?.contents;
     let (salt, rest) = protected.split_at_checked(DIGEST_BYTES)?;
     let (hidden, check) = rest.split_at_checked(rest.len().checked_sub(DIGEST_BYTES)?)?;
+
     let mut key = Vec::with_capacity(hidden.len());
     let mut stream = Sha1::digest([password, salt].concat());
     for block in hidden.chunks(DIGEST_BYTES) {
         key.extend(block.iter().zip(stream.iter()).map(|(a, b)| a ^ b));
         stream = Sha1::digest([password, &stream[..]].concat());
     }
+
     let expected = Sha1::digest([password, &key].concat());
     (expected[..] == *check).then_some(key)
 }

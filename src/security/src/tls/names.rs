@@ -79,6 +79,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
     let names: Vec<&GeneralName<'_>> = names
         .filter(|name| matches!(name.tag, x509::DNS | x509::ADDRESS))
         .collect();
+
     if names.is_empty() {
         return match common_name(&certificate.subject) {
             Some(common) if matches(host, &common) => Ok(()),
@@ -91,6 +92,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
             }),
         };
     }
+
     let address: Option<IpAddr> = host.parse().ok();
     let fits = names.iter().any(|name| match (name.tag, address) {
         (x509::ADDRESS, Some(IpAddr::V4(v4))) => v4.octets() == name.contents,
@@ -101,6 +103,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
     if fits {
         return Ok(());
     }
+
     Err(PeerError::OtherHost {
         names: names.into_iter().map(printed).collect(),
         host: host.to_owned(),
@@ -133,6 +136,7 @@ fn matches(host: &str, pattern: &str) -> bool {
     let Some((before, after)) = pattern.split_once('*') else {
         return host == pattern;
     };
+
     let rest = host.strip_prefix(before);
     let matched = rest.and_then(|rest| rest.strip_suffix(after));
     matched.is_some_and(|matched| !matched.contains('.'))

@@ -104,6 +104,7 @@ fn derive_with_md5(password: &str, salt: &[u8], rounds: u32) -> Result<[u8; 16],
     if rounds > ROUNDS_MAX {
         return Err(Refused::TooMuchWork);
     }
+
     let first = Md5::new().chain_update(password).chain_update(salt);
     let hash = (1..rounds).fold(first.finalize(), |hash, _| Md5::digest(hash));
     Ok(hash.into())
@@ -134,6 +135,7 @@ impl<'a> Secret<'a> {
         if rounds > ROUNDS_MAX {
             return Err(Refused::TooMuchWork);
         }
+
         let units = password.encode_utf16().chain([0]);
         Ok(Secret {
             password: units.flat_map(u16::to_be_bytes).collect(),
@@ -150,6 +152,7 @@ impl<'a> Secret<'a> {
             Vec::from_iter(text.iter().copied().cycle().take(blocks * block))
         };
         let mut input = [fill(self.salt), fill(&self.password)].concat();
+
         let mut out = Vec::new();
         while out.len() < bytes {
             let first = D::new().chain_update(vec![purpose; block]);
@@ -158,6 +161,7 @@ impl<'a> Secret<'a> {
                 hash = D::digest(&hash);
             }
             out.extend_from_slice(&hash);
+
             // Treat each block as a big-endian integer, and add the hash plus one.
             for block in input.chunks_mut(block) {
                 let mut carry = 1;
@@ -168,6 +172,7 @@ impl<'a> Secret<'a> {
                 }
             }
         }
+
         out.truncate(bytes);
         out
     }
@@ -208,6 +213,7 @@ fn open_pbes2(
     if !is_within_limits(scheme) {
         return Err(Refused::TooMuchWork);
     }
+
     let opened = scheme.decrypt(password, sealed);
     opened.map_err(|_| Refused::WrongPassword)
 }
@@ -217,6 +223,7 @@ fn is_within_limits(scheme: &EncryptionScheme) -> bool {
     let Some(parameters) = scheme.pbes2() else {
         return true;
     };
+
     match &parameters.kdf {
         Kdf::Pbkdf2(work) => work.iteration_count <= ROUNDS_MAX,
         Kdf::Scrypt(work) => {

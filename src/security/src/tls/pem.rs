@@ -10,6 +10,7 @@ use super::pbe::{self, Refused};
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let text = std::str::from_utf8(file).map_err(|_| "not a PEM file: not valid UTF-8")?;
+
     let mut certificates = Vec::new();
     let mut keys = Vec::new();
     for (label, der) in sections(text)? {
@@ -24,6 +25,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
             _ => {}
         }
     }
+
     let entry = |key| KeyEntry {
         name: "key".to_owned(),
         key,
@@ -39,6 +41,7 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
     if password.is_empty() {
         return Err("the private key is encrypted, and no password is set".to_owned());
     }
+
     let key = pbe::decrypt_key(der, password).map_err(|refused| match refused {
         Refused::Malformed => "the encrypted private key is damaged",
         Refused::UnknownCipher => {
@@ -81,6 +84,7 @@ pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
             base64.push_str(line);
         }
     }
+
     match open {
         Some((label, _)) => Err(format!("the section {label} has no END line")),
         None => Ok(found),

@@ -45,10 +45,12 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     if version != Some(3) || kind != DATA {
         return Err(UNKNOWN.into());
     }
+
     let safes = content.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
     if !store.is_empty() {
         check_mac(store.enter(SEQUENCE).ok_or(DAMAGED)?, password, safes)?;
     }
+
     for safe in list(safes).and_then(Reader::all).ok_or(DAMAGED)? {
         let (kind, mut content) = self::content(safe).ok_or(DAMAGED)?;
         let opened;
@@ -61,10 +63,12 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
         } else {
             return Err(UNKNOWN.into());
         };
+
         for bag in list(bags).and_then(Reader::all).ok_or(DAMAGED)? {
             found.add(bag, password)?;
         }
     }
+
     Ok(found.contents())
 }
 
@@ -94,8 +98,13 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
     let mut algorithm = info.enter(SEQUENCE).ok_or(DAMAGED)?;
     let expected = info.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
     let salt = mac.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
-    let rounds = mac.is_empty().then_some(1).or_else(|| mac.number());
-    let secret = Secret::new(password, salt, rounds.ok_or(DAMAGED)?).map_err(reason)?;
+    let rounds = if mac.is_empty() {
+        1
+    } else {
+        mac.number().ok_or(DAMAGED)?
+    };
+    let secret = Secret::new(password, salt, rounds).map_err(reason)?;
+
     let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(DAMAGED)?.contents {
         [0x2b, 0x0e, 0x03, 0x02, 0x1a] => secret.verifies::<Sha1>(content, expected),
         [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
@@ -109,7 +118,11 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
         },
         _ => return Err(UNKNOWN),
     };
-    is_right.then_some(()).ok_or(WRONG_PASSWORD)
+
+    if !is_right {
+        return Err(WRONG_PASSWORD);
+    }
+    Ok(())
 }
 
 /// The contents of a store's bags, each with its attributes.
@@ -138,6 +151,7 @@ impl BagAttributes {
         if bag.is_empty() {
             return Some(attrs);
         }
+
         for attribute in bag.enter(SET)?.all()? {
             let mut attribute = list(attribute.whole)?;
             let kind = attribute.take(OBJECT_IDENTIFIER)?.contents;
@@ -199,6 +213,7 @@ impl Found {
             key: PrivateKeyDer::Pkcs8(key.into()),
         };
         let keys: Vec<KeyEntry> = keys.into_iter().map(entry).collect();
+
         // OpenSSL does not mark trusted certificates. In a file that only has certificates, all of them are trusted.
         let are_marked = !keys.is_empty() || certificates.iter().any(|(attrs, _)| attrs.is_trusted);
         let trusted = certificates.into_iter();
@@ -215,11 +230,16 @@ fn chain(own: &[u8], all: &[(BagAttributes, Vec<u8>)]) -> Vec<CertificateDer<'st
     let all: Vec<X509> = all.iter().filter_map(|(_, der)| X509::parse(der)).collect();
     let mut chain = vec![CertificateDer::from(own.to_vec())];
     let mut last = X509::parse(own);
+
     while let Some(certificate) = last.filter(|last| !last.names_as_issuer(last)) {
-        let next = all.iter().find(|other| certificate.names_as_issuer(other));
-        let Some(next) = next.filter(|_| chain.len() <= all.len()) else {
+        let Some(next) = all.iter().find(|other| certificate.names_as_issuer(other)) else {
             break;
         };
+        // Certificates that name each other as issuers would make the chain endless.
+        if chain.len() > all.len() {
+            break;
+        }
+
         chain.push(CertificateDer::from(next.der().to_vec()));
         last = Some(next.clone());
     }

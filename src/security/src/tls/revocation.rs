@@ -82,11 +82,13 @@ impl Downloads {
         let Response::Body { bytes, condition } = request(place, condition, until)? else {
             return Ok(last.ok_or(NO_LIST)?.list);
         };
+
         let hash = digest(&SHA256, &bytes);
         let list = match last {
             Some(last) if last.hash.as_ref() == hash.as_ref() => last.list,
             _ => parse(bytes)?,
         };
+
         let mut all = self.last.lock();
         if all.len() >= LISTS_MAX && !all.contains_key(place) {
             all.clear();
@@ -141,6 +143,7 @@ impl CrlCache {
         let chain = trust.chain(shown)?;
         let began = Instant::now();
         let now = UnixTime::now().as_secs().cast_signed();
+
         // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be any host or file.
         // The trust anchor is not checked.
         for (depth, link) in chain.iter().enumerate().rev().skip(1) {
@@ -164,6 +167,7 @@ impl CrlCache {
                 "it has no CRL distribution point".to_owned(),
             ));
         }
+
         let mut why = Vec::new();
         // A host that failed recently is retried only if no other host gives a verdict.
         for retries in [false, true] {
@@ -175,10 +179,12 @@ impl CrlCache {
                     Err(e) => why.push(format!("{place}: {e}")),
                 }
             }
+
             if why.len() < places.len() {
                 return Ok(());
             }
         }
+
         Err(PeerError::RevocationUnknown(why.join("; ")))
     }
 
@@ -195,6 +201,7 @@ impl CrlCache {
         let known = self.cached.lock().get(place).cloned();
         let (last_valid, latest) =
             known.map_or((None, None), |known| (known.last_valid, known.latest));
+
         let (told, list) = match is_listed(&loaded) {
             Ok(told) => (told, loaded),
             Err(why) => {
@@ -204,14 +211,17 @@ impl CrlCache {
                     .ok_or(why)?
             }
         };
+
         let later = latest.filter(|latest| list.is_before(latest));
         let told_later = later.and_then(|later| is_listed(&later).ok());
+
         if let Some(place) = self.cached.lock().get_mut(place) {
             if told_later.is_none() {
                 place.latest = Some(list.clone());
             }
             place.last_valid = Some(list);
         }
+
         Ok(told || told_later == Some(true))
     }
 
@@ -220,12 +230,14 @@ impl CrlCache {
         let Some((first, others)) = places.split_first() else {
             return Vec::new();
         };
+
         std::thread::scope(|scope| {
             let mut threads = Vec::new();
             for place in others {
                 let thread = std::thread::Builder::new().name("crl-load".to_owned());
                 threads.push(thread.spawn_scoped(scope, move || self.get(place, began, retries)));
             }
+
             let mut all = vec![self.get(first, began, retries)];
             all.extend(threads.into_iter().map(|thread| {
                 let thread = thread.map_err(|e| e.to_string())?;
@@ -244,6 +256,7 @@ impl CrlCache {
         let cached = list.try_lock_until(until);
         let cached = cached.filter(|_| Instant::now() < until);
         let mut cached = cached.ok_or("timed out waiting for the CRL")?;
+
         let counts_a_while = cached.list.is_some() || !retries;
         // Another thread may have fetched the CRL meanwhile.
         let is_answered = cached
@@ -257,6 +270,7 @@ impl CrlCache {
             }
             cached.asked = Some(Instant::now());
         }
+
         cached.list.clone().ok_or_else(|| cached.why.clone())
     }
 
@@ -268,6 +282,7 @@ impl CrlCache {
                 all.remove(&oldest);
             }
         }
+
         let place = all.entry_ref(name).or_insert_with(|| DistributionPoint {
             last_used: now,
             list: Arc::new(Rank::AboveLeaves.mutex(FetchState::default())),
@@ -287,6 +302,7 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
     if now >= list.next_update + GRACE_SECONDS {
         return Err("the CRL has expired".to_owned());
     }
+
     aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
 }
 
@@ -297,6 +313,7 @@ fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Respo
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
             return Err("not a regular file".to_owned());
         }
+
         std::fs::File::open(path)
             .and_then(bounded)
             .map(|bytes| Response::Body {
@@ -322,6 +339,7 @@ fn parse(bytes: Vec<u8>) -> Loaded {
             list.ok_or(NO_LIST)?.1
         }
     };
+
     Ok(Arc::new(Crl::parse(&list).ok_or(NO_LIST)?))
 }
 
@@ -344,11 +362,13 @@ fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response,
             None => (&*rest, "/"),
         };
         let mut answer = exchange(authority, path, condition, until).map_err(|e| e.to_string())?;
+
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
         let Ok(httparse::Status::Complete(body)) = head.parse(&answer) else {
             return Err("not an HTTP response".to_owned());
         };
+
         let mut headers = head.headers.iter();
         let location = headers.find(|header| header.name.eq_ignore_ascii_case("location"));
         rest = match (head.code.unwrap_or_default(), location) {
@@ -379,9 +399,11 @@ fn condition_for(headers: &[httparse::Header<'_>]) -> Option<String> {
             .find(|one| one.name.eq_ignore_ascii_case(name))?;
         std::str::from_utf8(header.value).ok()
     };
+
     if let Some(tag) = value("etag") {
         return Some(format!("If-None-Match: {tag}\r\n"));
     }
+
     // A second change within the same second would have the same date.
     let date = value("last-modified").filter(|date| value("date") != Some(*date))?;
     Some(format!("If-Modified-Since: {date}\r\n"))
@@ -395,6 +417,7 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
     if let Some(rest) = to.strip_prefix("http://").or(to.strip_prefix("//")) {
         return Some(rest.to_owned());
     }
+
     let directory = match to.split(['/', '?']).next()? {
         scheme if scheme.contains(':') => return None,
         _ if to.starts_with('/') => "",
@@ -415,6 +438,7 @@ fn exchange(
         _ => format!("{authority}:80"),
     };
     let mut stream = connect(&resolve(with_port, until)?, until)?;
+
     let condition = condition.unwrap_or_default();
     let request =
         format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n{condition}Connection: close\r\n\r\n");

@@ -113,6 +113,7 @@ impl Session {
             if !connection.is_handshaking() {
                 return Ok(Handshake::Done);
             }
+
             if state.handshake_bytes > HANDSHAKE_BYTES_MAX {
                 let why = "the TLS handshake is too long";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
@@ -140,10 +141,12 @@ impl Session {
                 if let Some(done) = state.take_plain(raw, &[], out)? {
                     return Ok(done);
                 }
+
                 if state.overhead > OVERHEAD_BYTES_MAX {
                     state.overhead = 0;
                     return Err(io::ErrorKind::Interrupted.into());
                 }
+
                 // Only one thread reads, so reading the socket needs no lock.
                 drop(state);
                 let n = match raw.read(records) {
@@ -152,6 +155,7 @@ impl Session {
                     Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
                     Err(e) => return Err(e),
                 };
+
                 if let Some(done) = self.state.lock().take_plain(raw, &records[..n], out)? {
                     return Ok(done);
                 }
@@ -179,6 +183,7 @@ impl Session {
         if !send_records(&mut state.connection, raw)? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         if state.unreported > 0 {
             let reported = state
                 .unreported
@@ -186,10 +191,12 @@ impl Session {
             state.unreported -= reported;
             return Ok(reported);
         }
+
         let taken = state.encrypt(plain)?;
         if send_records(&mut state.connection, raw)? {
             return Ok(taken);
         }
+
         state.unreported = taken;
         Err(io::ErrorKind::WouldBlock.into())
     }
@@ -230,6 +237,7 @@ impl TlsState {
         let Some(framing) = &mut self.framing else {
             return writer.write_vectored(plain);
         };
+
         let mut total = 0;
         for mut rest in plain.iter().map(|slice| &slice[..]) {
             while !rest.is_empty() {
@@ -261,6 +269,7 @@ impl TlsState {
             joined = [&ahead, records].concat();
             &joined
         };
+
         let mut filled = 0;
         loop {
             let rest = &mut out[filled..];
@@ -277,12 +286,14 @@ impl TlsState {
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(Some(filled)),
                 Err(e) => return Err(e),
             }
+
             if records.is_empty() {
                 break;
             }
             self.connection.read_tls(&mut records)?;
             process(&mut self.connection, raw)?;
         }
+
         self.ahead.extend_from_slice(records);
         self.overhead = self.overhead.saturating_sub(filled);
         Ok((filled > 0).then_some(filled))
@@ -296,6 +307,7 @@ impl Framing {
         for byte in bytes.iter().take(LENGTH_BYTES.saturating_sub(self.passed)) {
             self.length = self.length << 8 | usize::from(*byte);
         }
+
         let left = LENGTH_BYTES + self.length - self.passed;
         if bytes.len() < left {
             self.passed += bytes.len();

@@ -58,6 +58,7 @@ pub(crate) fn read_trusted(
         }
         is_readable
     });
+
     if trusted.is_empty() {
         Err(error(store, "the store has no trusted certificate"))
     } else {
@@ -68,6 +69,7 @@ pub(crate) fn read_trusted(
 fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     let password = password(store)?;
     let mut file = read_file(&store.path).map_err(|reason| error(store, reason))?;
+
     if let Some(path) = &store.key_path {
         let key = read_file(path).map_err(|reason| StoreError {
             file: path.clone(),
@@ -76,6 +78,7 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
         file.push(b'\n');
         file.extend(key);
     }
+
     let contents = match store.format {
         StoreFormat::Pem => pem::read(&file, &password),
         // As in Java, the format is detected from the content: Java's tools write PKCS12 into files named .jks.
@@ -93,6 +96,7 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
     let Some(path) = &store.password_path else {
         return Ok(store.password.reveal().to_owned());
     };
+
     let fail = |reason| StoreError {
         key: format!("{}.passwordPath", store.key),
         file: path.clone(),
@@ -100,6 +104,7 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
     };
     let bytes = read_file(path).map_err(fail)?;
     let text = String::from_utf8(bytes).map_err(|_| fail("not valid UTF-8".to_owned()))?;
+
     // Strip one trailing newline, because editors add one.
     let text = text.strip_suffix('\n').unwrap_or(&text);
     Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
@@ -113,6 +118,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     if about.len() > FILE_BYTES_MAX {
         return Err(format!("the file is too large: {} bytes", about.len()));
     }
+
     let bytes = std::fs::read(path).map_err(|e| e.to_string())?;
     if bytes.is_empty() {
         return Err("the file is empty".to_owned());

@@ -63,9 +63,11 @@ impl Trust {
             hints.push(DistinguishedName::from(certificate.subject.der.to_vec()));
             anchors.extend(X509::parse(der).filter(X509::is_ca));
         }
+
         if hints.iter().map(|hint| hint.as_ref().len()).sum::<usize>() > HINT_BYTES_MAX {
             hints.clear();
         }
+
         Ok(Trust {
             stored,
             anchors,
@@ -102,6 +104,7 @@ impl Trust {
         if self.is_in_store(&certificate) {
             return Ok(());
         }
+
         check_purpose(&certificate, purpose)?;
         self.verify(own, others, now)?;
         Ok(())
@@ -111,8 +114,9 @@ impl Trust {
     /// certificates, and use no CA, may each store only those of the others.
     pub(super) fn should_accept(&self, own: &CertificateDer<'_>) -> bool {
         parse(own).is_ok_and(|own| {
+            let is_self_issued = own.issuer == own.subject.der;
             let has_issuer = self.stored.iter().any(|(subject, _)| subject == own.issuer);
-            own.issuer != own.subject.der && (has_issuer || !self.anchors.is_empty())
+            !is_self_issued && (has_issuer || !self.anchors.is_empty())
         })
     }
 
@@ -137,9 +141,11 @@ impl Trust {
             };
             return Err(CertificateError::Other(OtherError(Arc::new(why))));
         }
+
         let leaf =
             X509::parse_leaf(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
+
         // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being replaced.
         let mut why = aws_lc::Error::UnknownIssuer;
         for anchor in &self.anchors {
@@ -147,6 +153,7 @@ impl Trust {
             if !issuers.iter().any(|issuer| leaf.names_as_issuer(issuer)) {
                 continue;
             }
+
             match aws_lc::verify(&leaf, &issuers[1..], anchor, now.as_secs().cast_signed()) {
                 Ok(chain) if constraints::allow_common_name(&chain) => return Ok(chain),
                 Ok(_) => why = aws_lc::Error::Other("the common name violates a name constraint"),
@@ -154,6 +161,7 @@ impl Trust {
                 Err(other) => why = other,
             }
         }
+
         Err(why.into())
     }
 }
@@ -180,13 +188,14 @@ fn check_purpose(certificate: &Certificate<'_>, purpose: Purpose) -> Result<(), 
         Purpose::Client => (CLIENT, 0x80),
         Purpose::Server => (SERVER, 0x40),
     };
+
     let extensions = &certificate.extensions;
     let purposes = extensions.purposes.as_deref();
-    let is_allowed = purposes.is_none_or(|all| all.contains(&wanted) || all.contains(&ANY))
-        && extensions
-            .netscape_purposes
-            .is_none_or(|bits| bits & netscape_bit != 0);
-    if is_allowed && !extensions.forbids_signing {
+    let has_purpose = purposes.is_none_or(|all| all.contains(&wanted) || all.contains(&ANY));
+    let has_netscape_purpose = extensions
+        .netscape_purposes
+        .is_none_or(|bits| bits & netscape_bit != 0);
+    if has_purpose && has_netscape_purpose && !extensions.forbids_signing {
         Ok(())
     } else {
         Err(CertificateError::InvalidPurpose)
@@ -282,6 +291,7 @@ impl ServerCertVerifier for Trust {
         let (_, algorithms) = schemes
             .find(|(scheme, _)| *scheme == signed.scheme)
             .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+
         // A TLS 1.2 scheme does not name the key's curve.
         let algorithm = algorithms
             .iter()

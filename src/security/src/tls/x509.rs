@@ -71,15 +71,18 @@ impl<'a> Certificate<'a> {
         let _version = inner.enter_if(field(0))?;
         let _serial = inner.take(INTEGER)?;
         let _algorithm = inner.take(SEQUENCE)?;
+
         let issuer = inner.take(SEQUENCE)?.whole;
         let mut validity = inner.enter(SEQUENCE)?;
         let validity = time(validity.any()?)?..=time(validity.any()?)?;
         let subject = name_of(inner.take(SEQUENCE)?)?;
         let key = inner.take(SEQUENCE)?.whole;
+
         let extensions = match inner.all()?.iter().find(|rest| rest.tag == field(3)) {
             Some(list) => Extensions::parse(Reader::new(list.contents).enter(SEQUENCE)?)?,
             None => Extensions::default(),
         };
+
         Some(Certificate {
             subject,
             issuer,
@@ -162,6 +165,7 @@ fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
         let Some(names) = place.and_then(|mut place| place.enter(field(0))) else {
             continue;
         };
+
         let names = names.all()?;
         let addresses = names.iter().filter(|name| name.tag == URI);
         found.extend(addresses.filter_map(|name| std::str::from_utf8(name.contents).ok()));
@@ -196,6 +200,7 @@ fn dotted(identifier: &[u8]) -> Option<String> {
         if byte & 0x80 != 0 {
             continue;
         }
+
         if text.is_empty() {
             // The first two numbers are encoded as one.
             let first = (number / 40).min(2);
@@ -205,6 +210,7 @@ fn dotted(identifier: &[u8]) -> Option<String> {
         }
         number = 0;
     }
+
     let is_whole = identifier.last().is_some_and(|last| last & 0x80 == 0);
     is_whole.then_some(text)
 }

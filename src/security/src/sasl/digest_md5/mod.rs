@@ -120,6 +120,7 @@ impl Server {
             }),
             other => Ok(other),
         };
+
         let user = given.one("username")?;
         // Java's server has only this realm, so a response without a realm is refused.
         offered("realm", self.service.host)?.ok_or(Refusal::Missing("realm"))?;
@@ -131,6 +132,7 @@ impl Server {
         if given.one("nonce")? != self.nonce {
             return Err(Refusal::OtherNonce);
         }
+
         let proof = given.one("response")?;
         let authorization = given.at_most_one("authzid")?;
         let password = accounts.get(user);
@@ -144,6 +146,7 @@ impl Server {
             authorization,
             uri,
         };
+
         if !constant_time_eq(proof, &secret.proof("AUTHENTICATE")) {
             return Err(Refusal::WrongPassword(user.to_owned()));
         }
@@ -153,6 +156,7 @@ impl Server {
                 other: other.to_owned(),
             });
         }
+
         Ok(Verified {
             user: user.to_owned(),
             answer: format!("rspauth={}", secret.proof("")).into_bytes(),
@@ -188,6 +192,7 @@ impl<'a> Client<'a> {
         let challenge = bounded(challenge, CHALLENGE_BYTES_MAX)?;
         let offer = Directives::parse(&challenge)?;
         let nonce = offer.one("nonce")?;
+
         let not_offered = |name, value: &str| Refusal::NotOffered {
             name,
             value: value.to_owned(),
@@ -201,6 +206,7 @@ impl<'a> Client<'a> {
         {
             return Err(not_offered("qop", qop));
         }
+
         let realm = offer.first("realm").unwrap_or_default();
         let user = self.login.user.as_str();
         let uri = self.service.uri();
@@ -213,6 +219,7 @@ impl<'a> Client<'a> {
             authorization: Some(user),
             uri: &uri,
         };
+
         let mut response = String::new();
         if offer.at_most_one("charset")?.is_some() {
             response += &format!("charset={CHARSET},");
@@ -229,6 +236,7 @@ impl<'a> Client<'a> {
             secret.proof("AUTHENTICATE"),
             quoted(user)
         );
+
         let reply = Reply {
             user: user.to_owned(),
             rspauth: secret.proof(""),
@@ -273,6 +281,7 @@ impl Secret<'_> {
             a1.extend(format!(":{other}").bytes());
         }
         let a1 = md5_hex(a1);
+
         let a2 = md5_hex(format!("{method}:{}", self.uri));
         md5_hex(format!("{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}"))
     }
