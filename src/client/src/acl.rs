@@ -30,6 +30,7 @@ pub fn parse(text: &str, mut complain: impl FnMut(String)) -> Option<Acl<'static
         complain(format!("{text} does not have the form scheme:id:perm"));
         return None;
     };
+
     let mut perms = 0;
     for letter in letters.chars() {
         match perm::of_letter(letter) {
@@ -44,8 +45,10 @@ pub fn parse(text: &str, mut complain: impl FnMut(String)) -> Option<Acl<'static
 pub fn parse_strictly(text: &str) -> Result<Acl<'static>, String> {
     let mut complaint = None;
     let entry = parse(text, |why| complaint = Some(why));
-    let entry = entry.filter(|_| complaint.is_none());
-    entry.ok_or_else(|| complaint.unwrap_or_default())
+    match (entry, complaint) {
+        (Some(entry), None) => Ok(entry),
+        (_, complaint) => Err(complaint.unwrap_or_default()),
+    }
 }
 
 /// Parses entries that are separated by commas.

@@ -86,6 +86,7 @@ impl Client {
             OpCode::GET_DATA => Registration::Add(WatchKind::Data, watched),
             _ => Registration::Add(WatchKind::Children, watched),
         });
+
         let body = jute::to_vec(&GetDataRequest { path, watch });
         self.send(op, body, registration, decode)
     }
@@ -102,6 +103,7 @@ impl Client {
         let suffix = if kind.sequential { "1" } else { "" };
         validate(&format!("{path}{suffix}"))?;
         check_not_empty(acl)?;
+
         let created = self.write(Write::create(self, path, data, acl, kind), |body| {
             let created: CreateResponse<'_> = jute::from_slice(body)?;
             Ok(created.path.or_empty().to_owned())
@@ -169,11 +171,13 @@ impl Client {
         if !has_failed(&page, ErrorCode::UNIMPLEMENTED) {
             return page;
         }
+
         let mut whole = self.get_children(path, false);
         // A Java server closes the connection after an unknown opcode.
         if has_failed(&whole, ErrorCode::CONNECTION_LOSS) {
             whole = self.get_children(path, false);
         }
+
         let (mut names, stat) = whole?;
         names.retain(|name| name.as_str() > after);
         names.sort_unstable();
@@ -249,6 +253,7 @@ impl Client {
             Some(Persistent) => (4, &[Persistent]),
             Some(Recursive) => (5, &[Recursive]),
         };
+
         let path = self.inside(given)?;
         let body = jute::to_vec(&RemoveWatchesRequest { path, kind });
         let path = self.prepend_chroot(given);

@@ -71,6 +71,7 @@ impl ConnectString {
             None => (text, "/"),
         };
         path::validate(chroot)?;
+
         let service = of_service.map(|_| servers.to_owned());
         let servers = match &service {
             Some(name) if name.is_empty() || name.contains([',', ':']) => {
@@ -86,6 +87,7 @@ impl ConnectString {
         if servers.is_empty() {
             return Err(ParseError::NoServer);
         }
+
         Ok(ConnectString {
             servers,
             service,
@@ -101,12 +103,14 @@ fn server(text: &str) -> Result<(String, u16), ParseError> {
         None if text.parse::<std::net::Ipv6Addr>().is_ok() => (text, ""),
         None => text.rsplit_once(':').unwrap_or((text, "")),
     };
+
     let port = match port {
         "" => PORT,
         port => port
             .parse()
             .map_err(|_| ParseError::Port(text.to_owned(), port.to_owned()))?,
     };
+
     match host {
         "" => Err(ParseError::NoHost(text.to_owned())),
         host => Ok((host.to_owned(), port)),

@@ -95,6 +95,7 @@ impl Connection {
             last_received: Instant::now(),
             read_timeout: identity.timeout,
         };
+
         let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: identity.last_zxid,
@@ -105,6 +106,7 @@ impl Connection {
         };
         let request = jute::to_vec(&request).map_err(io::Error::other)?;
         connection.write(&request).await?;
+
         let answer = connection.frame().await?;
         let answer: ConnectResponse<'_> = jute::from_slice(&answer).map_err(io::Error::other)?;
         let handshake = Handshake {
@@ -114,6 +116,7 @@ impl Connection {
             read_only: answer.read_only.0.unwrap_or(false),
         };
         connection.read_timeout = handshake.timeout * 2 / 3;
+
         Ok((connection, handshake))
     }
 
@@ -154,6 +157,7 @@ impl Connection {
     async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
+
         let mut writer = self.stream.clone();
         let mut written = std::pin::pin!(writer.write_all(&out));
         loop {
@@ -212,6 +216,7 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
 ) -> io::Result<T> {
     addresses.sort_by_key(|address| (Some(*address) != first, Some(*address) == *last));
     let share = limit / addresses.len().max(1) as u32;
+
     let mut failed = io::ErrorKind::AddrNotAvailable.into();
     for address in addresses {
         match within(share, dial(address)).await {

@@ -40,8 +40,10 @@ pub fn send(address: (&str, u16), tls: Option<&ClientTls>, word: &[u8]) -> io::R
         let answer = ask_for_bytes(address, word)?;
         return String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into());
     };
+
     let mut stream = tls.blocking(dial(address)?, address.0)?;
     stream.write_all(word)?;
+
     let mut answer = String::new();
     // Some servers close without a TLS close_notify. The response is still complete.
     match stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut answer) {
@@ -105,6 +107,7 @@ pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<String> {
     if by_tls {
         return (!answer.is_empty()).then(|| KNOWS_NO_TLS.to_owned());
     }
+
     let is_out = answer.starts_with(NOT_SERVING.as_bytes());
     is_out.then(|| outage(&ask(address, None, Command::Alrm).unwrap_or_default()).to_owned())
 }

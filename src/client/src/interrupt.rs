@@ -30,6 +30,7 @@ pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
     std::thread::Builder::new()
         .name("interrupt".to_owned())
         .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+
     let _context = handle.enter();
     for &number in signals.iter().filter(|number| !is_ignored(**number)) {
         let mut received = signal(SignalKind::from_raw(number))?;
@@ -37,8 +38,10 @@ pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
             received.recv().await;
             // A second signal ends the process at once. SAFETY: the default action is no handler of ours.
             unsafe { libc::signal(number, libc::SIG_DFL) };
+
             IS_INTERRUPTED.send_replace(true);
             let _ = timeout(CLOSE_LIMIT, IS_INTERRUPTED.closed()).await;
+
             // A shell stops its script only if the signal has ended the process. SAFETY: as above.
             unsafe { libc::raise(number) };
         });

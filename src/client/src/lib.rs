@@ -149,6 +149,7 @@ impl Client {
             last_failure: Mutex::new(None),
             closing: Notify::new(),
         });
+
         let (requests, incoming) = mpsc::channel(REQUESTS_WAITING_MAX);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -161,6 +162,7 @@ impl Client {
                 // A call that waits for DNS or the KDC cannot be cancelled.
                 runtime.shutdown_background();
             })?;
+
         Ok(Client {
             shared,
             requests: Some(requests),
@@ -212,6 +214,7 @@ impl Client {
                     .and_then(|queue| queue.blocking_send(request).ok());
                 queued.ok_or(ErrorCode::SESSION_EXPIRED)
             });
+
         Response {
             answer: queued.map(|()| answer),
             shared: self.shared.clone(),

@@ -30,24 +30,29 @@ pub fn validate(path: &str) -> Result<(), PathError> {
     if path.ends_with('/') {
         return Err(PathError::TrailingSlash);
     }
+
     // Java's error offsets count UTF-16 code units.
     let units: Vec<u16> = path.encode_utf16().collect();
     let is = |at: usize, c: char| units.get(at).is_some_and(|unit| *unit == c as u16);
     let ends = |at: usize| at == units.len() || is(at, '/');
+    let ends_relative_name = |dot: usize| {
+        let is_first_dot = is(dot - 1, '/');
+        let is_second_dot = is(dot - 1, '.') && dot >= 2 && is(dot - 2, '/');
+        (is_first_dot || is_second_dot) && ends(dot + 1)
+    };
+
     for (at, unit) in units.iter().enumerate().skip(1) {
         let reason = match unit {
             0 => "null character not allowed",
             0x2f if is(at - 1, '/') => "empty node name specified",
-            0x2e if is(at - 1, '.') && at >= 2 && is(at - 2, '/') && ends(at + 1) => {
-                "relative paths not allowed"
-            }
-            0x2e if is(at - 1, '/') && ends(at + 1) => "relative paths not allowed",
+            0x2e if ends_relative_name(at) => "relative paths not allowed",
             0x01..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..=0xffff => "invalid character",
             _ => continue,
         };
         let path = path.to_owned();
         return Err(PathError::Character { path, reason, at });
     }
+
     Ok(())
 }
 

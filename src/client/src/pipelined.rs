@@ -35,6 +35,7 @@ impl Write {
         };
         let ephemeral = i32::from(kind.ephemeral);
         let sequential = i32::from(kind.sequential);
+
         match kind.ttl {
             Some(ttl) => Write::new(
                 OpCode::CREATE_TTL,
@@ -189,6 +190,7 @@ fn first_error(mut response: &[u8]) -> Result<Option<WriteError>, jute::Error> {
         if header.done || header.op != OpCode::ERROR {
             return Ok(None);
         }
+
         let ErrorResponse { err: code } = jute::read(&mut response)?;
         if !code.is_ok() {
             let index = Some(index);

@@ -90,12 +90,14 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileE
         Some(path) if is_on(properties, "sasl.client", true) => path,
         _ => return Ok(ClientSaslSettings::default()),
     };
+
     let unusable = |cause| JaasFileError {
         path: path.clone(),
         cause,
     };
     let bytes = std::fs::read(path).map_err(|e| unusable(Cause::Read(e)))?;
     let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(Cause::Syntax(e)))?;
+
     let name = named.map_or(SECTION, String::as_str);
     let Some(section) = jaas.section(name) else {
         let missing = unusable(Cause::NoSection(name.to_owned()));
@@ -107,6 +109,7 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileE
             }),
         };
     };
+
     let in_section = |error| unusable(Cause::Section(name.to_owned(), error));
     let credentials = section.credentials().map_err(LoginError::Credentials);
     let login = match credentials.map_err(in_section)? {
@@ -118,6 +121,7 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileE
             kerberos_login(source, properties).map_err(in_section)?,
         )),
     };
+
     Ok(ClientSaslSettings {
         login: Some(login),
         remark: None,
@@ -129,6 +133,7 @@ fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLog
     let service = get("sasl.client.username").unwrap_or("zookeeper");
     let server = get("server.principal").map_or_else(|| format!("{service}/_HOST"), str::to_owned);
     let server = ServiceName::parse(&server)?;
+
     select_krb5_conf(properties)?;
     Ok(KerberosLogin {
         initiator: Initiator::new(source)?,
@@ -187,6 +192,7 @@ async fn by_ticket(
         gssapi::Client::begin(&login.initiator, login.server.service(), &host)
     };
     let (mut client, mut token) = blocking(begin).await??;
+
     loop {
         let challenge = ask(connection, xids.next(), &token).await?;
         match blocking(move || client.step(&challenge)).await?? {
@@ -220,6 +226,7 @@ async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<
     let token = Buffer::from(token);
     let request = jute::to_vec(&GetSaslRequest { token })?;
     connection.send(xid, OpCode::SASL, &request).await?;
+
     let frame = connection.frame().await?;
     let mut body = &frame[..];
     let header: ReplyHeader = jute::read(&mut body)?;
@@ -230,6 +237,7 @@ async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<
     if !header.err.is_ok() {
         return Err(Failure::Rejected);
     }
+
     let response: SetSaslResponse<'_> = jute::from_slice(body)?;
     Ok(response.token.or_empty().to_vec())
 }

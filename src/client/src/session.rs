@@ -121,9 +121,11 @@ impl Session {
                 ErrorCode::AUTH_FAILED,
             ),
         };
+
         self.set(state);
         self.emit_state(event);
         self.fail_sent(code);
+
         // Dropping the queue would strand a request that is just being added, and its caller would wait forever.
         self.requests.close();
         while let Some(request) = self.requests.recv().await {
@@ -145,6 +147,7 @@ impl Session {
                     () = &mut closing => return SessionEnd::Closed,
                 }
             }
+
             let connected = tokio::select! {
                 connected = self.connect() => connected,
                 () = &mut closing => return SessionEnd::Closed,
@@ -156,6 +159,7 @@ impl Session {
             if handshake.timeout.is_zero() {
                 return SessionEnd::Expired;
             }
+
             let Err(end) = self.serve(&mut connection, handshake).await;
             connection.hang_up();
             match end {
@@ -240,6 +244,7 @@ impl Session {
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
+
             let first = self.writer.take();
             let last = &mut self.address;
             let tls = self.options.tls.as_deref();
@@ -248,12 +253,14 @@ impl Session {
                 Ok(connected) => return Some(connected),
                 Err(why) => why,
             };
+
             let is_reached = four_letter::reached_server(&why);
             let why = four_letter::remedy(&why).map_or_else(|| why.to_string(), str::to_owned);
             let (host, port) = &server;
             let why = format!("{host}:{port}: {why}");
             self.record_failure(why, is_reached.then_some(server));
         }
+
         self.look_up_again().await;
         None
     }
@@ -268,6 +275,7 @@ impl Session {
         if *interrupted.borrow() {
             interrupted.mark_changed();
         }
+
         self.granted = handshake.timeout;
         // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
         // server once it has a quorum.
@@ -276,8 +284,10 @@ impl Session {
             self.identity.password = handshake.password;
         }
         *self.shared.session_id.lock() = handshake.id;
+
         self.authenticate(connection).await?;
         self.prime_connection(connection).await?;
+
         let (state, event) = if handshake.read_only {
             (
                 ClientState::ConnectedReadOnly,
@@ -366,6 +376,7 @@ impl Session {
         for auth in &self.auths {
             connection.send(AUTH, OpCode::AUTH, auth).await?;
         }
+
         let zxid = self.identity.last_zxid;
         let packets = self.shared.watches.lock().set_watches_packets(zxid);
         for watches in packets {
@@ -398,6 +409,7 @@ impl Session {
             self.auths.push(request.body.clone());
             return connection.send(AUTH, request.op, &request.body).await;
         }
+
         let xid = self.xids.next();
         let sent = connection.send(xid, request.op, &request.body).await;
         self.pending.push_back((xid, request));
@@ -426,6 +438,7 @@ impl Session {
                     let why = format!("response has xid {xid}, expected {expected}");
                     return Err(End::Lost(why));
                 }
+
                 if header.zxid > Zxid::ZERO {
                     self.identity.last_zxid = header.zxid;
                 }
@@ -459,6 +472,7 @@ impl Session {
             }
             result = removed.and(result);
         }
+
         // The caller may have given up.
         let _ = request.reply.send(result);
     }

@@ -40,6 +40,7 @@ fn search() -> Option<Search> {
 fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
     let search = search().ok_or("the C library has no res_search")?;
     let name = CString::new(name).map_err(|_| "invalid DNS name")?;
+
     let room = u16::MAX;
     let mut answer = vec![0; room.into()];
     // SAFETY: the name is NUL-terminated, and the buffer is `room` bytes long.
@@ -52,6 +53,7 @@ fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
             room.into(),
         )
     };
+
     let len = usize::try_from(len).map_err(|_| "no SRV records, or no response from DNS")?;
     answer.truncate(len);
     Ok(answer)
@@ -62,11 +64,13 @@ fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
     let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
     let questions = number(4)?;
     let records = number(6)?;
+
     let mut at = HEADER_BYTES;
     for _ in 0..questions {
         // Type and class follow the name.
         at = name(message, at)?.1 + 4;
     }
+
     let mut servers = Vec::new();
     for _ in 0..records {
         // Type, class, TTL and data length follow the name.
@@ -78,6 +82,7 @@ fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
             servers.push((name(message, data + 6)?.0, number(data + 4)?));
         }
     }
+
     servers.retain(|(host, port)| !host.is_empty() && *port != 0);
     Some(servers)
 }

@@ -25,6 +25,7 @@ impl Client {
             created if has_failed(&created, ErrorCode::NODE_EXISTS) => Ok(()),
             created => created.map(drop),
         };
+
         let ends = path.rmatch_indices('/').map(|(end, _)| end);
         let mut missing = Vec::new();
         for end in ends.filter(|end| *end > 0) {
@@ -35,6 +36,7 @@ impl Client {
             }
             missing.push(end);
         }
+
         missing.into_iter().rev().try_for_each(create)
     }
 
@@ -45,6 +47,7 @@ impl Client {
         {
             return Ok(Some(count));
         }
+
         let mut tree = self.below(root)?;
         tree.reverse();
         let batch = batch.unwrap_or(BATCH);
@@ -54,6 +57,7 @@ impl Client {
             }
             return Ok(Some(tree.len()));
         }
+
         let mut in_flight = VecDeque::new();
         let mut all_done = true;
         let is_done = |batch: Response<Option<_>>| batch.wait() == Ok(None);
@@ -66,9 +70,11 @@ impl Client {
             if !all_done {
                 break;
             }
+
             let delete = |path: &String| Write::delete(self, path, ANY_VERSION);
             in_flight.push_back(self.begin_multi(paths.iter().map(delete).collect()));
         }
+
         for batch in in_flight {
             all_done &= is_done(batch);
         }
@@ -83,6 +89,7 @@ impl Client {
             tree.extend(listed);
             return Ok(tree);
         }
+
         let mut at = 0;
         while let Some(path) = tree.get(at).cloned() {
             let (children, _) = self.get_children(&path, false)?;
@@ -101,6 +108,7 @@ impl Client {
     ) -> Result<(), E> {
         self.get_data(root, watch)?;
         visit(root)?;
+
         let mut listed = if watch {
             None
         } else {
@@ -116,9 +124,11 @@ impl Client {
                     found => found?.0,
                 },
             };
+
             children.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
             let children = children.iter().map(|name| path::child(&parent, name));
             let children: Vec<String> = children.collect();
+
             for child in &children {
                 visit(child)?;
             }
@@ -133,11 +143,13 @@ impl Client {
         if !self.has(Flag::ListRecursive) {
             return Ok(None);
         }
+
         // A leaf is left to a plain delete, which needs fewer permissions.
         let below = match self.get_all_children_number(path) {
             Err(_) | Ok(0) => return Ok(None),
             Ok(below) => below,
         };
+
         let request = RemoveRecursiveRequest {
             path: self.inside(path)?,
             limit: NO_LIMIT,
@@ -154,6 +166,7 @@ impl Client {
         let Ok(below) = self.get_all_children_number(path) else {
             return Ok(None);
         };
+
         let request = ListRecursiveRequest {
             path: self.inside(path)?,
             limit: NO_LIMIT,

@@ -51,12 +51,14 @@ impl ClientTls {
         if !is_on(properties, "client.secure", false) {
             return Ok(None);
         }
+
         let key_store = match store("ssl.client.keyStore", properties)? {
             None => store("ssl.keyStore", properties)?,
             for_clients => for_clients,
         };
         let trust_store =
             store("ssl.trustStore", properties)?.ok_or(TlsSettingsError::NoTrustStore)?;
+
         let is_enabled = |version: &str| match get("ssl.enabledProtocols") {
             Some(enabled) => enabled.split(',').any(|name| name.trim() == version),
             // Java's `ssl.protocol` sets the maximum version.
@@ -67,6 +69,7 @@ impl ClientTls {
         if !protocols.v1_2 && !protocols.v1_3 {
             return Err(TlsSettingsError::NoProtocol);
         }
+
         let suites: Vec<String> = get("ssl.ciphersuites")
             .unwrap_or_default()
             .split(',')
@@ -94,6 +97,7 @@ impl ClientTls {
         let Some(trust_store) = &settings.trust_store else {
             return ClientTls::of_server(settings);
         };
+
         let key_store = settings.client_key_store.as_ref();
         let key_store = key_store.or(Some(&settings.key_store));
         let protocols = settings.protocols;
@@ -131,6 +135,7 @@ impl ClientTls {
         let name = ServerName::try_from(host.to_owned()).unwrap_or(address.into());
         let session = ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, tcp);
+
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
@@ -147,6 +152,7 @@ impl ClientTls {
         if !self.verifies_host {
             return Ok(());
         }
+
         let own = chain
             .and_then(|chain| chain.first())
             .ok_or_else(|| io::Error::other("the server presented no certificate"))?;
@@ -161,6 +167,7 @@ fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>,
     let Some(location) = get("location").filter(|location| !location.is_empty()) else {
         return Ok(None);
     };
+
     let path = Path::new(location);
     let extension = path.extension().and_then(|e| e.to_str()).unwrap_or("");
     let format = match get("type").map_or("", String::as_str) {
@@ -176,6 +183,7 @@ fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>,
             return Err(TlsSettingsError::Format { key, location });
         }
     };
+
     Ok(Some(TlsStore {
         key,
         path: path.to_owned(),

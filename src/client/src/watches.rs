@@ -74,6 +74,7 @@ impl Watches {
                         told.push((event, path.clone()));
                     }
                 }
+
                 told.dedup();
                 return if told.is_empty() {
                     Err(ErrorCode::NO_WATCHER)
@@ -96,11 +97,13 @@ impl Watches {
             EventType::NODE_DELETED => &[WatchKind::Data, WatchKind::Exists, WatchKind::Children],
             _ => &[],
         };
+
         let mut is_watched = false;
         for kind in once {
             is_watched |= self.set(*kind).remove(path);
         }
         is_watched |= self.set(WatchKind::Persistent).contains(path);
+
         let mut tops = self.set(WatchKind::Recursive).iter();
         let is_below = tops.any(|top| crate::path::is_within(path, top));
         is_watched || (is_below && kind != EventType::NODE_CHILDREN_CHANGED)
@@ -122,6 +125,7 @@ impl Watches {
                 persistent_recursive_watches: Some(recursive),
             }
         };
+
         for (kind, paths) in self.sets.iter().enumerate() {
             for path in paths {
                 lists[kind].push(Text::from(path.clone()));

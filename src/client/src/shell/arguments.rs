@@ -60,6 +60,7 @@ impl Arguments {
             timeout: Duration::from_secs(30),
             ..Arguments::default()
         };
+
         let mut arguments = arguments.into_iter();
         while let Some(argument) = arguments.next() {
             let mut value = |option: &str| {
@@ -101,6 +102,7 @@ impl Arguments {
                 _ => parsed.command.push(argument),
             }
         }
+
         Ok(parsed)
     }
 }

@@ -42,17 +42,20 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
         .completion_prompt_limit(COMPLETION_PROMPT_LIMIT)
         .max_history_size(HISTORY_LINES)?;
     let mut editor = Editor::<Completions, FileHistory>::with_config(config.build())?;
+
     let client = Arc::new(Mutex::new(None));
     let edited: Arc<Mutex<Option<EditLine>>> = Arc::default();
     editor.set_helper(Some(Completions {
         client: client.clone(),
         edited: edited.clone(),
     }));
+
     let file = history_file();
     if let Some(file) = &file {
         // The file does not exist the first time.
         let _ = editor.load_history(file);
     }
+
     let behind = edited.clone();
     shell.printer.print_events_above(Box::new(move |text| {
         let text = match &*behind.lock() {
@@ -63,6 +66,7 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
         // If the terminal is gone, the next read will notice.
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     }));
+
     while !shell.is_done {
         client.lock().clone_from(&shell.client);
         let prompt = shell.prompt();
@@ -73,6 +77,7 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
         });
         let line = editor.readline(&prompt);
         *edited.lock() = None;
+
         match line {
             Ok(line) => {
                 // Credentials do not go into the history.
@@ -80,6 +85,7 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
                     // If this fails, only a history entry is missing.
                     let _ = editor.add_history_entry(line.as_str());
                 }
+
                 // Drops the completer's reference to the client, which would keep the command from closing the session.
                 *client.lock() = None;
                 shell.execute_line(line.trim_end());
@@ -88,6 +94,7 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
             Err(_) => break,
         }
     }
+
     if let Some(file) = &file {
         // Commands may contain data. `rustyline` lets only this user read the file.
         let _ = editor.save_history(file);
@@ -111,6 +118,7 @@ impl EditLine {
         let EditLine { prompt, line, .. } = self;
         let cursor = cells(prompt) + cells(&line[..self.position]);
         let end = cells(prompt) + cells(line);
+
         let moved = |direction: char, cells: usize| match cells {
             0 => String::new(),
             cells => format!("\x1b[{cells}{direction}"),
@@ -124,6 +132,7 @@ impl EditLine {
         };
         let to_cursor = moved(UP, end / columns - cursor / columns);
         let right = moved(RIGHT, cursor % columns);
+
         let prompt = in_colour(prompt);
         format!("{to_begin}\r\x1b[J{text}\n{prompt}{line}{wrap}{to_cursor}\r{right}")
     }
@@ -180,6 +189,7 @@ impl Completer for Completions {
         let start = before.trim_end_matches(|c: char| !c.is_whitespace()).len();
         let word = &before[start..];
         let first = before[..start].split_whitespace().next();
+
         let found = match first {
             None | Some("help") => commands(word),
             Some(command) if word.starts_with('-') => options(command, word),
@@ -223,12 +233,14 @@ impl Completions {
         };
         let client = self.client.lock().clone();
         let client = client.filter(|client| is_connected(client.state()))?;
+
         let (parent, begun) = path::split(word);
         let (mut children, _) = client.get_children(parent, false).ok()?;
         // Names with control characters could change the terminal's state.
         let is_text = |name: &String| !name.contains(char::is_control);
         children.retain(|name| name.starts_with(begun) && is_text(name));
         children.sort_unstable();
+
         let pair = |name: String| Pair {
             replacement: path::child(parent, &name),
             display: offered(&name),

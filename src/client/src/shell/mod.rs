@@ -135,6 +135,7 @@ fn exception_text(code: ErrorCode, path: Option<&str>) -> String {
         ErrorCode::THROTTLED_OP => "Op throttled due to high load",
         other => return format!("KeeperErrorCode = Unknown error {other}"),
     };
+
     match path.filter(|path| !path.is_empty()) {
         Some(path) => format!("KeeperErrorCode = {name} for {path}"),
         None => format!("KeeperErrorCode = {name}"),
@@ -181,8 +182,10 @@ pub fn run(mut arguments: Arguments, server: &str, security: Security) -> ExitCo
         shell.help(&command[1..]);
         return ExitCode::SUCCESS;
     }
+
     let printer = shell.printer.clone();
     std::thread::spawn(move || printer.run_event_loop());
+
     shell.printer.remark(&format!("Connecting to {server}"));
     if let Err(failed) = shell.connect(server) {
         shell.printer.print_events();
@@ -192,11 +195,13 @@ pub fn run(mut arguments: Arguments, server: &str, security: Security) -> ExitCo
             Some(_) => failed.exit_code,
         });
     }
-    if !command.is_empty() {
-        shell.execute(&command)
+
+    if command.is_empty() {
+        shell.read_commands();
     } else {
-        shell.read_commands()
+        shell.execute(&command);
     }
+
     if let Some(client) = shell.client.take() {
         // Events during the close are not shown.
         shell.printer.shows_events.store(false, Ordering::Relaxed);
@@ -211,6 +216,7 @@ impl Shell {
         let servers = ConnectString::parse(host).map_err(Failed::new)?;
         self.client = None;
         host.clone_into(&mut self.host);
+
         let timeout = self.arguments.timeout;
         let options = Options {
             servers,
@@ -225,6 +231,7 @@ impl Shell {
         for (scheme, secret) in &self.security.auth {
             client.add_auth(scheme, secret.as_bytes());
         }
+
         let client = self.client.insert(Arc::new(client));
         if self.arguments.wait_for_connection && !wait_while_connecting(client, timeout) {
             return Err(Failed::new(match client.last_failure() {
@@ -246,6 +253,7 @@ impl Shell {
         if self.is_interactive && editor::run(self).is_ok() {
             return;
         }
+
         self.printer.remark("JLine support is disabled");
         for line in arguments::lines(io::stdin().lock()) {
             self.execute_line(&line);
@@ -289,6 +297,7 @@ impl Shell {
             }
             return;
         }
+
         let mut error = json!({ "message": failed.text });
         if let Some((code, path)) = &failed.failure {
             error["code"] = code.0.into();
@@ -304,6 +313,7 @@ impl Shell {
             usage(&self.printer);
             return Err(Failed::new("No command entered"));
         };
+
         let first = rest.first().map(String::as_str);
         match (name.as_str(), first) {
             ("quit" | "exit", _) => {
@@ -337,14 +347,16 @@ impl Shell {
             }
             _ => {}
         }
-        let own = BUILTINS.iter().any(|(own, _)| own == name);
+
+        let is_builtin = BUILTINS.iter().any(|(own, _)| own == name);
         let command = Command::find(name);
-        if command.is_none() && !own {
+        if command.is_none() && !is_builtin {
             return Err(Failed {
                 exit_code: NOT_FOUND,
                 ..Failed::new(self.not_found(name))
             });
         }
+
         // There is no client after `close`. A session that has ended by itself keeps its client, so that each request
         // fails with the reason. zkCli.sh skips the command then, and exits with 0 or 1 depending on timing.
         let Some(client) = self.client.clone() else {
@@ -355,12 +367,14 @@ impl Shell {
                 Ok(Some(Value::Null))
             };
         };
+
         // These two wait for no response, which would tell them that the session has ended.
         if matches!(name.as_str(), "addauth" | "connect")
             && let Some(code) = client.state().end_code()
         {
             return Err(Failed::of_code(code));
         }
+
         match (command, name.as_str()) {
             (Some(_), "close") => {
                 drop(client);
@@ -380,6 +394,7 @@ impl Shell {
             usage(&self.printer);
             return format!("Command not found: Command not found {name}");
         }
+
         let commands = all_commands().into_iter().map(|(name, _)| name);
         let meant = arguments::similar(name, commands);
         let meant = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
@@ -392,10 +407,12 @@ impl Shell {
         let found = number.parse().ok().filter(|at: &usize| *at < before);
         let line = found.map(|at| self.history[at].clone());
         let line = line.ok_or_else(|| Failed::new("Command index out of range"))?;
+
         let words = arguments::words(&line);
         if words.first().map(String::as_str) == Some("redo") {
             return Err(Failed::new("No redoing redos"));
         }
+
         self.history[before] = line;
         self.execute(&words);
         Ok(())

@@ -57,12 +57,14 @@ fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'sta
     let unknown = || format!("Unrecognized option: {token}");
     let long = token.strip_prefix("--").filter(|name| name.len() > 1);
     let text = long.unwrap_or(token.strip_prefix('-').unwrap_or(token));
+
     if let Some((name, given)) = text.split_once('=')
         && let Some((name, true)) = find(specs, name)
     {
         parsed.options.push((name, Some(given.to_owned())));
         return Ok(None);
     }
+
     if let Some((name, has_value)) = find(specs, text) {
         if has_value {
             return Ok(Some(name));
@@ -73,6 +75,7 @@ fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'sta
     if long.is_some() {
         return Err(unknown());
     }
+
     // Combined one-letter options. After one that takes a value, the rest of the token is the value.
     for (at, letter) in text.char_indices() {
         let (name, has_value) = find(specs, letter.encode_utf8(&mut [0; 4])).ok_or_else(unknown)?;

@@ -25,6 +25,7 @@ pub fn size() -> Size {
         libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &mut told);
         told
     };
+
     match (told.ws_col, told.ws_row) {
         (0, _) | (_, 0) => SIZE,
         (columns, rows) => Size {
@@ -60,6 +61,7 @@ pub fn show(text: &str) -> io::Result<()> {
     if std::env::var_os("LESS").is_none() {
         pager.env("LESS", "FRX");
     }
+
     let before = crate::interrupt::action(libc::SIGINT);
     // Ctrl-C is for the pager, and must not end the session. SAFETY: this installs no handler.
     unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
@@ -73,6 +75,7 @@ pub fn show(text: &str) -> io::Result<()> {
         }
         Err(_) => io::stdout().write_all(text.as_bytes()),
     };
+
     // SAFETY: the action was installed before.
     unsafe { libc::sigaction(libc::SIGINT, &before, std::ptr::null_mut()) };
     shown

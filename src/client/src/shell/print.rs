@@ -91,6 +91,7 @@ pub(crate) fn hex_dump(data: &[u8]) -> String {
     if data.is_empty() {
         return String::new();
     }
+
     let mut text = String::from(
         "         +-------------------------------------------------+\n\
          \u{20}        |  0  1  2  3  4  5  6  7  8  9  a  b  c  d  e  f |\n\

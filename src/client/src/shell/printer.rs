@@ -71,8 +71,10 @@ impl Printer {
         if list.chars().count() <= size.columns {
             return self.line(list);
         }
+
         let names: Vec<String> = names.iter().map(|name| escaped(name)).collect();
         let text = pager::columns(&names, size.columns);
+
         self.print_events();
         let written = if text.lines().count() < size.rows {
             io::stdout().write_all(text.as_bytes())
@@ -115,14 +117,17 @@ impl Printer {
 
     pub(crate) fn event(&self, event: &WatchedEvent) {
         let of_session = event.kind == EventType::NONE;
-        if !self.shows_events.load(Ordering::Relaxed) || (of_session && self.is_quiet) {
+        let is_hidden = !self.shows_events.load(Ordering::Relaxed) || (of_session && self.is_quiet);
+        if is_hidden {
             return;
         }
+
         let text = match (self.is_json, of_session) {
             (true, true) => return,
             (true, false) => event_json(event).to_string(),
             (false, _) => format!("\nWATCHER::\n\n{}", event_text(event)),
         };
+
         let mut events = self.events.lock();
         events.push(text);
         let is_full = events.len() >= EVENTS_WAITING_MAX;

@@ -16,6 +16,7 @@ const SESSION_ERRORS: [ErrorCode; 3] = [
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
+
     let mut entries = Vec::new();
     for entry in &acl {
         // The line break and the quotes match zkCli.sh.
@@ -25,12 +26,14 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
         call.out.line(format!("'{scheme},'{id}\n: {perms}"));
         entries.push(json!({ "scheme": scheme, "id": id, "perms": perms }));
     }
+
     Ok(call.with_stat(json!({ "path": call.path(), "acl": entries }), &stat))
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     let acl = call.acl(call.argument(1));
     let version = call.number("v", -1)?;
+
     if call.given.has("R") {
         let mut failed = Vec::new();
         call.client
@@ -46,6 +49,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
             })?;
         return Ok(json!({ "failed": failed }));
     }
+
     let stat = call.client.set_acl(call.path(), &acl, version)?;
     Ok(call.with_stat(json!({ "path": call.path() }), &stat))
 }

@@ -31,6 +31,7 @@ pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
     } else {
         text
     };
+
     call.out.line(&shown);
     Ok(call.with_stat(json!({ "config": shown }), &stat))
 }
@@ -53,6 +54,7 @@ fn client_string(config: &str) -> String {
             });
         }
     }
+
     format!("{version} {}", addresses.join(","))
 }
 
@@ -62,17 +64,20 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
     let members = given.value("members");
     let joining = given.value("add");
     let leaving = given.value("remove");
-    let whole = file.is_some() || members.is_some();
-    let parts = joining.is_some() || leaving.is_some();
-    if !whole && !parts {
+
+    let replaces_all = file.is_some() || members.is_some();
+    let is_incremental = joining.is_some() || leaving.is_some();
+    if !replaces_all && !is_incremental {
         return Err(call.wrong());
     }
+
     let version = match given.value("v") {
         None => Zxid::NONE,
         Some(text) => Zxid::from_hex(text)
             .ok_or_else(|| Failed::new("-v must be followed by a long (configuration version)"))?,
     };
-    if whole && parts {
+
+    if replaces_all && is_incremental {
         return Err(Failed::new(
             "Can't use -file or -members together with -add or -remove (mixing incremental and non-incremental modes \
              is not allowed)",
@@ -83,6 +88,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
             "Can't use -file and -members together (conflicting non-incremental modes)",
         ));
     }
+
     let lower = |text: Option<&str>| text.map(str::to_lowercase);
     let members = match file {
         Some(file) => Some(members_of(file)?),
@@ -95,9 +101,11 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
         leaving: leaving.as_deref(),
         members: members.as_deref(),
     };
+
     let result = call.client.reconfigure(change, version);
     let (config, stat) = result.map_err(|code| explained(call, change, code))?;
     let config = jute::decode_utf8(&config).into_owned();
+
     call.out
         .line(format!("Committed new configuration:\n{config}"));
     for (id, error) in unreachable_voters(change.members.or(change.joining).unwrap_or_default()) {
@@ -106,6 +114,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
              or undo the change with `ferrokeeper ensemble remove {id}`"
         ));
     }
+
     Ok(call.with_stat(json!({ "config": config }), &stat))
 }
 
@@ -118,9 +127,11 @@ fn explained(call: &Call<'_>, change: Change<'_>, code: ErrorCode) -> Failed {
         if code == ErrorCode::CONNECTION_LOSS {
             return None;
         }
+
         let (config, _) = call.client.get_config(false).ok()?;
         change.explain(code, &jute::decode_utf8(&config?).parse().ok()?)
     };
+
     let mut failed = Failed::of_code(code);
     if let Some(why) = reason() {
         let said = failed.text.trim_end_matches(" : null");
@@ -135,6 +146,7 @@ fn members_of(file: &str) -> Result<String, Failed> {
     let bytes = std::fs::read(file).map_err(|e| failed(e.to_string()))?;
     let entries = config::properties::parse(&bytes)
         .map_err(|_| failed("it has a malformed escape".to_owned()))?;
+
     let lines: Vec<String> = entries
         .iter()
         .filter(|entry| is_membership_key(&entry.key))

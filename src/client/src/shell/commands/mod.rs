@@ -117,6 +117,7 @@ impl Command {
         if call.given.arguments.len() < self.arguments_min {
             return Err(call.wrong());
         }
+
         call.given = self.old_form(out, call.given, words)?;
         (self.run)(&call)
     }
@@ -136,10 +137,12 @@ impl Command {
             }
             _ => return Ok(given),
         };
+
         let name = self.name;
         out.stderr_line(format!(
             "'{name} path [watch]' has been deprecated. Please use '{now}' instead."
         ));
+
         let mut words = words.to_vec();
         if let Some(second) = words.get_mut(1) {
             *second = "-w".to_owned();

@@ -35,6 +35,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
             "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.",
         ));
     }
+
     let ttl = given.value("t").map(str::parse::<i64>).transpose();
     let ttl = ttl.map_err(|_| Failed::new("-t argument must be a long value"))?;
     if ttl.is_some() && ephemeral {
@@ -48,6 +49,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
             "ttl must be positive and cannot be larger than: {TTL_MAX}"
         )));
     }
+
     let kind = CreateKind {
         ephemeral,
         sequential,
@@ -60,12 +62,14 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
         Some(text) => call.acl(text),
     };
     let data = data(call)?;
+
     let create = || call.client.create(call.path(), data.as_deref(), &acl, kind);
     let mut created = create();
     if given.has("p") && has_failed(&created, ErrorCode::NO_NODE) {
         call.client.create_parents(call.path())?;
         created = create();
     }
+
     let out = call.out;
     let created = created.inspect_err(|error| match error {
         CallError::Server(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION, _) => {
@@ -76,6 +80,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Value, Failed> {
         }
         _ => {}
     })?;
+
     out.stderr_line(format!("Created {created}"));
     Ok(json!({ "created": created }))
 }
@@ -85,6 +90,7 @@ fn data(call: &Call<'_>) -> Result<Option<Vec<u8>>, Failed> {
     let Some(file) = call.given.value("f") else {
         return Ok(call.given.argument(1).map(Vec::from));
     };
+
     let failed = |e: io::Error| Failed::new(format!("{file}: {e}"));
     let source: Box<dyn Read> = match file {
         "-" if call.is_stdin_free => Box::new(io::stdin()),
@@ -113,6 +119,7 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Value, Failed> {
     let batch = batch.map_err(wrong)?;
     let root = call.path();
     path::validate(root).map_err(Failed::new)?;
+
     let count = call.client.delete_all(root, batch)?;
     if count.is_none() {
         call.fail_softly("Failed to delete some node(s) in the subtree!")?;
@@ -123,6 +130,7 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Value, Failed> {
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
     let (data, stat) = call.client.get_data(call.path(), given.has("w"))?;
+
     let shown = data.as_deref().unwrap_or(b"null");
     let shown = if given.has("x") {
         print::hex_dump(shown)
@@ -132,6 +140,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
         jute::decode_utf8(shown).into_owned()
     };
     call.out.line(shown);
+
     let mut json = json!({ "path": call.path() });
     match data.as_deref() {
         Some(data) if given.has("b") => json["dataBase64"] = print::base64(data).into(),
@@ -144,6 +153,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     if call.given.has("f") && call.given.argument(1).is_some() {
         return Err(call.wrong());
     }
+
     let mut data = data(call)?.ok_or_else(|| call.wrong())?;
     if call.given.has("b") {
         // `base64` breaks its lines.
@@ -151,6 +161,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
         let decoded = print::from_base64(&String::from_utf8_lossy(&data));
         data = decoded.ok_or_else(|| Failed::new("the data is not in base 64"))?;
     }
+
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;
     Ok(call.with_stat(json!({ "path": call.path() }), &stat))
@@ -162,6 +173,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
         call.out
             .line("usage: ls [options] path\n -?\n -R\n -s\n -w");
     }
+
     let path = call.path();
     let watch = given.has("w");
     if given.has("R") {
@@ -176,6 +188,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
             })?;
         return Ok(json!({ "paths": paths }));
     }
+
     let (mut json, stat) = if given.has("limit") || given.has("after") {
         page(call)?
     } else {
@@ -184,6 +197,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
         call.out.names(&children);
         (json!({ "path": path, "children": children }), stat)
     };
+
     if given.has("s") {
         json = call.with_stat(json, &stat);
     }
@@ -198,10 +212,12 @@ fn page(call: &Call<'_>) -> Result<(Value, Stat), Failed> {
             "ls cannot watch a partial list: leave out --limit and --after, or -w",
         ));
     }
+
     let limit = call.number("limit", LIMIT)?.max(1);
     let after = call.given.value("after").unwrap_or_default();
     let (names, has_more, stat) = call.client.get_children_page(call.path(), after, limit)?;
     let next = names.last().filter(|_| has_more).cloned();
+
     call.out.names(&names);
     if let Some(next) = &next {
         call.out

@@ -89,6 +89,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
             )));
         }
     };
+
     if call.given.arguments.is_empty() {
         return Err(call.wrong());
     }
@@ -97,6 +98,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     if path.starts_with(QUOTA_ROOT) {
         return refuse(&format!("cannot set a quota under the path: {QUOTA_ROOT}"));
     }
+
     let counts = matches!(*name, COUNT | COUNT_HARD);
     let number: i64 = match call.given.value(option).map(str::parse) {
         Some(Ok(number)) if !counts || i32::try_from(number).is_ok() => number,
@@ -108,6 +110,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     if !counts && number < 0 {
         return refuse("the bytes quota must be greater than or equal to zero");
     }
+
     create(call, path, name, number)?;
     Ok(Value::Null)
 }
@@ -119,6 +122,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     }
     no_quota_below(client, path)?;
     no_quota_above(client, path)?;
+
     let open = acl::open();
     let persistent = CreateKind::default();
     let limits = limits_path(path);
@@ -131,6 +135,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
             return Err(error.into());
         }
     }
+
     let stats = stats_path(path);
     if client.exists(&limits, false)?.is_none() {
         let mut track = StatsTrack::default();
@@ -197,6 +202,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
     call.out
         .stderr_line(format!("absolute path is {}", limits_path(path)));
+
     let read = || {
         let limits = read(call.client, &limits_path(path))?;
         Ok((limits, read(call.client, &stats_path(path))?))
@@ -209,6 +215,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
         }
         found => found?,
     };
+
     call.out.line(format!("Output quota for {path} {limits}"));
     call.out.line(format!("Output stat for {path} {stats}"));
     Ok(json!({ "path": path, "limits": limits.json(), "stats": stats.json() }))
@@ -222,6 +229,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
         call.out.line(format!("Quota does not exist for {path}"));
         return Ok(Value::Null);
     }
+
     let given = OPTIONS.iter().filter(|(option, ..)| call.given.has(option));
     let given: Vec<_> = given.collect();
     if !given.is_empty() {
@@ -232,10 +240,12 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
         client.set_data(&limits, track.to_string().as_bytes(), -1)?;
         return Ok(Value::Null);
     }
+
     let mut quota = format!("{QUOTA_ROOT}{path}");
     for child in client.get_children(&quota, false)?.0 {
         client.delete(&path::child(&quota, &child), -1)?;
     }
+
     // Also deletes ancestors that have become empty.
     while quota != QUOTA_ROOT && client.get_children(&quota, false)?.0.is_empty() {
         client.delete(&quota, -1)?;
