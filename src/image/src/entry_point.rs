@@ -57,6 +57,7 @@ pub(crate) fn enter(variables: Variables, command: &[OsString]) -> Result<()> {
         // A shell still starts, so that the operator can inspect the volumes.
         Err(refusal) => log(refusal),
     }
+
     execute(container.variables.command(&command[0]).args(&command[1..]))
 }
 
@@ -114,6 +115,7 @@ impl Container {
         if let Some(level) = zoo_cfg::log_level(&variables) {
             variables.set("RUST_LOG", level);
         }
+
         Container {
             variables,
             image,
@@ -145,6 +147,7 @@ impl Container {
         if self.zoo_cfg_file().is_file() {
             return Ok(());
         }
+
         let files_in = |dir: &Path| entries(dir).into_iter().filter(|path| path.is_file());
         if access(self.conf_dir(), AccessFlags::W_OK).is_err() {
             // The path has the host name, because containers may share /dev/shm.
@@ -159,6 +162,7 @@ impl Container {
             self.variables.set("ZOO_CONF_DIR", fallback.display());
             self.variables.set("ZOOCFGDIR", fallback.display());
         }
+
         for file in volumes::in_versioned_homes("conf")
             .iter()
             .flat_map(|dir| files_in(dir))
@@ -197,6 +201,7 @@ impl Container {
             create_dir(&dir.path)?;
             self.variables.set(name, dir.path.display());
         }
+
         if directories.loses_only_the_log() {
             self.variables
                 .add_flags("SERVER_JVMFLAGS", FINAL_SNAPSHOT_FLAG);
@@ -208,6 +213,7 @@ impl Container {
     pub(crate) fn prepare_server(&mut self, directories: &Directories) -> Result<()> {
         directories.describe().iter().for_each(log);
         self.variables.set(IS_DESCRIBED, true);
+
         let mut others = vec![directories.log.path.as_path(), self.conf_dir()];
         others.extend(self.variables.get("ZOO_LOG_DIR").map(Path::new));
         volumes::become_owner(&directories.data.path, &others)?;
@@ -236,6 +242,7 @@ impl Container {
             return Ok(());
         }
         write_secret(&self.jaas_file(), jaas.as_bytes())?;
+
         let line = format!("JVMFLAGS=\"${{JVMFLAGS:-}} {}\"\n", self.jaas_flag());
         let file = self.conf_dir().join("java.env");
         let created = File::create(&file);
@@ -278,6 +285,7 @@ pub(crate) fn write_secret(file: &Path, bytes: &[u8]) -> Result<()> {
         .truncate(true)
         .mode(0o600)
         .open(&staged);
+
     let written = created.and_then(|staged| write_and_sync(staged, bytes));
     written
         .and_then(|()| fs::rename(&staged, file))

@@ -45,17 +45,21 @@ fn parse_line(line: &str) -> Option<(PathBuf, Backing)> {
     let [_, _, _, source, point, options, ..] = Vec::from_iter(mount.split(' '))[..] else {
         return None;
     };
+
     // Docker, Podman and containerd all name an anonymous volume with 64 hexadecimal digits.
     let name = source.trim_end_matches("/_data").rsplit('/').next()?;
-    let backing = if point == "/" || (source == "/" && file_system.starts_with("tmpfs ")) {
+    let is_anonymous = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_in_memory = source == "/" && file_system.starts_with("tmpfs ");
+    let backing = if point == "/" || is_in_memory {
         Backing::Container
-    } else if name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    } else if is_anonymous {
         Backing::Anonymous
     } else if options.split(',').any(|option| option == "ro") {
         Backing::ReadOnly
     } else {
         Backing::UserVolume
     };
+
     Some((point.replace("\\040", " ").into(), backing))
 }
 

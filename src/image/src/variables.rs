@@ -24,12 +24,15 @@ impl Image {
         // For a service called zookeeper-client, Kubernetes sets ZOOKEEPER_CLIENT_PORT=tcp://...
         let is_port = |name| variables.parse::<u16>(name).is_ok();
         let is_set = |name| variables.get(name).is_some();
-        if is_port("ZOOKEEPER_CLIENT_PORT") || is_port("ZOOKEEPER_SECURE_CLIENT_PORT") {
-            Image::Confluent
-        } else if is_set("ALLOW_ANONYMOUS_LOGIN")
+        let is_confluent =
+            is_port("ZOOKEEPER_CLIENT_PORT") || is_port("ZOOKEEPER_SECURE_CLIENT_PORT");
+        let is_bitnami = is_set("ALLOW_ANONYMOUS_LOGIN")
             || is_set("ZOO_ENABLE_AUTH")
-            || mounts.has_any_below("/bitnami")
-        {
+            || mounts.has_any_below("/bitnami");
+
+        if is_confluent {
+            Image::Confluent
+        } else if is_bitnami {
             Image::Bitnami
         } else {
             Image::Official

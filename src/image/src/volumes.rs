@@ -25,6 +25,7 @@ pub(crate) fn inspect(mounts: &Mounts, request: &RequestedDirs) -> Volumes {
     let all = known
         .chain(versioned.clone())
         .chain(requested.into_iter().flatten());
+
     Volumes {
         mounts: mounts.clone(),
         states: all
@@ -85,6 +86,7 @@ pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
     if !Uid::effective().is_root() {
         return Ok(());
     }
+
     let used = [VERSION_DIR, "ferrokeeper"]
         .into_iter()
         .flat_map(|name| data_dir.join(name).metadata());
@@ -109,6 +111,7 @@ pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
         }
         return Ok(());
     }
+
     for dir in [data_dir].iter().chain(others) {
         let changed = Command::new("chown")
             .args(["-R", &owner])
@@ -122,6 +125,8 @@ pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
             ));
         }
     }
+
+    // The user is changed last, because only root may change the groups.
     setgroups(&[])
         .and_then(|()| setgid(Gid::from_raw(gid)))
         .and_then(|()| setuid(Uid::from_raw(uid)))

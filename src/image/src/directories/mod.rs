@@ -121,6 +121,7 @@ pub(crate) fn choose(
             Directories { data, log }
         }
     };
+
     for Choice { path, .. } in [&directories.data, &directories.log] {
         if chooser.may_hide_data(path) {
             return Err(Refusal::Hidden(path.clone()));
@@ -145,6 +146,7 @@ impl Chooser<'_> {
                 found: found.into(),
             });
         }
+
         Ok(Directories {
             data: self.choice(data, Reason::ZooCfg),
             log: self.choice(log, Reason::ZooCfg),
@@ -160,6 +162,7 @@ impl Chooser<'_> {
         if let Some(found) = found {
             return Ok(self.choice(found, Reason::HasData));
         }
+
         let default = match self.image {
             Image::Official => self
                 .volumes
@@ -176,10 +179,12 @@ impl Chooser<'_> {
         let default = self.default_log_dir(data);
         let known = LOG_DIRS.map(Path::new);
         let has_log = |dir: &&Path| self.state_of(dir).contents.has_log;
+
         let found = match Some(named.unwrap_or(default)).filter(has_log) {
             Some(preferred) => Some(preferred),
             None => self.only([data].into_iter().chain(known).filter(has_log))?,
         };
+
         Ok(match found {
             Some(found) => self.choice(found, Reason::HasData),
             None => self.new_dir(named, default, [default].into_iter().chain(known)),
@@ -214,6 +219,7 @@ impl Chooser<'_> {
         if preferred.is_on_user_volume || self.may_hide_data(&preferred.path) {
             return preferred;
         }
+
         let mounted =
             others.find(|dir| self.is_on_user_volume(dir) && !self.state_of(dir).has_other_files);
         mounted.map_or(preferred, |dir| self.choice(dir, Reason::Mounted))
@@ -231,6 +237,7 @@ impl Chooser<'_> {
     fn may_hide_data(&self, dir: &Path) -> bool {
         let is_used = |dir: &Path| self.state_of(dir).contents != Contents::default();
         let is_below = |dir: &Path| dir.parent() == Some(Path::new(VAR_LIB));
+
         // Confluent's image hides the same directories, so only another image can have written beneath them.
         let is_from_other_image = self.image != Image::Confluent
             || self
@@ -238,11 +245,11 @@ impl Chooser<'_> {
                 .states
                 .keys()
                 .any(|dir| is_below(dir) && self.is_on_user_volume(dir) && is_used(dir));
-        is_below(dir)
+
+        let is_anonymous_on_user_volume = is_below(dir)
             && self.volumes.mounts.backing(dir) == Backing::Anonymous
-            && self.is_on_user_volume(Path::new(VAR_LIB))
-            && !is_used(dir)
-            && is_from_other_image
+            && self.is_on_user_volume(Path::new(VAR_LIB));
+        is_anonymous_on_user_volume && !is_used(dir) && is_from_other_image
     }
 
     /// The first of these directories, if all are the same one.
@@ -297,6 +304,7 @@ impl Directories {
             self.data.describe("dataDir"),
             self.log.describe("dataLogDir"),
         ];
+
         if self.loses_only_the_log() {
             lines.push(format!(
                 "warning: you have mounted a volume for the snapshots, but none for the transaction log. Removing \

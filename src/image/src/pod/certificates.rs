@@ -28,6 +28,7 @@ pub(super) fn prepare(variables: &mut Variables) -> Result<()> {
             variables.set(reload, true);
         }
     }
+
     for secret in PemSecret::mounted() {
         secret.update_key_store()?;
         let port = secret.port;
@@ -61,6 +62,7 @@ impl PemSecret {
                 .with_context(|| format!("cannot read {name} in {}", self.dir.display()))
         };
         let joined = [read("tls.key")?, read("tls.crt")?].join(&b'\n');
+
         if fs::read(&self.key_store).is_ok_and(|stored| stored == joined) {
             return Ok(());
         }

@@ -58,6 +58,7 @@ pub(super) fn announce_new(admin_port: u16) -> Result<Runtime> {
         .enable_all()
         .build()?;
     let _entered = runtime.enter();
+
     let addresses =
         net::resolve::resolve(&ListenAddress::new(None, admin_port), PreferredFamily::Ipv4)?;
     let port = HttpPort::bind(addresses, Transport::Plain, IDLE_TIMEOUT, Arc::new(NewPod));
@@ -65,6 +66,7 @@ pub(super) fn announce_new(admin_port: u16) -> Result<Runtime> {
         port.with_context(|| format!("cannot listen on port {admin_port}"))?
             .run(),
     );
+
     // The first process of a container gets only the signals that it handles.
     let mut terminate = signal(SignalKind::terminate())?;
     runtime.spawn(async move {

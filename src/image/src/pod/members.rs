@@ -89,6 +89,7 @@ impl Naming {
                 Shrink::NoEnsemble
             };
         };
+
         let is_leaving = |line: &&ServerLine| {
             let is_deleted = self
                 .ordinal(line.id)
@@ -103,6 +104,7 @@ impl Naming {
                 .filter(is_leaving)
                 .map(|line| line.id),
         );
+
         if leaving.is_empty() {
             Shrink::Done
         } else {
@@ -163,6 +165,7 @@ impl Pod {
             domain: domain.to_owned(),
             first_id: self.naming.first_id,
         };
+
         let is_from_chart = domain.starts_with(&format!("{}-headless.", former.stateful_set));
         (is_from_chart && self.naming.pod_of(&own).is_none()).then_some(former)
     }

@@ -131,6 +131,7 @@ impl ChartContainer {
     /// Our program, with the logins of the administrator.
     fn tool(&self) -> Result<Command> {
         let mut variables = self.variables().clone();
+
         // A member's start has written the file.
         if variables.get("POD_NAME").is_none() {
             self.container.write_jaas()?;
@@ -138,6 +139,7 @@ impl ChartContainer {
         if self.container.jaas_file().is_file() {
             variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
         }
+
         if variables.get("FERROKEEPER_SERVER").is_none() {
             variables.set(
                 "FERROKEEPER_SERVER",
@@ -182,6 +184,7 @@ impl ChartContainer {
         add.arg(format!("--client-port={}", self.client_port));
         // The command prints a zoo.cfg with the super user's digest.
         add.stdout(Stdio::null());
+
         loop {
             if let PodState::Serving(members) = discovery::ask_server("localhost", self.client_port)
             {
@@ -201,12 +204,14 @@ impl ChartContainer {
         // Before the first installation there is no such file.
         let size = self.size().unwrap_or(0);
         let hosts = Vec::from_iter((0..size.max(wanted)).map(|ordinal| self.naming.host(ordinal)));
+
         loop {
             let pods = Vec::from_iter(
                 hosts
                     .iter()
                     .map(|host| discovery::ask_server(host, self.client_port)),
             );
+
             match self.naming.shrink(size, wanted, &pods) {
                 Shrink::Done => return Ok(()),
                 Shrink::NoEnsemble => {
@@ -222,6 +227,7 @@ impl ChartContainer {
                         .take(wanted.into())
                         .map(|host| format!("{host}:{}", self.client_port));
                     let servers = Vec::from_iter(staying).join(",");
+
                     // The quorum may need one of these until another, which is down, has left.
                     for id in leaving {
                         if !succeeds(self.tool()?.args([
@@ -236,6 +242,7 @@ impl ChartContainer {
                     }
                 }
             }
+
             thread::sleep(RETRY_INTERVAL);
         }
     }
@@ -250,6 +257,7 @@ impl ChartContainer {
         if !is_confirmed {
             confirm()?;
         }
+
         write(Path::new(RECOVERY_REQUEST), "")?;
         log("restarting the container: its log has the result");
         kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")

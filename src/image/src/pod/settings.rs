@@ -29,6 +29,10 @@ pub(super) struct Filtered {
 }
 
 pub(super) fn filter(configuration: &[u8], generated: &ZooCfg) -> Result<Filtered> {
+    let is_set_by_chart = |key: &str| {
+        is_membership_key(key) || RESERVED.contains(&key) || key.ends_with(".superDigest")
+    };
+
     let mut filtered = Filtered::default();
     for entry in properties::parse(configuration)? {
         let value = entry.value.as_str();
@@ -41,12 +45,7 @@ pub(super) fn filter(configuration: &[u8], generated: &ZooCfg) -> Result<Filtere
                     "{key}={value} contradicts the chart's {key}={own}"
                 );
             }
-            key if is_membership_key(key)
-                || RESERVED.contains(&key)
-                || key.ends_with(".superDigest") =>
-            {
-                filtered.ignored_keys.push(key.to_owned());
-            }
+            key if is_set_by_chart(key) => filtered.ignored_keys.push(key.to_owned()),
             key @ "4lw.commands.whitelist" => {
                 filtered.text += &properties::write([(key, &*with_conf(value))])
             }

@@ -48,6 +48,7 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
     if fs::remove_file(RECOVERY_REQUEST).is_ok() && !succeeds(chart.recovery()?.arg("--yes")) {
         log("the recovery has failed: starting the server without it");
     }
+
     let background = chart
         .variables()
         .command("ferrokeeper")
@@ -57,6 +58,7 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
     // The server inherits that child, and never waits for it. Ignoring the signal prevents a zombie.
     // SAFETY: no handler is installed.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
+
     let [program, argument] = SERVER_COMMAND;
     execute(chart.variables().command(program).arg(argument))
 }
@@ -73,11 +75,13 @@ fn rename_stored_members(pod: &Pod, conf_dir: &Path, data_dir: &Path) -> Result<
         .filter(lists_members);
     let mut stored =
         Vec::from_iter(files.filter_map(|file| Some((fs::read_to_string(&file).ok()?, file))));
+
     // The files that show the former names come last, so that the next start completes an interrupted renaming.
     stored.sort_by_key(|(text, _)| pod.former_naming(text).is_some());
     let Some(former) = stored.last().and_then(|(text, _)| pod.former_naming(text)) else {
         return Ok(());
     };
+
     log(format!(
         "this volume comes from {}: giving the members their present names",
         former.host(pod.ordinal)
@@ -95,6 +99,7 @@ fn stored_member_lines(conf_dir: &Path) -> Result<Vec<String>> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             read => read.with_context(unreadable)?,
         };
+
         let mut entries = properties::parse(&bytes).with_context(unreadable)?;
         entries.retain(|entry| is_membership_key(&entry.key) || entry.key == "dynamicConfigFile");
         return Ok(entries
@@ -117,6 +122,7 @@ fn find_members(
     let _announcement = (!has_data)
         .then(|| discovery::announce_new(admin_port))
         .transpose()?;
+
     let mut logged = None;
     loop {
         let size = chart.size()?;
@@ -126,6 +132,7 @@ fn find_members(
         let others = Vec::from_iter(
             hosts.map(|host| discovery::ask_pod(&host, pod.client_port, admin_port)),
         );
+
         match pod.first_start(has_data, size, &others) {
             Start::Join(members) => return Ok(members),
             Start::Bootstrap(members) => {
@@ -183,6 +190,7 @@ fn write_zoo_cfg(
             "configuration: {key} is ignored, because the chart sets it"
         ));
     }
+
     chart
         .container
         .write_zoo_cfg(&format!("{generated}{}", appended.text))

@@ -43,12 +43,14 @@ pub(crate) fn generate(
             "ALLOW_ANONYMOUS_LOGIN={value} needs ZOO_ENABLE_AUTH=yes: without it anybody may connect"
         );
     }
+
     let mut config = ZooCfg::default();
     for (key, value) in tables::defaults(image) {
         config.set(key, value);
     }
     config.set("dataDir", data_dir.display());
     config.set("dataLogDir", log_dir.display());
+
     for (name, value) in variables
         .iter()
         .filter(|(name, value)| !is_for_a_service(name, value))
@@ -56,6 +58,7 @@ pub(crate) fn generate(
         config.apply_variable(name, value)?;
     }
     config.keep_defaults_of_3_4(image, variables, data_dir);
+
     for feature in enabled_features(variables) {
         let options = feature
             .options
@@ -65,6 +68,7 @@ pub(crate) fn generate(
             config.set(key, value);
         }
     }
+
     // By default the AdminServer listens only on loopback. In a container, publishing the port decides who reaches it.
     if config.get("admin.enableServer") == Some("true") {
         config.set_default("admin.serverAddress", "0.0.0.0");
@@ -134,6 +138,7 @@ impl ZooCfg {
         if lacks_port {
             self.set("clientPort", official_port(variables));
         }
+
         if lacks_port || data_dir.to_string_lossy().starts_with("/opt/zookeeper-3.4") {
             self.set_default("admin.serverAddress", "127.0.0.1");
             let has_whitelist = |name| {
@@ -181,12 +186,12 @@ fn is_read_elsewhere(name: &str) -> bool {
             || is_in(feature.options)
             || sections.any(|section| [section.user, section.password].contains(&name))
     };
-    (name.starts_with("ZOO_") && name.ends_with("_DIR"))
-        || [&ID_VARIABLES[..], &LOG_LEVEL_VARIABLES, &OTHER_VARIABLES]
-            .concat()
-            .contains(&name)
-        || is_in(NUMBERED)
-        || FEATURES.iter().any(is_of_feature)
+
+    let is_directory = name.starts_with("ZOO_") && name.ends_with("_DIR");
+    let is_listed = [&ID_VARIABLES[..], &LOG_LEVEL_VARIABLES, &OTHER_VARIABLES]
+        .concat()
+        .contains(&name);
+    is_directory || is_listed || is_in(NUMBERED) || FEATURES.iter().any(is_of_feature)
 }
 
 /// The key that a variable sets. `name` is without `ZOO_` or `ZOOKEEPER_`, and its underscores do not matter.
@@ -196,6 +201,7 @@ fn key_of(name: &str) -> Option<String> {
     if let Some((_, key)) = IRREGULAR.iter().find(|(known, _)| has_the_letters(known)) {
         return Some(key.to_string());
     }
+
     let tls = TLS_KEYS
         .iter()
         .flat_map(|key| [format!("ssl.{key}"), format!("ssl.quorum.{key}")]);
@@ -242,6 +248,7 @@ fn member_lines(image: Image, variables: &Variables, client_port: Option<&str>) 
             client_port.unwrap_or("2181"),
         ),
     };
+
     for (name, key) in NUMBERED {
         let items = variables.list(name).into_iter().zip(1..);
         lines.extend(items.map(|(item, number)| format!("{key}.{number}={item}")));
@@ -271,9 +278,11 @@ fn enabled_features(variables: &Variables) -> impl Iterator<Item = &'static Feat
 pub(crate) fn jaas(variables: &Variables) -> Result<String> {
     const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
     let section = |name, options: String| format!("{name} {{ {MODULE} required\n{options}; }};\n");
+
     let mut text = String::new();
     for logins in enabled_features(variables).flat_map(|feature| &feature.logins) {
         text += &section(logins.server.name, accounts(variables, &logins.server)?);
+
         let JaasSection {
             name,
             user,
@@ -304,6 +313,7 @@ fn accounts(variables: &Variables, section: &JaasSection) -> Result<String> {
         section.user,
         section.password
     );
+
     let lines = users
         .iter()
         .zip(passwords)
@@ -320,6 +330,7 @@ pub(crate) fn log_level(variables: &Variables) -> Option<String> {
     if let Some(own) = variables.get("RUST_LOG") {
         return Some(own.to_owned());
     }
+
     let level = variables.first(&LOG_LEVEL_VARIABLES)?.split(',').next()?;
     match &*level.to_uppercase() {
         "" => None,
