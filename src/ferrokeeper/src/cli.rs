@@ -118,11 +118,13 @@ pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), 
     if let Some(word) = words.get_mut(1).filter(|word| *word == "version") {
         *word = "--version".into();
     }
+
     // The shell parses its own arguments.
     if words.get(1).is_some_and(|word| word == "cli") {
         let words = words.split_off(2);
         return Ok((Command::Cli { words }, Vec::new()));
     }
+
     let values = words.split_off(
         words
             .iter()
@@ -134,6 +136,7 @@ pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), 
     for word in words.iter_mut().filter(|word| *word == "-server") {
         *word = "--server".into();
     }
+
     let parsed = Arguments::try_parse_from(words.into_iter().chain(values));
     let command = parsed.map_err(explain)?.command;
     Ok((
@@ -171,6 +174,7 @@ fn takes_value(command: &clap::Command, name: &str) -> bool {
                 .get_short()
                 .is_some_and(|short| name.chars().eq([short]))
     };
+
     command
         .get_arguments()
         .any(|option| is_named(option) && option.get_action().takes_values())
@@ -180,11 +184,11 @@ fn takes_value(command: &clap::Command, name: &str) -> bool {
 }
 
 fn explain(error: clap::Error) -> Stop {
-    let unknown = error.get(ContextKind::InvalidSubcommand);
-    let unknown = unknown.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
-    match unknown {
-        Some(word) => Stop::invalid(no_such_command(&word.to_string())),
-        None => Stop {
+    match error.get(ContextKind::InvalidSubcommand) {
+        Some(word) if error.kind() == ErrorKind::InvalidSubcommand => {
+            Stop::invalid(no_such_command(&word.to_string()))
+        }
+        _ => Stop {
             text: error.to_string().trim_end().to_owned(),
             exit_code: if error.use_stderr() { 2 } else { 0 },
         },
@@ -203,11 +207,13 @@ fn counterparts(word: &str) -> &'static [&'static str] {
 
 /// Suggests the word's counterparts, or the commands whose name or summary has the word, or one with a similar name.
 fn no_such_command(word: &str) -> String {
-    if word.contains(['.', '/', ':']) || word.parse::<u16>().is_ok() {
+    let is_server_argument = word.contains(['.', '/', ':']) || word.parse::<u16>().is_ok();
+    if is_server_argument {
         return format!(
             "{word} is not a command. `ferrokeeper server {word}` starts a server, and `--server {word}` names a running one."
         );
     }
+
     let all = commands();
     let summary = |command: &clap::Command| command.get_about().unwrap_or_default().to_string();
     let mentions = |(path, command): &&(String, clap::Command)| {
@@ -215,6 +221,7 @@ fn no_such_command(word: &str) -> String {
         text.split([' ', ',', '.', ':'])
             .any(|known| known.eq_ignore_ascii_case(word))
     };
+
     let by_path = |path: &&str| all.iter().find(|(known, _)| known == path);
     let mut meant = Vec::from_iter(counterparts(word).iter().filter_map(by_path));
     if meant.is_empty() {
@@ -229,6 +236,7 @@ fn no_such_command(word: &str) -> String {
                 .find(|(_, command)| Some(command.get_name()) == name),
         );
     }
+
     let mut text = format!("{word} is not a command. `ferrokeeper help` lists the commands.");
     if !meant.is_empty() || of_client.is_some() {
         text += " Did you mean:";
@@ -246,6 +254,7 @@ fn no_such_command(word: &str) -> String {
 pub(crate) fn commands() -> Vec<(String, clap::Command)> {
     let mut root = Arguments::command();
     root.build();
+
     let top = || {
         root.get_subcommands()
             .filter(|command| !command.is_hide_set())
@@ -272,6 +281,7 @@ pub(crate) fn completion_script(shell: clap_complete::Shell) -> String {
         *_du,* | *_find,* | *_dump,* | *_cli_* | *,--to | *,--path | *,--below)
             compopt +o default +o bashdefault 2> /dev/null ;;
     esac"#;
+
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut completed(), "ferrokeeper", &mut script);
     String::from_utf8_lossy(&script).replace(DISPATCH, &format!("{NO_FILES}\n\n    {DISPATCH}"))
@@ -330,6 +340,7 @@ pub(crate) fn start(arguments: &[String]) -> Result<Start, Stop> {
             return Err(wrong(&format!("Invalid number of arguments: {all}")));
         }
     };
+
     let port = number("port", port, 0, 65535)?;
     let optional = |at: usize, name, min| {
         let parse = |text: &String| number(name, text, min, i32::MAX);

@@ -44,6 +44,7 @@ pub(crate) fn find(words: &[String], width: usize) -> Result<String, Stop> {
     if topic == "cli" {
         return Ok(wrapped(shell::arguments::USAGE, width));
     }
+
     let commands = cli::commands();
     let by_path = commands.iter().find(|(path, _)| *path == topic);
     let by_name = || {
@@ -55,9 +56,11 @@ pub(crate) fn find(words: &[String], width: usize) -> Result<String, Stop> {
         let text = command.clone().render_help().to_string();
         return Ok(wrapped(&text, width));
     }
+
     if let Some(page) = Page::find(first) {
         return in_page(page, &rest.join(" "), width);
     }
+
     let setting = Page::find("settings").and_then(|page| page.setting(&topic, width));
     let found = setting.or_else(|| by_heading(&topic, width));
     found.or_else(|| by_text(&topic)).ok_or_else(|| {
@@ -92,6 +95,7 @@ fn by_heading(topic: &str, width: usize) -> Option<String> {
     let mut found = Vec::from_iter(sections().filter(|(_, anchor)| has_words(anchor)));
     found.sort_by_key(|(_, anchor)| *anchor != wanted);
     let ((page, anchor), others) = found.split_first()?;
+
     let mut text = page.section(anchor, width)?;
     if !others.is_empty() {
         text += &format!("\n\nSee also:{}", references(others));

@@ -70,9 +70,11 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(abort_on_panic));
     huge_pages_from_now_on();
     unset_empty_variables();
+
     if java::is_called() {
         return java::main();
     }
+
     let words = Vec::from_iter(std::env::args_os());
     match &words[..] {
         // Bypasses clap, so that neither the help nor the completions offer this, and a container's command stays as it is.
@@ -94,6 +96,7 @@ fn unset_empty_variables() {
 fn execute(words: Vec<OsString>) -> Result<ExitCode, Stop> {
     let (command, definitions) = cli::parse(words)?;
     let properties = SystemProperties::new(variable, definitions.iter().map(String::as_str));
+
     Ok(match command {
         Command::Server { server } => {
             let properties = properties.reporting_dropped(variable);
@@ -176,12 +179,14 @@ fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, 
         .filter_map(|definition| definition.split_once('='))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
+
     if let Some(file) = file {
         let shown = file.display();
         let bytes = std::fs::read(file).map_err(|e| format!("{shown}: {e}"))?;
         let entries = config::properties::parse(&bytes).map_err(|e| format!("{shown}: {e}"))?;
         pairs.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
     }
+
     let named = |(key, value): (String, String)| {
         let name = key.strip_prefix("zookeeper.").unwrap_or(&key).to_owned();
         (name, value)
@@ -196,6 +201,7 @@ fn begin_logging(level: &str) {
 
 fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> ExitCode {
     begin_logging("info");
+
     let loaded = match start {
         Start::File(path) => Config::load(path, properties),
         Start::Positional(arguments) => Config::positional(arguments, properties),
@@ -205,6 +211,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
         Ok(loaded) => loaded,
         Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
+
     if let Some(id) = config.member_id() {
         logging::set_my_id(id);
     }
@@ -213,6 +220,7 @@ fn run(start: &Start, properties: &SystemProperties, replaces_java: bool) -> Exi
     if replaces_java {
         java::warn_of_differences(&config);
     }
+
     server::run(&config, properties, explain)
 }
 

@@ -65,6 +65,7 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
             return without_jvm(&line.main);
         }
     };
+
     let _ = writeln!(io::stdout(), "{output}");
     Ok(ExitCode::SUCCESS)
 }
@@ -72,18 +73,17 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
 fn serve(line: &CommandLine) -> ExitCode {
     // For `pgrep java`. The restart for a self-repair executes the link's target, which renames the process.
     let _ = fs::write("/proc/self/comm", "java");
+
     let properties = SystemProperties::of_jvm(&line.flags);
     let logger = properties.get("zookeeper.root.logger").unwrap_or_default();
     let is_console_only = logger.split(',').skip(1).map(str::trim).eq(["CONSOLE"]);
-    if let Some(directory) = properties
-        .get("zookeeper.log.dir")
-        .filter(|_| !is_console_only)
-    {
+    if !is_console_only && let Some(directory) = properties.get("zookeeper.log.dir") {
         let name = properties
             .get("zookeeper.log.file")
             .filter(|name| !name.is_empty());
         telemetry::logging::copy_to(Path::new(directory).join(name.unwrap_or("zookeeper.log")));
     }
+
     let refusal = |start: &Start| {
         let Start::File(file) = start else {
             return None;
@@ -99,6 +99,7 @@ fn serve(line: &CommandLine) -> ExitCode {
             None => return crate::run(&start, &properties, true),
         },
     };
+
     crate::begin_logging("info");
     ExitCode::from(crate::refuse(&ConfigError::general(why).into()))
 }
@@ -112,6 +113,7 @@ pub(crate) fn warn_of_differences(config: &Config) {
              admin.serverAddress=0.0.0.0, and otherwise admin.serverAddress=127.0.0.1"
         );
     }
+
     if config.is_distributed() {
         let config = config.clone();
         // A member that does not respond must not delay the start.
@@ -136,9 +138,11 @@ fn four_letter_command(line: &CommandLine) -> Result<String, String> {
     let port = port
         .parse()
         .map_err(|_| format!("{port} is not a port number"))?;
+
     let mut properties = crate::client_properties(&line.definitions(), None)?;
     properties.insert("client.secure".to_owned(), secure.to_owned());
     let tls = ClientTls::new(&properties).map_err(|e| e.to_string())?;
+
     client::four_letter::send(
         (host.trim_matches(['[', ']']), port),
         tls.as_deref(),
@@ -156,13 +160,15 @@ fn exec_real_java() {
     let searched = searched
         .strip_prefix(&prefix)
         .and_then(|count| count.parse().ok());
+
     let path = env::var_os("PATH").unwrap_or_default();
     for (index, directory) in env::split_paths(&path)
         .enumerate()
         .skip(searched.unwrap_or(0))
     {
         let java = directory.join("java");
-        if java.is_absolute() && java.is_file() && identity(&java) != own {
+        let is_other_java = java.is_absolute() && java.is_file() && identity(&java) != own;
+        if is_other_java {
             let error = process::Command::new(&java)
                 .args(env::args_os().skip(1))
                 .env(SEARCHED, format!("{prefix}{}", index + 1))

@@ -19,15 +19,18 @@ pub(super) fn run(arguments: &[String]) -> Result<(), String> {
             "count should be greater than or equal to 3\n{USAGE}"
         ));
     };
+
     let log_dir = existing(log_dir)?;
     let (owner, [data_dir, log_dir]) =
         Owner::of([existing(data_dir)?, log_dir]).map_err(|e| e.to_string())?;
     owner.assume().map_err(|e| e.to_string())?;
+
     // As in Java, incomplete snapshots do not count.
     let snapshots = java::snapshots(&data_dir).map_err(|e| e.to_string())?;
     let Some((oldest_kept, _)) = snapshots.get(snapshots.len().saturating_sub(count)) else {
         return Ok(());
     };
+
     for path in java::purge(&data_dir, &log_dir, *oldest_kept).map_err(|e| e.to_string())? {
         let _ = writeln!(io::stdout(), "Removing file: {}", path.display());
     }
