@@ -34,6 +34,7 @@ impl Census {
                 return;
             }
         };
+
         self.servers.insert(message.server);
         *self.open.entry(message.conn).or_default() |= is_active;
     }
@@ -54,6 +55,7 @@ impl Census {
                 ));
             }
         }
+
         let active = self.open.values().filter(|is_active| **is_active).count();
         let unseen = expected.saturating_sub(self.open.len());
         findings.skip(Subject::Clients, Unchecked::Idle, self.open.len() - active);

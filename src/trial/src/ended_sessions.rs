@@ -30,11 +30,13 @@ impl EndedSessions {
         if header.op != OpCode::CLOSE_SESSION {
             return;
         }
+
         let now = header.time();
         let outdated = self
             .parents
             .partition_point(|(end, _)| now - *end > OUTSTANDING_MAX);
         self.parents.drain(..outdated);
+
         for id in tree.ephemerals_of(header.client_id) {
             self.parents
                 .push_back((now, parent_of(&tree.path_of(id)).to_owned()));
@@ -61,14 +63,17 @@ impl EndedSessions {
         else {
             return false;
         };
+
         let path = ops::leading_path(record);
         let is_recent = |end: &WallTime| header.time() - *end <= OUTSTANDING_MAX;
-        matches!(jute::from_slice(error), Ok(ErrorCode::NOT_EMPTY))
-            && children_after(tree, path, &ours[..equal]) == 0
-            && self
-                .parents
+        let follows_end_of_session = || {
+            self.parents
                 .iter()
                 .any(|(end, parent)| parent == path && is_recent(end))
+        };
+        matches!(jute::from_slice(error), Ok(ErrorCode::NOT_EMPTY))
+            && children_after(tree, path, &ours[..equal]) == 0
+            && follows_end_of_session()
     }
 }
 

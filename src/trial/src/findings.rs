@@ -243,6 +243,7 @@ impl Findings {
             Subject::Events => tally.is_incomplete(Some(Unchecked::Unanswered)),
             _ => false,
         });
+
         if !self.has_compared(Subject::Responses) {
             self.doubt("repeat the trial with a recent --capture of the plain client port: no response could be compared");
         } else if is_incomplete {
@@ -262,6 +263,7 @@ impl Findings {
         } else {
             Verdict::Ready
         };
+
         self.deliberate
             .keys()
             .map(|kind| kind.verdict())

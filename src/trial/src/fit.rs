@@ -34,6 +34,7 @@ impl Fit {
             members,
             descriptors_max,
         } = installation;
+
         // After a failure, one member may get the clients of all.
         let watches: u64 = members
             .iter()
@@ -45,6 +46,7 @@ impl Fit {
             .iter()
             .map(|member| u64::from(member.connections))
             .sum();
+
         let fit = Fit {
             watches,
             connections,
@@ -53,6 +55,7 @@ impl Fit {
             memory_bytes: GIB.max(4 * (history.peak_bytes() + watches * WATCH_BYTES)),
             disk_bytes: 6 * history.peak_bytes() + 5 * GIB,
         };
+
         let memory = config
             .memory_limit_bytes
             .or_else(base::memory::available_bytes);
@@ -71,6 +74,7 @@ impl Fit {
         if descriptors_max.is_some_and(|limit| limit < fit.descriptors) {
             findings.step(format!("allow the server {} open files", fit.descriptors));
         }
+
         fit
     }
 }

@@ -54,12 +54,14 @@ impl History {
     pub(crate) fn open(config: StorageConfig) -> Result<History, Error> {
         let progress = Progress::new("replaying transactions", 0);
         View::open(&config)?;
+
         let mut snapshots = VecDeque::from(java::snapshots(&config.data_dir)?);
         let tree = if snapshots.is_empty() {
             Tree::new(config.extended_types)
         } else {
             load_oldest(&config, &mut snapshots)?
         };
+
         Ok(History {
             log: java::logs_after(&config.data_log_dir, tree.applied_zxid(), config.limits)?,
             next: None,
@@ -97,9 +99,11 @@ impl History {
     pub(crate) fn check_at(&self, zxid: Zxid) -> Result<(), Unchecked> {
         let applied = self.tree.applied_zxid();
         let begins_epoch = zxid.counter() == 0 && applied < zxid && self.next.is_some();
+        let is_exact_at_zxid =
+            applied >= self.tree.exact_from() && (applied == zxid || begins_epoch);
         if (self.origin..applied).contains(&zxid) {
             Err(Unchecked::Late)
-        } else if applied >= self.tree.exact_from() && (applied == zxid || begins_epoch) {
+        } else if is_exact_at_zxid {
             Ok(())
         } else {
             Err(Unchecked::OutsideFiles)
@@ -142,11 +146,13 @@ impl History {
         let zxid = storage::group::zxid_of(txn).unwrap_or_default();
         ops::validate(zxid, txn)
             .map_err(|why| format!("transaction {zxid} cannot be read: {why}"))?;
+
         let mismatches = |tree: &Tree| tree.digest().map(|digest| digest.mismatches());
         let mismatches_before = mismatches(&self.tree);
         self.ended_sessions
             .observe(&self.tree, jute::from_slice(txn)?);
         let (header, applied) = ops::apply(&mut self.tree, txn, listener)?;
+
         let (_, logged) = split_digest(zxid, txn);
         let differs = mismatches(&self.tree) > mismatches_before;
         let drift = self.tree.digest_drift();
@@ -161,6 +167,7 @@ impl History {
             _ if differs => Outcome::Differs("the digest of the tree".to_owned()),
             _ => Outcome::Unchecked(Unchecked::Fuzzy),
         };
+
         if differs && self.has_diverged {
             findings.tally(Subject::Digests).different += 1;
         } else if logged.is_some() || !is_refusal(&applied) {
@@ -172,10 +179,12 @@ impl History {
             });
         }
         self.has_diverged = differs;
+
         if let Some((_, witness)) = &mut self.witness {
             ops::apply(witness, txn, &mut Unwatched)?;
         }
         self.pass_snapshots(findings);
+
         self.peak_bytes = self.peak_bytes.max(self.tree.content_bytes());
         self.progress.add(1);
         Ok(applied)
@@ -189,6 +198,7 @@ impl History {
     ) -> Result<(), Error> {
         let start = Instant::now();
         self.advance(Zxid::MAX, &mut Unwatched, findings)?;
+
         let mut rest = POLL_INTERVAL;
         interrupt::catch();
         while let Some(left) = duration.checked_sub(start.elapsed())
@@ -202,6 +212,7 @@ impl History {
             rest = POLL_INTERVAL.max(began.elapsed() * REST_FACTOR);
             self.advance(Zxid::MAX, &mut Unwatched, findings)?;
         }
+
         self.judge_witness(findings);
         if !findings.has_compared(Subject::Digests) && !findings.has_compared(Subject::Snapshots) {
             findings.doubt(
@@ -240,12 +251,13 @@ impl History {
                 _ => self.is_at_end = true,
             }
         }
-        if self.is_at_end
+
+        let crosses_gap = self.is_at_end
             && self
                 .snapshots
                 .front()
-                .is_some_and(|(zxid, _)| *zxid <= wanted)
-        {
+                .is_some_and(|(zxid, _)| *zxid <= wanted);
+        if crosses_gap {
             self.restart(findings)?;
             return self.read_next(wanted, findings);
         }
@@ -262,7 +274,10 @@ impl History {
             applied
         })?;
         self.snapshots = java::snapshots(&self.config.data_dir)?.into();
-        if is_from_log && !matches!(self.log.next(), Ok(Some((zxid, _))) if zxid == applied) {
+
+        let is_last_gone =
+            is_from_log && !matches!(self.log.next(), Ok(Some((zxid, _))) if zxid == applied);
+        if is_last_gone {
             self.snapshots
                 .drain(..self.snapshots.len().saturating_sub(1));
             return self.restart(findings);
@@ -274,11 +289,13 @@ impl History {
     /// Replaces the tree with the next snapshot.
     fn restart(&mut self, findings: &mut Findings) -> Result<(), Error> {
         self.judge_witness(findings);
+
         let digest = self.tree.digest_sum();
         // Free the old tree first.
         self.tree = Tree::bare(false);
         self.tree = load_oldest(&self.config, &mut self.snapshots)?;
         self.origin = self.tree.applied_zxid();
+
         if self.tree.digest_sum() != digest {
             findings.skip(Subject::Snapshots, Unchecked::LogGap, 1);
         }
@@ -299,20 +316,22 @@ impl History {
             .front()
             .is_some_and(|(zxid, _)| *zxid <= applied)
         {
-            let Some(file) = self.snapshots.pop_front().filter(|_| needs_witness) else {
-                continue;
-            };
-            self.judge_witness(findings);
-            match load(&self.config, &file) {
-                Ok(tree) => self.witness = Some((applied, tree)),
-                Err(_) => findings.skip(Subject::Snapshots, Unchecked::OutsideFiles, 1),
+            if let Some(file) = self.snapshots.pop_front()
+                && needs_witness
+            {
+                self.judge_witness(findings);
+                match load(&self.config, &file) {
+                    Ok(tree) => self.witness = Some((applied, tree)),
+                    Err(_) => findings.skip(Subject::Snapshots, Unchecked::OutsideFiles, 1),
+                }
             }
         }
-        if self
+
+        let has_witness_converged = self
             .witness
             .as_ref()
-            .is_some_and(|(_, witness)| witness.digest_sum() == self.tree.digest_sum())
-        {
+            .is_some_and(|(_, witness)| witness.digest_sum() == self.tree.digest_sum());
+        if has_witness_converged {
             self.judge_witness(findings);
         }
     }
@@ -321,6 +340,7 @@ impl History {
         let Some((zxid, witness)) = self.witness.take() else {
             return;
         };
+
         let outcome = if witness.digest_sum() == self.tree.digest_sum() {
             Outcome::Equal
         } else if witness.applied_zxid() < witness.exact_from().max(self.tree.exact_from()) {
@@ -328,6 +348,7 @@ impl History {
         } else {
             Outcome::Differs("the tree".to_owned())
         };
+
         findings.record(Subject::Snapshots, outcome, || Location {
             zxid,
             operation: "snapshot".to_owned(),
@@ -387,6 +408,7 @@ fn load(config: &StorageConfig, (zxid, path): &(Zxid, PathBuf)) -> Result<Tree, 
         config.limits,
         Tree::bare(config.extended_types),
     )?;
+
     if snapshot.digest.is_some() || *zxid == Zxid::ZERO {
         snapshot.tree.shorten_digest_grace();
     } else {

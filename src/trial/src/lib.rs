@@ -76,6 +76,7 @@ pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), E
         findings,
         facts: facts.transpose()?,
     };
+
     let printed = arguments.output.print(&report, serde_json::json!(report));
     match report.verdict.exit_code() {
         0 => printed,
@@ -90,6 +91,7 @@ fn compare(
 ) -> Result<Facts, Error> {
     let config = &installation.config;
     let mut history = History::open(server::storage_config(config))?;
+
     let releases =
         traffic::Releases::of(installation.members.iter().map(|member| &*member.version));
     let census = traffic::compare(
@@ -101,10 +103,12 @@ fn compare(
     )?;
     findings.check_coverage();
     census.judge(&installation.members, findings);
+
     history.follow(arguments.follow.unwrap_or_default(), findings)?;
     let fit = Fit::estimate(&installation, &history, findings);
     let last_zxid = history.tree().applied_zxid().to_string();
     history.finish(findings)?;
+
     Ok(Facts {
         switch: installation.switch(),
         members: installation.members,

@@ -37,6 +37,7 @@ impl Display for Report {
             facts.write(f, &self.findings)?;
         }
         write_java_faults(f, &self.findings)?;
+
         writeln!(f, "\nVerdict: {}", self.verdict)?;
         write_differences(f, &self.findings)?;
         for blocker in &self.findings.blockers {
@@ -54,6 +55,7 @@ impl Display for Report {
                 .iter()
                 .try_for_each(|example| writeln!(f, "      {example}"))?;
         }
+
         if self.verdict == Verdict::Differs {
             writeln!(
                 f,
@@ -82,6 +84,7 @@ impl Facts {
         {
             row(f, "server", format!("{address}, {version}, {mode}"))?;
         }
+
         let mut clients = Vec::from_iter(&findings.clients);
         clients.sort_by_key(|(_, requests)| Reverse(**requests));
         for (host, requests) in clients.into_iter().take(CLIENTS_MAX) {
@@ -91,10 +94,12 @@ impl Facts {
                 format!("{host}, {}", count(*requests, "request")),
             )?;
         }
+
         row(f, "log", format!("replayed up to zxid {}", self.last_zxid))?;
         for (subject, tally) in &findings.counts {
             write_tally(f, *subject, tally)?;
         }
+
         let memory = bytes(self.fit.memory_bytes);
         let disk = bytes(self.fit.disk_bytes);
         let znodes = count(self.fit.znodes, "znode");
@@ -147,6 +152,7 @@ pub(crate) fn write_tally(f: &mut Formatter<'_>, subject: Subject, tally: &Tally
         java_faults,
         unchecked,
     } = tally;
+
     if equal + different > 0 {
         row(
             f,
@@ -168,6 +174,7 @@ pub(crate) fn write_tally(f: &mut Formatter<'_>, subject: Subject, tally: &Tally
             format!("{java_faults} different by ZooKeeper's own fault"),
         )?;
     }
+
     for (why, number) in unchecked {
         row(f, subject.name(), format!("{number} not compared: {why}"))?;
     }

@@ -26,6 +26,7 @@ pub(crate) fn limit_memory(mib: Option<u32>) -> io::Result<()> {
             .unwrap_or(u64::MAX)
     };
     let limit = mib.map_or_else(default, u64::from);
+
     let watch = move || {
         while resident_mib().is_none_or(|used| used <= limit) {
             thread::sleep(CHECK_INTERVAL);

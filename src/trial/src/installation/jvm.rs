@@ -61,6 +61,7 @@ fn data_owner(config: &Path) -> Option<Uid> {
 fn server_command_line(process: &Path) -> Option<CommandLine> {
     let is_server = |word: &String| word.starts_with("org.apache.zookeeper.server.");
     let words = strings(&process.join("cmdline")).filter(|words| words.iter().any(is_server))?;
+
     let environment = strings(&process.join("environ"))?;
     let variable = |name: &str| {
         let value = environment

@@ -48,6 +48,7 @@ pub(super) fn ask_all(config: &Config, is_ensemble: bool, findings: &mut Finding
     } else {
         vec![own.and_then(|own| ask_listener(own, "localhost", true))]
     };
+
     let silent = asked.iter().filter(|member| member.is_none()).count();
     findings.skip(Subject::Installation, Unchecked::SilentMember, silent);
     if silent > 0 {
@@ -55,6 +56,7 @@ pub(super) fn ask_all(config: &Config, is_ensemble: bool, findings: &mut Finding
             "check the clients and the version of each member that did not respond: 3.4 needs a stop of all members",
         );
     }
+
     let members = Vec::from_iter(asked.into_iter().flatten());
     for member in &members {
         compare_settings(member, config, findings);
@@ -67,6 +69,7 @@ fn compare_settings(member: &Member, config: &Config, findings: &mut Findings) {
     let Some(conf) = &member.conf else {
         return findings.skip(Subject::Installation, Unchecked::NoConf, 1);
     };
+
     for (key, ours) in [
         ("tickTime=", config.tick.as_millis()),
         ("minSessionTimeout=", config.session_timeout_min.as_millis()),
@@ -95,14 +98,16 @@ fn ask_listener(listener: &ListenAddress, machine: &str, is_local: bool) -> Opti
 fn ask(host: &str, port: u16, is_local: bool) -> Option<Member> {
     let send = |command| four_letter::ask((host, port), None, command).ok();
     let srvr = send(Command::Srvr)?;
+    let version_end = if srvr.contains("-ferrokeeper-") {
+        ','
+    } else {
+        '-'
+    };
+
     Some(Member {
         address: format!("{host}:{port}"),
         version: field(&srvr, "Zookeeper version:")?
-            .split(if srvr.contains("-ferrokeeper-") {
-                ','
-            } else {
-                '-'
-            })
+            .split(version_end)
             .next()?
             .to_owned(),
         mode: field(&srvr, "Mode:")?.to_owned(),

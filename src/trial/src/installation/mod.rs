@@ -41,6 +41,7 @@ impl Installation {
             }
             loaded => loaded?,
         };
+
         found.extend(check_start(&config, jvm, findings)?);
         for finding in found {
             classify(finding, file, jvm.is_some(), findings);
@@ -48,6 +49,7 @@ impl Installation {
         if context::settings::rules(&config).is_err() {
             return Ok(None);
         }
+
         check_client_tls(&config, findings);
         check_defaults(&config, &flags, findings);
 
@@ -57,11 +59,13 @@ impl Installation {
         if let Some(finding) = wrong_class {
             classify(finding, file, jvm.is_some(), findings);
         }
+
         let installation = Installation {
             members: members::ask_all(&config, is_ensemble, findings),
             config,
             descriptors_max: jvm.and_then(|jvm| jvm.descriptors_max),
         };
+
         if installation.runs_3_4()
             && setting(&installation.config, "4lw.commands.whitelist").is_none()
         {
@@ -91,6 +95,7 @@ impl Installation {
             .unwrap_or(Path::new("zoo.cfg"))
             .display();
         let wait = format!("run `ferrokeeper ensemble --server {file} --wait 10m`");
+
         if !self.config.is_distributed() {
             vec![format!("stop the server, {change}, and start the server")]
         } else if self.runs_3_4() {

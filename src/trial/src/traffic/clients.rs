@@ -98,12 +98,13 @@ impl Client {
             path: event.path.clone(),
             client: Some(self.address),
         };
+
         for event in sent {
             let mut none = Triggers::default();
             let triggers = self.due.get_mut(event).unwrap_or(&mut none);
-            let outcome = if triggers.expected.pop_front().is_some()
-                || triggers.replaced.pop_front().is_some()
-            {
+            let was_due =
+                triggers.expected.pop_front().is_some() || triggers.replaced.pop_front().is_some();
+            let outcome = if was_due {
                 Outcome::Equal
             } else if !self.knows_watches {
                 Outcome::Unchecked(Unchecked::EarlierState)
@@ -116,6 +117,7 @@ impl Client {
             };
             findings.record(Subject::Events, outcome, || locate(event, zxid));
         }
+
         for (event, triggers) in std::mem::take(&mut self.due) {
             let expected = triggers.expected.into_iter().map(|fired| {
                 let what = "only Ferrokeeper sends this event".to_owned();
@@ -134,6 +136,7 @@ impl Client {
                 findings.record(Subject::Events, outcome, || locate(&event, fired));
             }
         }
+
         self.knows_events = true;
     }
 }
@@ -201,6 +204,7 @@ impl<'a> Clients<'a> {
             EventType::NODE_DELETED => &[Table::Data, Table::Child],
             _ => &[Table::Data],
         };
+
         let mut direct = BTreeSet::new();
         let mut recursive = BTreeSet::new();
         for table in tables {
@@ -215,6 +219,7 @@ impl<'a> Clients<'a> {
             direct.extend(here);
             recursive.extend(above);
         }
+
         let providers = self.providers;
         for &conn in direct.union(&recursive) {
             let (client, watches) = self.with_watches(conn);
@@ -224,6 +229,7 @@ impl<'a> Clients<'a> {
                 kind,
                 path: path.to_owned(),
             };
+
             let triggers = client.due.entry(event).or_default();
             if !providers.check(acl, perm::READ, &client.ids) {
                 triggers.withheld.push_back(zxid);
@@ -252,6 +258,7 @@ impl ChangeListener for Clients<'_> {
             }
             Change::Data { path, acl } => self.fire(zxid, EventType::NODE_DATA_CHANGED, path, acl),
         }
+
         if let Change::Created {
             parent, parent_acl, ..
         }

@@ -102,6 +102,7 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
     if theirs == ours {
         return Outcome::Equal;
     }
+
     let decode = |txn| {
         let mut parts = Vec::new();
         for (op, record) in operations(zxid, txn)? {
@@ -111,6 +112,7 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
     };
     let theirs = decode(theirs);
     let ours = decode(ours);
+
     let is_over_quota = |parts: &Option<Vec<Part<'_>>>| {
         let refusal = Part::Error(ErrorCode::QUOTA_EXCEEDED);
         parts.as_ref().is_some_and(|parts| parts.contains(&refusal))
@@ -119,10 +121,11 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
         return Outcome::Deliberate(Deliberate::EphemeralLimit);
     }
     // A quota does not count the writes that were still outstanding.
-    if rules.enforces_quota() && theirs != ours && (is_over_quota(&theirs) || is_over_quota(&ours))
-    {
+    let is_either_over_quota = is_over_quota(&theirs) || is_over_quota(&ours);
+    if rules.enforces_quota() && theirs != ours && is_either_over_quota {
         return Outcome::Unchecked(Unchecked::Quota);
     }
+
     compare("transaction", theirs, ours)
 }
 
@@ -135,6 +138,7 @@ pub(super) fn restore_failed_multi(logged: &mut [u8], ours: &[u8]) {
     fn operation_at(txn: &[u8], at: usize) -> Option<(OpCode, &[u8])> {
         jute::from_slice(txn.get(at..)?).ok()
     }
+
     let mut at = TxnHeader::LEN + INT_BYTES;
     while let Some((op, record)) = operation_at(ours, at) {
         if operation_at(logged, at) == Some((OpCode::ERROR, record)) {
@@ -148,6 +152,7 @@ fn compare(whole: &str, theirs: Option<Vec<Part<'_>>>, ours: Option<Vec<Part<'_>
     if theirs.is_some() && theirs == ours {
         return Outcome::Equal;
     }
+
     let mut pairs = theirs.iter().flatten().zip(ours.iter().flatten());
     let part = match pairs.find(|(theirs, ours)| theirs != ours) {
         Some((Part::Error(theirs), Part::Error(ours))) => return errors(*theirs, *ours),
@@ -192,6 +197,7 @@ fn read_response<'a>(
     if !matches!(op, OpCode::MULTI | OpCode::MULTI_READ) {
         return read_result(op, body, parts);
     }
+
     loop {
         let header: MultiHeader = jute::read(body)?;
         parts.extend([Part::Error(header.err), Part::Operation(header.op)]);
@@ -235,6 +241,7 @@ fn read_transaction<'a>(
         OpCode::ERROR => Part::Error(jute::read(record)?),
         _ => Part::Operation(op),
     });
+
     match op {
         _ if op.is_create() => {
             parts.extend([

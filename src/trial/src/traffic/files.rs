@@ -39,6 +39,7 @@ impl<'a> CaptureFiles<'a> {
             waiting.extend(OpenFile::new(path)?.map(|file| (file.next.time, file.path)));
             bytes += path.metadata()?.len();
         }
+
         waiting.sort();
         waiting.dedup();
         Ok(CaptureFiles {
@@ -76,6 +77,7 @@ impl<'a> CaptureFiles<'a> {
         if self.open.len() + self.waiting.len() == 1 {
             return true;
         }
+
         let Segment { from, to, .. } = self.open[index].next;
         let ends = (from.min(to), from.max(to));
         match self

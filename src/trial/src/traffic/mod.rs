@@ -42,6 +42,7 @@ pub(crate) fn compare(
     let mut messages = Vec::new();
     let mut census = Census::default();
     let mut files = CaptureFiles::new(files)?;
+
     while let Some(segment) = files.next_segment()? {
         connections.push(&segment, &mut messages);
         messages.iter().for_each(|message| census.note(message));
@@ -52,6 +53,7 @@ pub(crate) fn compare(
             replay.handle(message)?;
         }
     }
+
     connections.finish(&mut messages);
     messages.into_iter().for_each(|message| order.push(message));
     while let Some(message) = order.pop() {

@@ -34,6 +34,7 @@ impl ZxidOrder {
         if let Content::Exchange(exchange) = &message.content {
             let zxid = exchange.response.zxid;
             let is_applied = Write::of(exchange.request.op).is_none();
+            // A connection's position never goes back, so the window keeps that connection's order.
             *latest = Position { zxid, is_applied }.max(*latest);
             self.current = *latest;
         } else if let Content::Skipped {
@@ -44,6 +45,7 @@ impl ZxidOrder {
             // The connection's watches fire until its end.
             *latest = self.current.max(*latest);
         }
+
         let key = (*latest, self.arrivals);
         if matches!(message.content, Content::Closed) {
             self.latest.remove(&message.conn);

@@ -103,9 +103,11 @@ impl<'a> Replay<'a> {
             }
             _ => self.settle_events(conn, exchange, Err(Unchecked::ServerState)),
         };
+
         if op == OpCode::CLOSE_SESSION {
             self.clients.forget_watches(conn);
         }
+
         if op != OpCode::PING {
             let address = self.clients.get(conn).address;
             *self.findings.clients.entry(address.ip()).or_default() += 1;
@@ -175,6 +177,7 @@ impl<'a> Replay<'a> {
             client.ids.extend(digest_md5_user(exchange));
             return Outcome::Unchecked(Unchecked::Identity);
         };
+
         let ours = match self.rules.providers.authenticate(
             scheme.as_str(),
             auth.as_bytes(),
@@ -209,6 +212,7 @@ impl<'a> Replay<'a> {
             run_read(context, op, &exchange.request_body, events)
         };
         let ours = respond(&client.ids, &mut events);
+
         let lacks_state = match op {
             Read::CheckWatches | Read::RemoveWatches => !client.knows_watches,
             Read::GetEphemerals => client.session.is_none(),
@@ -236,14 +240,16 @@ impl<'a> Replay<'a> {
             }
             different => different,
         };
+
+        let has_added_watch = matches!(op, Read::AddWatch) && ours.is_ok();
         if self.releases.replaces_watches
-            && matches!(op, Read::AddWatch)
-            && ours.is_ok()
+            && has_added_watch
             && let Ok(request) = jute::from_slice(&exchange.request_body)
         {
             client.replace_watch(&request);
         }
         self.findings.peak_watches = self.findings.peak_watches.max(watches.total());
+
         let mut frames = &events[..];
         while !frames.is_empty()
             && let Ok((_length, _header, event)) =
@@ -270,16 +276,18 @@ impl<'a> Replay<'a> {
                 why
             }));
         }
+
         let client = self.clients.get(conn);
         let Some(header) = self.history.next_header().filter(|next| next.zxid == zxid) else {
             return Ok(Err(Unchecked::OutsideFiles));
         };
-        if header.cxid != exchange.request.xid
-            || client.session.is_some_and(|id| id != header.client_id)
-        {
+        let is_other_request = header.cxid != exchange.request.xid
+            || client.session.is_some_and(|id| id != header.client_id);
+        if is_other_request {
             return Ok(Err(Unchecked::OtherRequest));
         }
         client.session = Some(header.client_id);
+
         let mut logged = self.history.take_next();
         let prepared = self.prepare(conn, op, exchange, header, &mut logged);
         let applied = self
@@ -288,6 +296,7 @@ impl<'a> Replay<'a> {
         if prepared != Outcome::Equal {
             return Ok(Ok(prepared));
         }
+
         let mut body = Vec::new();
         let ours = pipeline::put_applied(&mut body, &applied).map(|()| body);
         Ok(Ok(diff::responses(exchange, &ours)))
@@ -328,10 +337,12 @@ impl<'a> Replay<'a> {
             );
             txn
         };
+
         let ours = prepare(&client.ids);
         if header.op == OpCode::MULTI {
             diff::restore_failed_multi(logged, &ours);
         }
+
         let ended = self.history.ended_sessions();
         match diff::transactions(header.zxid, logged, &ours, self.rules) {
             Outcome::Equal => Outcome::Equal,
@@ -369,6 +380,7 @@ fn run_read(
 ) -> Response {
     let mut body = Vec::new();
     ops::read(&mut context, op, request, &mut body, events)?;
+    // The values are inserted from the back, so that the offsets of the others stay valid.
     for (at, value) in context.shared.into_iter().rev() {
         body.splice(at..at, value.iter().copied());
     }
