@@ -93,6 +93,7 @@ impl Conversation {
         let requests = self.from_client.finish();
         let responses = self.from_server.finish();
         self.read(requests, responses);
+
         let unanswered = self.drop_requests(self.outstanding.len());
         self.skip(Obstacle::Unanswered, unanswered);
         self.completed.push(Content::Closed);
@@ -128,6 +129,7 @@ impl Conversation {
             self.phase = Phase::AwaitsConnectResponse;
             return Ok(());
         }
+
         let header = jute::read(&mut frame)?;
         self.outstanding.push_back(Request {
             header,
@@ -143,6 +145,7 @@ impl Conversation {
             self.completed.push(Content::Handshake(response.session_id));
             return Ok(());
         }
+
         let header: ReplyHeader = jute::read(&mut frame)?;
         if Xid(header.xid) == Xid::NOTIFICATION {
             self.events
@@ -162,11 +165,13 @@ impl Conversation {
             }
             return;
         };
+
         self.outstanding[at].response = Some((header, body.to_vec()));
         if at > 0 && is_answered_in_order(self.outstanding[at].header.op) {
             let lost = self.drop_requests(at);
             self.skip(Obstacle::LostPackets, lost);
         }
+
         while let Some((response, response_body)) = self
             .outstanding
             .front_mut()

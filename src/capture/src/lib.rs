@@ -101,6 +101,7 @@ impl Connections {
         let Some(&port) = self.ports.get(&server.port()) else {
             return;
         };
+
         let opens = segment.is_syn && is_from_client;
         if opens && let Some(earlier) = self.open.remove(&key) {
             earlier.close(out);
@@ -111,9 +112,11 @@ impl Connections {
                 Conversation::new(self.last, client, server, port, opens)
             });
         }
+
         if let Some(conversation) = self.open.get_mut(&key) {
             conversation.push(segment, out);
         }
+
         let closes = segment.is_reset || (segment.is_fin && !is_from_client);
         if closes && let Some(conversation) = self.open.remove(&key) {
             conversation.close(out);

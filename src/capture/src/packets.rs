@@ -95,15 +95,19 @@ fn read_block(
     position: usize,
 ) -> Result<Option<Segment>, CaptureError> {
     let read = |interface: u32, seconds: u32, ticks: u64, frame: &[u8]| {
+        if frame.is_empty() {
+            return Err(CaptureError::Damaged(position));
+        }
         let interface = interfaces
             .get(interface as usize)
-            .filter(|_| !frame.is_empty())
             .ok_or(CaptureError::Damaged(position))?;
+
         let nanos = u128::from(ticks) * u128::from(NANOS_PER_SECOND)
             / u128::from(interface.ticks_per_second);
         let time = Duration::from_secs(seconds.into()) + Duration::from_nanos(nanos as u64);
         Ok(slice(interface.link, frame)?.and_then(|packet| segment(time, packet)))
     };
+
     match block {
         PcapBlockOwned::Legacy(packet) => {
             return read(0, packet.ts_sec, packet.ts_usec.into(), packet.data);
@@ -142,6 +146,7 @@ fn slice(link: Linktype, frame: &[u8]) -> Result<Option<LaxSlicedPacket<'_>>, Ca
         Linktype::RAW => return Ok(LaxSlicedPacket::from_ip(frame).ok()),
         Linktype(other) => return Err(CaptureError::LinkType(other)),
     };
+
     Ok(frame.split_at_checked(header_bytes).map(|(header, rest)| {
         let ether_type = u16::from_be_bytes([header[type_at], header[type_at + 1]]);
         LaxSlicedPacket::from_ether_type(EtherType(ether_type), rest)
@@ -163,6 +168,7 @@ fn segment(time: Duration, packet: LaxSlicedPacket<'_>) -> Option<Segment> {
     let TransportSlice::Tcp(tcp) = packet.transport? else {
         return None;
     };
+
     Some(Segment {
         time,
         from: SocketAddr::new(from, tcp.source_port()),

@@ -40,17 +40,20 @@ impl Stream {
         if payload.is_empty() {
             return Vec::new();
         }
+
         let next = *self.next.get_or_insert(sequence.into());
         let start = extend(sequence, next);
         let known = self.waiting.entry(start).or_default();
         if payload.len() > known.len() {
             *known = payload.to_vec();
         }
-        self.deliver(if self.waiting.len() > WAITING_MAX {
+
+        let lost_until = if self.waiting.len() > WAITING_MAX {
             start
         } else {
             next
-        })
+        };
+        self.deliver(lost_until)
     }
 
     /// Takes the receiver's acknowledgement.
@@ -76,6 +79,7 @@ impl Stream {
                 self.partial = None;
                 pieces.push(Piece::Gap);
             }
+
             let repeated = (next - start).max(0) as usize;
             if repeated < payload.len() {
                 self.next = Some(start + payload.len() as i64);
@@ -93,11 +97,13 @@ impl Stream {
         else {
             return pieces.push(Piece::Gap);
         };
+
         buffer.extend_from_slice(bytes);
         let mut rest = &buffer[..];
         while let Some(frame) = take_frame(&mut rest) {
             pieces.push(Piece::Frame(frame.to_vec()));
         }
+
         if rest.len() >= LENGTH_BYTES && frame_length(rest).is_none() {
             return pieces.push(Piece::Gap);
         }
