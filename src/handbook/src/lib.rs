@@ -81,10 +81,12 @@ impl Page {
                 is_code = !is_code;
                 return None;
             }
+
             let title = text.trim_start_matches('#');
+            let is_link_definition = text.starts_with('[') && text.contains("]: ");
             let kind = if is_code {
                 Line::Code
-            } else if text.starts_with("<!--") || (text.starts_with('[') && text.contains("]: ")) {
+            } else if text.starts_with("<!--") || is_link_definition {
                 return None;
             } else if title.len() < text.len() {
                 Line::Heading {
@@ -115,6 +117,7 @@ impl Page {
                 (_, []) => {}
             }
         }
+
         rendered.join("\n").trim_end().to_owned()
     }
 
@@ -134,6 +137,7 @@ impl Page {
                 Some(page) => format!("help {} {anchor}", page.name),
                 None => target.trim_start_matches("../").to_owned(),
             };
+
             line.extend([before, text, " (", target.trim_end(), ")"]);
             rest = after;
         }
@@ -167,6 +171,7 @@ pub fn wrap(line: &str, width: usize) -> String {
     } else {
         indent
     });
+
     let options = textwrap::Options::new(width)
         .subsequent_indent(&indent)
         .word_splitter(textwrap::WordSplitter::NoHyphenation)
@@ -184,6 +189,7 @@ fn table(header: &str, rows: &[String], width_max: usize) -> Vec<String> {
     let header = cells(header);
     let rows = Vec::from_iter(rows.iter().map(|row| cells(row)));
     let all = || std::iter::once(&header).chain(&rows);
+
     let mut widths = vec![0; header.len()];
     for row in all() {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -193,6 +199,7 @@ fn table(header: &str, rows: &[String], width_max: usize) -> Vec<String> {
     if widths.iter().sum::<usize>() > width_max {
         return paragraphs(&header, &rows, width_max);
     }
+
     let line = |row: &Vec<&str>| {
         let padded = row.iter().zip(&widths);
         let line = String::from_iter(padded.map(|(cell, width)| format!("  {cell:0$}", width - 2)));
