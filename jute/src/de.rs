@@ -51,6 +51,7 @@ impl<'de> Deserializer<'de> {
         if claimed == NULL {
             return Err(Error::Null);
         }
+
         let length = usize::try_from(claimed).map_err(|_| Error::NegativeLength(claimed))?;
         if length > self.length_max {
             return Err(Error::TooLong {
@@ -58,6 +59,7 @@ impl<'de> Deserializer<'de> {
                 max: self.length_max,
             });
         }
+
         let (bytes, rest) = self
             .input
             .split_at_checked(length)
@@ -283,6 +285,7 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
             return Ok(None);
         }
         self.left -= 1;
+
         let before = self.deserializer.input.len();
         let element = seed.deserialize(&mut *self.deserializer)?;
         if self.deserializer.input.len() == before {

@@ -48,6 +48,7 @@ impl<'b, B: BufMut> Serializer<'b, B> {
     fn supplementary(&mut self, text: &str) -> Result<(), Error> {
         let supplementary = text.bytes().filter(|byte| *byte >= SUPPLEMENTARY).count();
         self.length(text.len() + 2 * supplementary)?;
+
         let mut units = [0; 2];
         let mut encoded = [0; 4];
         for c in text.chars() {

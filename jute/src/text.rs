@@ -117,6 +117,7 @@ fn decode_malformed(mut bytes: &[u8]) -> String {
         text.push(char::REPLACEMENT_CHARACTER);
         bytes = &rest[malformed..];
     }
+
     text.push_str(&String::from_utf8_lossy(bytes));
     text
 }

@@ -32,6 +32,7 @@ impl Decoder for FrameCodec {
             src.reserve(missing);
             return Ok(None);
         }
+
         src.advance(HEADER_LEN);
         Ok(Some(src.split_to(length).freeze()))
     }
@@ -49,6 +50,7 @@ impl<T: AsRef<[u8]>> Encoder<T> for FrameCodec {
             }
             .into());
         }
+
         dst.reserve(HEADER_LEN + frame.len());
         dst.put_slice(&header(frame.len())?);
         dst.put_slice(frame);
