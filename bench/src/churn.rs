@@ -26,6 +26,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     for token in 0..limits.connections {
         slots.push(Some(open(limits, &epoll, token)?));
     }
+
     let period = limits.period();
     let mut sending = true;
     let mut left = slots.len();
@@ -38,12 +39,14 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             let Some(slot) = &mut slots[token] else {
                 continue;
             };
+
             let mut still_open = true;
             if readable {
                 still_open = slot.conn.receive(&mut scratch, |conn, frame| {
                     if slot.frames == 1 && wire::reply(frame)?.xid == wire::XID_AUTH {
                         return Ok(());
                     }
+
                     slot.frames += 1;
                     match slot.frames {
                         1 => {
@@ -66,7 +69,9 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                     Ok(())
                 })?;
             }
-            if still_open && !(ended && slot.frames == 2) {
+
+            let is_finished = ended && slot.frames == 2;
+            if still_open && !is_finished {
                 slot.conn.flush(&epoll, token)?;
             } else {
                 ensure!(
@@ -83,6 +88,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 left -= usize::from(slots[token].is_none());
             }
         }
+
         let now = uptime();
         meter.progress.tick(now);
         sending = sending && limits.advance(&period, now, meter)?;
@@ -107,10 +113,12 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
         wire::connect(&mut conn.out, limits.session_timeout);
         conn
     };
+
     SockRef::from(&conn.fd()).set_linger(Some(Duration::ZERO))?;
     epoll.add(conn.fd(), token)?;
     // On loopback the connection is already established. Otherwise epoll reports it later.
     conn.flush(epoll, token)?;
+
     Ok(Slot {
         conn,
         begun,

@@ -48,6 +48,7 @@ impl Client {
             }
             self.stream.get_mut().send(&out)?;
             out.clear();
+
             for (item, xid) in batch.iter().zip(first..) {
                 let frame =
                     read_frame(&mut self.stream).context("no reply while preparing or cleaning")?;
@@ -84,6 +85,7 @@ impl Client {
             found.append(&mut level);
             level = below;
         }
+
         found.reverse();
         let batches: Vec<&[String]> = found.chunks(DELETES_PER_MULTI).collect();
         let mut failed = Vec::new();
@@ -104,6 +106,7 @@ impl Client {
                 Ok(())
             },
         )?;
+
         self.each(
             &failed,
             |out, xid, path| wire::delete(out, xid, path),

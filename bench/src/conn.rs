@@ -66,6 +66,7 @@ impl Conn {
                 wire::close(&mut bye);
                 conn.stream.send(&bye)?;
             }
+
             for conn in chunk.iter_mut() {
                 // Waits for the end of the stream, and ignores everything before it.
                 let mut sink = [0; 4096];
@@ -102,6 +103,7 @@ impl Conn {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(true),
                 Err(e) => return Err(e).context("reading from the server"),
             };
+
             if self.rest.is_empty() {
                 let left = each_frame(self, &scratch[..n], &mut each)?;
                 self.rest.extend_from_slice(&scratch[n - left..n]);
@@ -112,6 +114,7 @@ impl Conn {
                 joined.drain(..joined.len() - left);
                 self.rest = joined;
             }
+
             // A short read means that the socket is drained, except that TLS reads a record at a time.
             if n < scratch.len() && self.stream.tls.is_none() {
                 return Ok(true);
@@ -129,12 +132,14 @@ impl Conn {
                 Err(e) => return Err(e).context("writing to the server"),
             }
         }
+
         let blocked = self.sent < self.out.len()
             || match self.stream.flush() {
                 Ok(()) => false,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => true,
                 Err(e) => return Err(e).context("writing to the server"),
             };
+
         if !blocked {
             self.out.clear();
             self.sent = 0;

@@ -62,6 +62,7 @@ impl Limits {
         if now >= period.start && !meter.is_measuring() {
             meter.start()?;
         }
+
         let is_enough = meter.is_measuring() && self.ops.is_some_and(|ops| meter.done >= ops);
         let is_over = is_enough || now >= period.end;
         if is_over {
@@ -113,6 +114,7 @@ pub(crate) fn run<W: Workload>(limits: &Limits, work: W, meter: &mut Meter) -> R
         epoll: Epoll::new()?,
         last_reply: uptime(),
     };
+
     run.drive()?;
     Conn::close(run.conns)
 }
@@ -169,6 +171,7 @@ impl<W: Workload> Run<'_, W> {
                         break;
                     }
                 }
+
                 ensure!(
                     self.in_flight <= IN_FLIGHT_MAX,
                     "the server is {} requests behind the rate",
@@ -178,6 +181,7 @@ impl<W: Workload> Run<'_, W> {
                     self.conns[token].flush(&self.epoll, token)?;
                 }
             }
+
             let wait = if self.limits.poll {
                 Duration::ZERO
             } else {
@@ -199,9 +203,9 @@ impl<W: Workload> Run<'_, W> {
 
             let now = uptime();
             self.meter.progress.tick(now);
-            if self.sending
-                && (!self.limits.advance(&period, now, self.meter)? || interrupt.is_none())
-            {
+            let should_stop = self.sending
+                && (!self.limits.advance(&period, now, self.meter)? || interrupt.is_none());
+            if should_stop {
                 self.sending = false;
                 self.meter.stop()?;
             }
@@ -238,6 +242,7 @@ impl<W: Workload> Run<'_, W> {
             if now.is_zero() {
                 now = uptime();
             }
+
             let reply = wire::reply(frame)?;
             if reply.xid == wire::XID_NOTIFICATION || reply.xid == wire::XID_PING {
                 return Ok(());
@@ -248,6 +253,7 @@ impl<W: Workload> Run<'_, W> {
                     reply.xid
                 );
             };
+
             answered += 1;
             let verdict = self.work.verdict(&reply)?;
             if verdict != 0 {
@@ -256,11 +262,13 @@ impl<W: Workload> Run<'_, W> {
             self.meter.record(request.begun, now, request.weight.into());
             Ok(())
         })?;
+
         ensure!(
             open,
             "the server closed a connection with {} requests under way",
             self.in_flight
         );
+
         if answered > 0 {
             self.last_reply = now;
             self.in_flight -= answered;

@@ -46,6 +46,7 @@ impl Epoll {
             Err(Errno::EINTR) => 0,
             other => other?,
         };
+
         let closed = EpollFlags::EPOLLRDHUP | EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR;
         ready.extend(self.events[..count].iter().map(|event| {
             let flags = event.events();

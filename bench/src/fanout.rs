@@ -43,6 +43,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
         if armed == watchers && period.start == Duration::MAX {
             period = limits.period();
         }
+
         // Keeps `depth` updates in flight. An update counts as finished after as many notifications as there are
         // watchers.
         let conn = &mut conns[writer];
@@ -55,7 +56,9 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
             wire::set(&mut conn.out, xid, &node, data);
         }
         conn.flush(&epoll, writer)?;
-        if !sending && set_replies == sent_at.len() && notified_total == set_replies * watchers {
+
+        let is_drained = set_replies == sent_at.len() && notified_total == set_replies * watchers;
+        if !sending && is_drained {
             break;
         }
 
@@ -68,6 +71,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
                         now = uptime();
                         last_progress = now;
                     }
+
                     let reply = wire::reply(frame)?;
                     if reply.xid == wire::XID_NOTIFICATION && token != writer {
                         let Some(&sent) = sent_at.get(notified[token]) else {

@@ -28,6 +28,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     let mut period = Duration::MAX..Duration::MAX;
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut ready = Vec::new();
+
     loop {
         let missing = limits.connections - conns.len();
         if missing > 0 {
@@ -49,11 +50,13 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 period = limits.period();
             }
         }
+
         let now = uptime();
         meter.progress.tick(now);
         if !limits.advance(&period, now, meter)? {
             break;
         }
+
         for (token, session) in sessions.iter_mut().enumerate() {
             if session.ping_at > now {
                 continue;
@@ -62,12 +65,14 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 !session.waits,
                 "the server has not answered a session's last ping"
             );
+
             wire::ping(&mut conns[token].out);
             conns[token].flush(&epoll, token)?;
             session.pinged_at = now;
             session.ping_at += interval;
             session.waits = true;
         }
+
         let wait = Duration::from_millis(if missing > 0 { 0 } else { 2 });
         epoll.wait(wait, &mut ready)?;
         for &(token, readable, _) in &ready {
@@ -87,5 +92,6 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             conns[token].flush(&epoll, token)?;
         }
     }
+
     Conn::close(conns)
 }

@@ -166,16 +166,19 @@ pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
     );
     ensure!(args.nodes != Some(0), "--nodes must be at least 1");
     ensure!(args.rate.is_none_or(|r| r > 0.0), "--rate must be above 0");
+
     epoll::raise_descriptor_limit(args.connections as u64 + 50)?;
     if args.kind == Kind::Clean {
         return clean(args, servers, &[&args.root, tree_shape::FILL_ROOT]);
     }
+
     let json = args.json.as_deref().or(is_json.then_some("-"));
     // A script may read the pipes only at the end.
     let is_quiet = json == Some("-");
     let progress = Progress::new(args.kind.unit(), is_quiet);
     let mut meter = Meter::new(&args.pid, &args.count, progress)?;
     measure(args, servers, &mut meter).inspect_err(|_| meter.progress.abort())?;
+
     let work = args
         .kind
         .to_possible_value()
@@ -191,6 +194,7 @@ pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
                 .with_context(|| format!("cannot write {path}"))?;
         }
     }
+
     meter.check(work)
 }
 
@@ -215,6 +219,7 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
         ops: args.ops,
         session_timeout: args.session_timeout,
     };
+
     let root = args.root.as_str();
     let data = random_data(args.size);
     let own_root = !matches!(
@@ -224,12 +229,14 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
     if own_root {
         clean(args, servers, &[root])?;
     }
+
     let nodes = args.nodes.unwrap_or(1000);
     let reads = match args.kind {
         Kind::Mixed | Kind::MixedFilled => args.reads,
         Kind::Set | Kind::SetFilled => 0,
         _ => 100,
     };
+
     match args.kind {
         Kind::Get | Kind::Exists | Kind::Set | Kind::Mixed => {
             create_numbered(&limits, root, nodes, &data)?;
@@ -293,6 +300,7 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
         }
         Kind::Clean => bail!("handled before"),
     }?;
+
     if own_root && !args.no_cleanup {
         clean(args, servers, &[root])?;
     } else if args.kind == Kind::Fill && !args.no_cleanup {

@@ -85,6 +85,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
             }
             conns[token].flush(&epoll, token)?;
         }
+
         let now = uptime();
         meter.progress.tick(now);
         sending = sending && limits.advance(&period, now, meter)?;
@@ -93,6 +94,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
             "nobody got the lock for 30 s"
         );
     }
+
     Conn::close(conns)
 }
 
@@ -124,10 +126,12 @@ impl Contender<'_> {
     ) -> Result<()> {
         let notification = reply.xid == wire::XID_NOTIFICATION;
         let gone = reply.err == err::NO_NODE;
-        if reply.err != 0 && !(gone && matches!(self.state, State::Watched(_))) {
+        let is_predecessor_gone = gone && matches!(self.state, State::Watched(_));
+        if reply.err != 0 && !is_predecessor_gone {
             meter.error(reply.err);
             bail!("error {} in the lock recipe", reply.err);
         }
+
         match std::mem::replace(&mut self.state, State::Done) {
             State::Created { begun } if !notification => {
                 let path = wire::str_at(reply.body, 0)?.0.to_string();
@@ -138,6 +142,7 @@ impl Contender<'_> {
                 let mine = &attempt.path;
                 let own = mine.rsplit_once('/').context("a path without a slash")?.1;
                 ensure!(names.contains(&own), "my own node {mine} is not listed");
+
                 let before = names.iter().filter(|name| **name < own).max();
                 let xid = conn.next_xid();
                 match before {

@@ -37,6 +37,7 @@ fn sample(pid: u32) -> Result<Sample> {
     let ticks: u64 = fields.get(11).context("utime")?.parse::<u64>()?
         + fields.get(12).context("stime")?.parse::<u64>()?;
     let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.context("no CLK_TCK")?;
+
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     Ok(Sample {
         cpu_us: ticks as f64 * 1e6 / ticks_per_second as f64,

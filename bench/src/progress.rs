@@ -108,6 +108,7 @@ impl Progress {
             }
             Phase::Draining => return,
         };
+
         let second = std::mem::take(&mut self.second);
         let events = match second.done {
             0 => "no reply".to_owned(),

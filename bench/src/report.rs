@@ -93,6 +93,7 @@ impl Meter {
         // Sampling a JVM's many threads takes CPU time, which must not count.
         self.before.servers = process::sum(&self.pids)?;
         self.before.own = process::sum(&[std::process::id()])?;
+
         self.started_at = uptime();
         self.progress.start(self.started_at);
         self.measuring = true;
@@ -104,6 +105,7 @@ impl Meter {
         if !std::mem::take(&mut self.measuring) {
             return Ok(());
         }
+
         let now = uptime();
         self.seconds = (now - self.started_at).as_secs_f64();
         self.progress.stop(now);
@@ -174,6 +176,7 @@ impl Meter {
                 after - self.before.counts[at],
             ));
         }
+
         counts
             .into_iter()
             .map(move |(name, count)| (name, self.per_op(count as f64)))
@@ -187,6 +190,7 @@ impl Meter {
             self.per_second(),
             load.kind.unit()
         );
+
         if !self.latencies.is_empty() {
             text.push_str("\nlatency (us):");
             for (name, q) in PERCENTILES {
@@ -196,6 +200,7 @@ impl Meter {
                 );
             }
         }
+
         text += &format!(
             "\nsteal {:.1} %",
             self.after.ticks.steal_percent_since(&self.before.ticks)
@@ -216,6 +221,7 @@ impl Meter {
         for (name, count) in self.counts_per_op() {
             text += &format!("  {name} {count:.2}/op");
         }
+
         format!("{text}\n{}", self.progress.summary())
     }
 
@@ -234,6 +240,7 @@ impl Meter {
                 self.progress.longest_pause().as_micros()
             ),
         ];
+
         if !self.latencies.is_empty() {
             fields.push(format!("\"mean_us\":{:.2}", self.latencies.mean() / 1e3));
             for (name, q) in PERCENTILES {
@@ -243,6 +250,7 @@ impl Meter {
                 ));
             }
         }
+
         let optional = [
             ("cpu_us_total", self.cpu_us()),
             ("cpu_us_per_op", self.cpu_us().map(|us| self.per_op(us))),
@@ -266,11 +274,13 @@ impl Meter {
         for (name, count) in self.counts_per_op() {
             fields.push(format!("\"{name}_per_op\":{count:.3}"));
         }
+
         let seconds = &self.progress.each_second;
         let done = Vec::from_iter(seconds.iter().map(|s| s.done.to_string()));
         fields.push(format!("\"each_second\":[{}]", done.join(",")));
         let slowest = Vec::from_iter(seconds.iter().map(|s| s.slowest.as_micros().to_string()));
         fields.push(format!("\"max_us_each_second\":[{}]", slowest.join(",")));
+
         format!("{{{}}}", fields.join(","))
     }
 }

@@ -155,6 +155,7 @@ impl Numbered {
             per_conn.push((Template::new(&format!("{parent}/n"), &encode), 0));
             paths.push(parent);
         }
+
         create_all(limits, &paths, b"")?;
         Ok(Numbered { per_conn, share })
     }
@@ -196,6 +197,7 @@ impl Multi {
                 body::set(o, &path, data);
             }
         });
+
         Multi {
             request,
             key_positions,
@@ -250,6 +252,7 @@ impl Workload for Fill {
         if n == 0 {
             return None;
         }
+
         let first = self.next;
         self.next += n;
         if self.batch == 1 {

@@ -54,6 +54,7 @@ impl Server {
         let tcp = TcpStream::connect_timeout(&self.address, SETUP_TIMEOUT).with_context(failed)?;
         tcp.set_nodelay(true)?;
         tcp.set_read_timeout(Some(SETUP_TIMEOUT))?;
+
         let mut stream = match &self.tls_handshake {
             None => Stream { tcp, tls: None },
             Some(handshake) => {
@@ -62,6 +63,7 @@ impl Server {
                 Stream { tcp, tls }
             }
         };
+
         let mut hello = Vec::new();
         wire::connect(&mut hello, timeout);
         stream.send(&hello)?;
@@ -72,6 +74,7 @@ impl Server {
     pub(crate) fn establish(&self, stream: &mut Stream) -> Result<()> {
         let frame = read_frame(stream).context("no answer to a session's handshake")?;
         wire::check_granted(&frame)?;
+
         for (scheme, secret) in &self.auth {
             let mut request = Vec::new();
             wire::auth(&mut request, scheme, secret);

@@ -28,6 +28,7 @@ impl FromStr for Tracepoint {
             .split_once('=')
             .filter(|(name, _)| is_word(name))
             .ok_or("expected NAME=GROUP:EVENT, such as syscalls=raw_syscalls:sys_enter")?;
+
         let path = format!("{EVENTS}/{}/id", event.replace(':', "/"));
         let id = fs::read_to_string(&path).map_err(|e| {
             format!(
@@ -94,6 +95,7 @@ fn perf_event_open(tracepoint: u64, thread: u32) -> io::Result<File> {
     const ANY_CPU: libc::c_long = -1;
     const NO_GROUP: libc::c_long = -1;
     const CLOSE_ON_EXEC: libc::c_ulong = 1 << 3;
+
     let mut attributes = Attributes {
         kind: TYPE_TRACEPOINT,
         size: size_of::<Attributes>() as u32,
@@ -101,6 +103,7 @@ fn perf_event_open(tracepoint: u64, thread: u32) -> io::Result<File> {
         flags: INHERIT,
         ..Attributes::default()
     };
+
     // SAFETY: the kernel accesses only `size` bytes of `attributes`, and only during the call.
     let fd = unsafe {
         libc::syscall(
@@ -115,6 +118,7 @@ fn perf_event_open(tracepoint: u64, thread: u32) -> io::Result<File> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
+
     // SAFETY: the descriptor is new, and has no other owner.
     Ok(unsafe { File::from_raw_fd(fd as RawFd) })
 }

@@ -206,6 +206,7 @@ pub fn multi_error(err: i32, body: &[u8]) -> Result<i32> {
     if kind != -1 {
         return Ok(0);
     }
+
     // Operations before the failed one report 0, so this finds the first non-zero code.
     let mut at = 0;
     while i32_at(body, at)? == -1 && body.get(at + 4) == Some(&0) {
