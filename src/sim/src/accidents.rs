@@ -46,13 +46,16 @@ impl World {
         if self.phase != Phase::Faults {
             return;
         }
+
         let next = self.now + self.rng.between(100, 2000) * MS;
         self.schedule(next, Event::Accident);
+
         let node = self.victim();
         let accident = *self.rng.pick(self.scenario.accidents);
         if self.servers[node].data.is_foreign() {
             return self.replace_foreign_disk(node);
         }
+
         let is_survivable = match accident {
             Accident::Wipe | Accident::Damage => self.may_lose_data(node),
             Accident::LagThenWipe => self.leader().is_some_and(|leader| leader != node),
@@ -67,6 +70,7 @@ impl World {
         if !is_survivable {
             return;
         }
+
         self.trace(|| format!("{accident:?} at server {node}"));
         self.accidents += 1;
         match accident {
@@ -91,10 +95,13 @@ impl World {
 
     /// The second half of [`Accident::LagThenWipe`].
     pub(crate) fn wipe_leader(&mut self, lagging: NodeIx) {
-        let leader = self.leader().filter(|_| self.phase == Phase::Faults);
-        let Some(leader) = leader.filter(|leader| self.may_lose_data(*leader)) else {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        let Some(leader) = self.leader().filter(|leader| self.may_lose_data(*leader)) else {
             return;
         };
+
         self.trace(|| format!("Wipe at server {leader}"));
         (0..self.servers.len()).for_each(|node| self.crash(node));
         self.lose_data(leader, Accident::Wipe);
@@ -110,18 +117,21 @@ impl World {
         let others = || self.servers.iter().filter(|other| other.id != victim.id);
         let intact = || others().filter(|other| other.data == Data::Own);
         let intact_voters = || intact().filter(|other| voters.is_voter(other.id));
+
         // A voter that has never heard of the victim's data cannot tell the victim from a new member.
         let knows = |other: &Server| other.disk.stable.record.had_data.contains(&victim.id);
         let is_unaware = |other: &Server| other.data.is_foreign() || other.data == Data::Stale;
         if others().any(is_unaware) || !intact_voters().all(knows) {
             return false;
         }
+
         if self.scenario.reconfigures {
             // The voters may change before the victim is back, and a leader does not hand over to an empty server.
             return intact().count() == others().count()
                 && intact_voters().count() >= 2
                 && intact().all(knows);
         }
+
         let is_lost = |id: ServerId| intact().all(|other| other.id != id);
         let has_all = |other: &Server| {
             let stable = &other.disk.stable;
@@ -138,6 +148,7 @@ impl World {
                 && Some(stable.current) >= newest
                 && zxids.into_iter().all(|zxid| holds(truth, stable, zxid))
         };
+
         // If a whole quorum loses its data, one copy has to remain.
         !voters.met(is_lost) || intact_voters().any(has_all)
     }
@@ -170,6 +181,7 @@ impl World {
 
     fn lose_data(&mut self, node: NodeIx, accident: Accident) {
         self.crash(node);
+
         let old = &self.servers[node].disk.stable;
         let mut new = without_data(old);
         if accident == Accident::Damage {
@@ -180,6 +192,7 @@ impl World {
             }
             new.record.has_lost_data = true;
         }
+
         let mut data = Data::Lost;
         if let Some(copy) = self.take_copy_known_as_stale(node) {
             self.trace(|| format!("server {node} is restored from its copy"));
@@ -191,8 +204,10 @@ impl World {
             new.is_restored = copy.is_restored;
             data = Data::Stale;
         }
+
         let old = self.swap_disk(node, new, data);
         self.servers[node].former_disks.push(old);
+
         // The loss only matters in an election.
         if let Some(leader) = self.leader()
             && self.rng.chance(600)
@@ -211,6 +226,7 @@ impl World {
             let reached = stable.record.reached.get(&victim.id).copied();
             other.data == Data::Own && of_copy < reached.min(history(stable))
         };
+
         let is_known = self
             .servers
             .iter()
@@ -244,13 +260,16 @@ impl World {
                 server.disk.stable.accepted = FOREIGN_EPOCH;
             }
         }
+
         let outcome = other.run();
         self.oracle.note(outcome.violation.map_or(Ok(()), Err));
+
         let mut foreign = self.rng.pick(&other.servers).disk.stable.clone();
         if self.scenario.reconfigures {
             other.membership.version = foreign.last();
             foreign.committed_config = Some(other.membership);
         }
+
         self.crash(node);
         let own = self.swap_disk(node, foreign, Data::Foreign);
         self.servers[node].former_disks.push(own);
@@ -283,6 +302,7 @@ impl World {
         let voters = Quorum::new(&self.membership);
         let ids: Vec<ServerId> = self.servers.iter().map(|server| server.id).collect();
         let mut old_voters = Vec::new();
+
         for node in 0..self.servers.len() {
             self.crash(node);
             let server = &mut self.servers[node];
@@ -293,6 +313,7 @@ impl World {
             if node == survivor {
                 continue;
             }
+
             if is_minority && self.rng.chance(400) {
                 old_voters.extend(joining);
                 server.data = Data::Superseded;
@@ -301,11 +322,13 @@ impl World {
                 self.swap_disk(node, empty, Data::Lost);
             }
         }
+
         let fresh = EnsembleId(self.rng.next_u64());
         let stable = &mut self.servers[survivor].disk.stable;
         // The real command derives an unused epoch from the clock.
         recover_disk(stable, fresh, Epoch(stable.accepted.0 + 100_000));
         self.oracle.recovered_from(stable);
+
         // The operator's decision stands in for a quorum's acknowledgements of the survivor's history.
         let recovered = stable.clone();
         for server in &mut self.servers {

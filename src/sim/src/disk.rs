@@ -133,11 +133,11 @@ impl Stable {
             Write::Record(record) => self.record.clone_from(record),
             Write::SeenConfig(config) => self.seen_config = Some(config.clone()),
             Write::CommittedConfig(config) => {
-                if self
+                let is_superseded = self
                     .seen_config
                     .as_ref()
-                    .is_some_and(|seen| seen.version <= config.version)
-                {
+                    .is_some_and(|seen| seen.version <= config.version);
+                if is_superseded {
                     self.seen_config = None;
                 }
                 self.committed_config = Some(config.clone());
@@ -181,6 +181,7 @@ impl<M: Clone> Disk<M> {
         if self.syncing > 0 || self.queue.is_empty() {
             return false;
         }
+
         let appends = self
             .queue
             .iter()
@@ -218,6 +219,7 @@ impl<M: Clone> Disk<M> {
         } else {
             rng.index(queue.len() + 1)
         };
+
         for (at, (write, _)) in queue.into_iter().enumerate() {
             match write {
                 write if at < reached => {
@@ -233,6 +235,7 @@ impl<M: Clone> Disk<M> {
                 _ => break,
             }
         }
+
         self.syncing = 0;
     }
 

@@ -11,9 +11,11 @@ impl World {
         if self.phase != Phase::Faults {
             return;
         }
+
         let (low, high) = self.scenario.pause;
         let next = self.now + self.rng.between(low, high);
         self.schedule(next, Event::Nemesis);
+
         let f = self.scenario.faults;
         let choices = [
             f.crash,
@@ -26,6 +28,7 @@ impl World {
             f.slow_link,
             f.lose_notifications,
         ];
+
         let mut roll = self.rng.below(1000);
         for (which, share) in choices.into_iter().enumerate() {
             if roll < share {
@@ -113,18 +116,23 @@ impl World {
 
     /// Asks any server for a hand-over to any server, whether a voter or not. Sometimes a server then crashes midway.
     pub(crate) fn ask_for_hand_over(&mut self) {
-        let pause = self.scenario.pause_of_hand_overs;
-        let Some(pause) = pause.filter(|_| self.phase == Phase::Faults) else {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        let Some(pause) = self.scenario.pause_of_hand_overs else {
             return;
         };
+
         let next = self.now + self.rng.below(pause);
         self.schedule(next, Event::HandOver);
+
         let asked = self.victim();
         let successor = self.rng.index(self.servers.len());
         if self.rng.chance(200) {
             let node = *self.rng.pick(&[asked, successor]);
             self.servers[node].crash_in = Some(self.rng.between(1, 30));
         }
+
         let to = self.rng.chance(600).then_some(self.servers[successor].id);
         self.input(asked, Input::HandOver { to, ticket: 0 });
     }
@@ -160,6 +168,7 @@ impl World {
         self.heal();
         self.slow_link_until = 0;
         self.scenario.fsync_fails = 0;
+
         for node in 0..self.servers.len() {
             if self.servers[node].data.is_foreign() {
                 self.replace_foreign_disk(node);

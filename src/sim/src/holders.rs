@@ -52,6 +52,7 @@ impl World {
         else {
             return self.schedule(self.now + 100 * MS, Event::Touch(node));
         };
+
         process.leases.sessions.touch(session(node), now);
         if !is_connected {
             server.holder = Holder {
@@ -68,6 +69,7 @@ impl World {
                 }
             }
         }
+
         // Half the timeout on the fastest clock.
         let pause_max = TIMEOUT / 2 * 1_000_000 / (1_000_000 + self.scenario.clock_skew_ppm);
         let pause = self.rng.between(TIMEOUT / 3, pause_max - ROUNDING);
@@ -80,13 +82,16 @@ impl World {
         let Some(process) = &server.process else {
             return;
         };
+
+        let is_connected =
+            server.holder.incarnation == server.incarnation && self.now < server.holder.holds_until;
         if let Some(contact) = process.leases.contact()
-            && server.holder.incarnation == server.incarnation
-            && self.now < server.holder.holds_until
+            && is_connected
         {
             let lease_end = server.when(contact + leases::lease(SESSION_TIMEOUT));
             server.holder.holds_until = server.holder.holds_until.max(lease_end + TIMEOUT * 2 / 3);
         }
+
         if let Some(what) = self.early_expiry(node) {
             self.oracle.fail("two holders", what);
         }
@@ -100,6 +105,7 @@ impl World {
         if serving.leader.is_none() || Some(serving.epoch) != self.oracle.leadership.newest() {
             return None;
         }
+
         self.servers.iter().enumerate().find_map(|(other, server)| {
             let times = process.leases.sessions.get(session(other))?;
             let expiry = leader.when(process.leases.machine.expiry(times)?);

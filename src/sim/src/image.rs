@@ -52,6 +52,7 @@ impl Image {
                 node: stored,
             });
         });
+
         Image {
             zxid: tree.last_zxid(),
             acls,
@@ -68,6 +69,7 @@ impl Image {
         for (session, timeout) in &self.sessions {
             tree.restore_session(*session, *timeout);
         }
+
         for StoredOwned { path, node, data } in &self.nodes {
             let node = StoredNode {
                 data: data.as_deref(),
@@ -77,6 +79,7 @@ impl Image {
                 panic!("an image of our own cannot be restored: {why}");
             }
         }
+
         tree.restored(self.zxid);
         ops::rebuild_quota_index(&mut tree);
         tree
@@ -114,10 +117,12 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
     if path == "/zookeeper/config" {
         return 0;
     }
+
     let mut hasher = Fnv::default();
     hasher.write(path.as_bytes());
     let stored = node.stat_fields();
     node.data().unwrap_or_default().hash(&mut hasher);
+
     let numbers = [
         stored.czxid.0,
         stored.mzxid.0,
@@ -127,6 +132,7 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
         stored.ephemeral_owner,
     ];
     numbers.hash(&mut hasher);
+
     for entry in tree.acl(node).iter() {
         (entry.perms, &entry.scheme, &entry.id).hash(&mut hasher);
     }

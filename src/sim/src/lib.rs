@@ -68,6 +68,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     if options.trace {
         println!("seed {seed}: {scenario:?}");
     }
+
     injected_bug::inject(options.bug);
     let restores = scenario.accidents.is_empty() && !scenario.reconfigures;
     let mut world = world::World::new(scenario, rng, options.trace);
@@ -79,6 +80,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         }
     }));
     injected_bug::inject(None);
+
     done.unwrap_or_else(|panic| {
         let what = panic
             .downcast_ref::<String>()

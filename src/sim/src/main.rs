@@ -101,6 +101,7 @@ fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
     } else {
         InjectedBug::OF_PROTOCOL
     };
+
     let mut passed = 0;
     let mut missed = 0;
     for bug in bugs {
@@ -125,6 +126,7 @@ fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
             }
         }
     }
+
     println!("bugs: {passed} passed, {missed} failed");
     match missed {
         0 => ExitCode::SUCCESS,
@@ -151,10 +153,12 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
         traces: args.trace,
         keeps_going: args.keep_going,
     };
+
     let began = Instant::now();
     let found = search.run(seeds);
     let passed = found.passed;
     let failed = found.failures.len();
+
     if let Some((seed, what)) = found.failures.first() {
         println!("seed {seed} failed: {what}");
         println!(
@@ -171,6 +175,7 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
     for (name, seeds) in &found.reached {
         println!("{seeds} seeds reached: {name}");
     }
+
     println!("sim: {passed} passed, {failed} failed");
     match failed {
         0 if passed > 0 => ExitCode::SUCCESS,
@@ -185,9 +190,11 @@ fn main() -> ExitCode {
         Some(seed) => (seed, seed + 1),
         None => args.seeds.unwrap_or((0, 1000)),
     };
+
     if args.bug.as_deref() == Some("all") {
         return detect_all_bugs(from..to, args.real);
     }
+
     let bug = args.bug.as_ref().map(|name| named(name, args.real));
     let bug = match bug.transpose() {
         Ok(bug) => bug,
@@ -196,9 +203,11 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     if args.real {
         return run_real(from..to, bug, &args);
     }
+
     let began = Instant::now();
     let options = Options {
         servers: args.servers,
@@ -210,6 +219,7 @@ fn main() -> ExitCode {
     if !args.trace && args.seed.is_none() {
         std::panic::set_hook(Box::new(|_| {}));
     }
+
     let mut failed = 0u64;
     let mut events = 0;
     let mut committed = 0;
@@ -232,6 +242,7 @@ fn main() -> ExitCode {
             }
         }
     }
+
     let took = began.elapsed().as_secs_f64();
     println!(
         "{ran} seeds in {took:.1} s: {events} events, {committed} transactions, {epochs} epochs, {accidents} accidents"

@@ -38,12 +38,14 @@ impl World {
         let stable = &self.servers[node].disk.stable;
         let last_seen = stable.seen_config.clone();
         let own = &self.lines[node];
+
         let Some(mut committed) = stable.committed_config.clone() else {
             // A fresh installation: the initial members plus this server.
             let mut first = self.membership.clone();
             first.servers.insert(own.id, own.clone());
             return (first, last_seen);
         };
+
         if !committed.servers.contains_key(&own.id) {
             let mut line = own.clone();
             line.role = Role::Observer;
@@ -57,8 +59,10 @@ impl World {
         if self.phase != Phase::Faults {
             return;
         }
+
         let next = self.now + self.operator.between(50, 900) * MS;
         self.schedule(next, Event::Operator);
+
         let leads = |process: &crate::server::Process| {
             process.status == Status::Leading && process.serving.is_some()
         };
@@ -70,11 +74,13 @@ impl World {
         if leaders.is_empty() {
             return;
         }
+
         let leader = *self.operator.pick(&leaders);
         let request = self.wanted_change(leader);
         self.trace(|| format!("server {leader} is asked for {request:?}"));
         self.ask_for(leader, &request);
         self.overlap(leader);
+
         if self.operator.chance(500) {
             let victim = if self.operator.chance(500) {
                 leader
@@ -94,6 +100,7 @@ impl World {
             let at = self.now + self.operator.below(longest);
             self.schedule(at, Event::WriteBehind(leader));
         }
+
         if self.operator.chance(500) {
             let slow = self.operator.index(self.servers.len());
             let until = &mut self.servers[slow].slow_disk_until;
@@ -108,6 +115,7 @@ impl World {
             return Wanted::default();
         };
         let now = process.peer.committed_config().clone();
+
         if self.operator.chance(150) {
             let mut all = BTreeMap::new();
             for line in self.lines.clone() {
@@ -121,6 +129,7 @@ impl World {
                 ..Wanted::default()
             };
         }
+
         let line = self.lines[self.operator.index(self.lines.len())].clone();
         let is_member = now.servers.contains_key(&line.id);
         if is_member && self.operator.chance(500) {
@@ -129,6 +138,7 @@ impl World {
                 ..Wanted::default()
             };
         }
+
         let line = self.changed(line);
         Wanted {
             joining: Some(line.to_string()),

@@ -53,6 +53,7 @@ impl Oracle {
         let new = Oracle::new(self.delivery.servers(), self.configs.newest().clone());
         let old = std::mem::replace(self, new);
         self.violation = old.violation;
+
         let log = &survivor.log;
         let applied = survivor.checkpoint.zxid;
         let state = &old.truth.committed[..old.truth.position(applied)];
@@ -84,6 +85,7 @@ impl Oracle {
                 bytes: bytes.clone(),
             },
         );
+
         if let Some(earlier) = earlier {
             let what = format!(
                 "{zxid} was proposed by server {by}, and before by server {}",
@@ -180,11 +182,13 @@ impl Oracle {
             let verdict = Durability::epoch_promised(node, stable, epoch);
             self.note(verdict);
         }
+
         match packet.kind {
             PacketKind::LEADERINFO => {
                 let verdict = Durability::epoch_promised(node, stable, zxid.epoch());
                 self.note(verdict);
             }
+            // A learner that had already accepted the epoch sends -1, which does not count towards a quorum.
             PacketKind::ACKEPOCH if packet.data_or_empty() != (-1i32).to_be_bytes() => {
                 if let Some(epoch) = asked {
                     let verdict = self.leadership.promised(epoch, node, link);
@@ -212,7 +216,8 @@ impl Oracle {
         vote: &Notification,
     ) {
         let counts = vote.zxid != Vote::LOST_DATA;
-        if vote.state == PeerState::Looking && vote.leader == id && counts {
+        let votes_for_itself = vote.state == PeerState::Looking && vote.leader == id;
+        if votes_for_itself && counts {
             let output = (vote.zxid, vote.peer_epoch);
             let verdict = votes::for_itself(node, output, stable.last(), stable.current);
             self.note(verdict);

@@ -65,6 +65,7 @@ impl World {
             let at = *self.rng.pick(moments) + self.rng.below(100) * MS;
             self.schedule(at, Event::Copy(node));
         }
+
         let mut outcome = self.run();
         outcome.violation = outcome.violation.or_else(|| self.restore().err());
         outcome
@@ -191,6 +192,7 @@ impl World {
                 running.iter().for_each(|node| self.start(*node));
             }
         }
+
         self.idle(STEP_PAUSE);
     }
 

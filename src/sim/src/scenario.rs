@@ -119,6 +119,7 @@ impl Scenario {
         } else {
             0
         };
+
         let all = Faults {
             crash: 220,
             crash_all: 80,
@@ -154,10 +155,12 @@ impl Scenario {
             },
             _ => all,
         };
+
         // A separate generator, so that these choices do not affect the rest of the seed's world.
         let mut operator = Rng::new(!seed);
         let reconfigures = operator.chance(400);
         let spares = operator.index(3);
+
         // A second generator, for the same reason.
         let mut of_epochs = Rng::new(seed.rotate_left(32));
         let counter_end = if of_epochs.chance(SHORT_EPOCHS) {
@@ -165,6 +168,7 @@ impl Scenario {
         } else {
             u32::MAX
         };
+
         // A third generator, for limits that most ensembles leave at their defaults.
         let mut of_limits = Rng::new((!seed).rotate_left(32));
         let always_snapshot = of_limits.chance(50);
@@ -176,6 +180,7 @@ impl Scenario {
             .pick(&[None, Some(200), Some(500), Some(500)])
             .map(Duration::from_millis);
         let pause_of_hand_overs = *of_limits.pick(&[None, None, Some(800 * MS), Some(3000 * MS)]);
+
         let scenario = Scenario {
             heartbeat: failure_timeout.map(Heartbeat::with_timeout),
             pause_of_hand_overs,

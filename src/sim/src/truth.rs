@@ -146,6 +146,7 @@ impl Truth {
             ops::apply(&mut self.tree, &txn.bytes, &mut ops::Unwatched)
                 .expect("it was applied before");
         }
+
         for versions in self.nodes.values_mut() {
             let then = versions.iter().rfind(|(at, _)| *at <= to);
             versions.push((from, then.and_then(|(_, version)| version.clone())));
@@ -176,6 +177,7 @@ impl Truth {
         if header.zxid != zxid {
             return Err(format!("{zxid} carries {}", header.zxid));
         }
+
         let session = header.client_id;
         let (error, path) = outcome(&applied);
         self.committed.push(Committed {
@@ -187,6 +189,7 @@ impl Truth {
             error,
             path,
         });
+
         for (path, kind) in changes.0 {
             if kind != EventType::NODE_CHILDREN_CHANGED {
                 let now = self.current(&path);
@@ -198,6 +201,7 @@ impl Truth {
             self.changes.push((zxid, path.clone(), kind));
             self.events.entry(path).or_default().push((zxid, kind));
         }
+
         match header.op {
             OpCode::CREATE_SESSION => {
                 self.sessions.entry(session).or_default().created = zxid;
@@ -212,7 +216,9 @@ impl Truth {
             _ if header.cxid != 0 => {
                 let at = self.committed.len() - 1;
                 let before = self.by_request.insert((session, header.cxid), at);
-                if let Some(before) = before.filter(|_| !self.restarts_xids || header.cxid < 0) {
+                // A negative cxid is assigned by a learner, and so is unique even if the client's xids restart.
+                let is_unique = !self.restarts_xids || header.cxid < 0;
+                if is_unique && let Some(before) = before {
                     return Err(format!(
                         "request {} of session {session} was committed at {} and again at {zxid}",
                         header.cxid, self.committed[before].zxid
@@ -221,6 +227,7 @@ impl Truth {
             }
             _ => {}
         }
+
         Ok(())
     }
 

@@ -82,6 +82,7 @@ impl Leader {
             return None;
         }
         self.last = zxid;
+
         let mut bytes = Vec::new();
         // The transaction at `end` is never used. It only signals to the core that the epoch is exhausted.
         if zxid != self.end {
@@ -128,8 +129,10 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
+
         let next = self.now + self.rng.between(1, self.scenario.pause_of_work);
         self.schedule(next, Event::Work(node, incarnation));
+
         if self.phase == Phase::Settling {
             return;
         }
@@ -157,6 +160,7 @@ impl World {
         };
         let leader = process.serving.as_mut().and_then(|s| s.leader.as_mut());
         let Some(leader) = leader else { return };
+
         let txn = leader.write(&process.tree, &self.rules, time, (op, body));
         let is_first = process.group.is_empty();
         process.group.extend(txn);
@@ -179,6 +183,7 @@ impl World {
         let Some(process) = &mut self.servers[node].process else {
             return;
         };
+
         if let (Some(serving), Some(upstream)) = (&mut process.serving, process.upstream) {
             serving.syncs.push_back(committed);
             let request = ForwardedRequest {
@@ -202,6 +207,7 @@ impl World {
     ) {
         let serving = self.servers[node].process.as_mut();
         let serving = serving.and_then(|process| process.serving.as_mut());
+
         match (packet.kind, serving) {
             (PacketKind::REQUEST, Some(serving)) if serving.leader.is_some() => {
                 // A sync covers everything that was prepared before it.
@@ -214,6 +220,7 @@ impl World {
                         format!("server {node} has the response to a sync that it did not ask for");
                     return self.oracle.fail("sync", what);
                 };
+
                 let has = self.oracle.delivery.position(node);
                 if has < committed {
                     let what =

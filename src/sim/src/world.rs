@@ -162,6 +162,7 @@ impl World {
                 crash_in: None,
             })
             .collect();
+
         let providers = Providers::new(AuthSettings::default()).expect("the default is valid");
         let rules = Rules {
             providers,
@@ -177,6 +178,7 @@ impl World {
             multi_read: Default::default(),
             extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),
         };
+
         let lines = lines(&scenario);
         let membership = members(&scenario, &lines);
         let mut world = World {
@@ -187,6 +189,7 @@ impl World {
             oracle: Oracle::new(nodes, membership.clone()),
             membership,
             lines,
+            // Seeded from a clone, so that the operator takes no draw from the world's generator.
             operator: Rng::new(rng.clone().next_u64()),
             servers,
             network: Network::new(nodes),
@@ -201,11 +204,13 @@ impl World {
             rng,
             scenario,
         };
+
         for node in 0..nodes {
             let at = world.rng.below(100) * MS;
             world.schedule(at, Event::Start(node));
             world.schedule(at, Event::Touch(node));
         }
+
         let first_fault = world.scenario.faults_from;
         world.schedule(first_fault, Event::Nemesis);
         if !world.scenario.accidents.is_empty() {
@@ -215,6 +220,7 @@ impl World {
         if world.scenario.reconfigures {
             world.schedule(first_fault, Event::Operator);
         }
+
         world
     }
 
@@ -241,6 +247,7 @@ impl World {
                     .fail("liveness", "nothing will ever happen again".to_owned());
                 break;
             };
+
             self.events += 1;
             self.happen(event);
             self.advance();
@@ -249,6 +256,7 @@ impl World {
                     .fail("liveness", format!("{EVENTS_MAX} events and no end"));
             }
         }
+
         Outcome {
             violation: self.oracle.violation.clone(),
             events: self.events,
@@ -260,7 +268,10 @@ impl World {
 
     /// Advances the time to the next event, unless that comes after `end`.
     pub(crate) fn next_event(&mut self, end: Time) -> Option<Event> {
-        self.queue.peek().filter(|next| next.0.at <= end)?;
+        if self.queue.peek()?.0.at > end {
+            return None;
+        }
+
         let Reverse(next) = self.queue.pop()?;
         self.now = next.at;
         Some(next.event)
@@ -345,6 +356,7 @@ impl World {
                 .is_some_and(|process| process.serving.is_some());
             (!serves || self.oracle.delivery.position(*node) < all) && !self.is_out(*node)
         };
+
         let node = (0..self.servers.len()).find(is_behind)?;
         let has = self.oracle.delivery.position(node);
         Some(format!("server {node} has {has} of {all} transactions"))
@@ -381,6 +393,7 @@ fn lines(scenario: &Scenario) -> Vec<ServerLine> {
             secure_client: None,
         }
     };
+
     (0..nodes).map(line).collect()
 }
 

@@ -54,11 +54,13 @@ impl Configs {
         if config.version == Zxid::ZERO {
             return Ok(());
         }
+
         let config = &self.without_listed(config);
         let known = self
             .in_force
             .entry(config.version)
             .or_insert_with(|| config.clone());
+
         if known.has_same_members(config) {
             Ok(())
         } else {
@@ -119,6 +121,7 @@ impl Configs {
         let (Some(new), Some(old)) = (before.next_back(), before.next_back()) else {
             return Ok(());
         };
+
         let knows = |id| version(id) >= Some(new.version);
         if Quorum::new(new).met(knows) || Quorum::new(old).met(|id| knows(id) || has(id)) {
             Ok(())
@@ -143,6 +146,7 @@ impl Configs {
         if !is_change {
             return Ok(());
         }
+
         let configs = [&stable.seen_config, &stable.committed_config];
         let newest = configs.iter().filter_map(|config| config.as_ref());
         match newest.map(|config| config.version).max() {

@@ -47,6 +47,7 @@ impl Delivery {
     ) -> Result<bool, super::Violation> {
         let at = self.at[node];
         self.at[node] += 1;
+
         if let Some(expected) = truth.committed.get(at) {
             if expected.zxid != zxid {
                 violated(
@@ -65,6 +66,7 @@ impl Delivery {
             }
             return Ok(false);
         }
+
         let last = truth.last();
         if zxid <= last {
             violated(NAME, format!("{zxid} was delivered after {last}"))?;
@@ -86,6 +88,7 @@ impl Delivery {
                 ),
             )?;
         }
+
         truth.commit(zxid, bytes).or_else(|why| {
             violated(NAME, why)?;
             Ok(())
@@ -97,6 +100,7 @@ impl Delivery {
     /// that any server will ever deliver.
     pub fn leader_serves(&mut self, truth: &Truth, node: NodeIx, epoch: Epoch) -> Verdict {
         self.established = self.established.max(epoch);
+
         let has = self.at[node];
         let all = truth
             .committed

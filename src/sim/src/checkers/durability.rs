@@ -58,6 +58,8 @@ impl Durability {
                 ),
             );
         }
+
+        // An ACK with the counter 0 responds to NEWLEADER.
         let epoch = zxid.epoch();
         if stable.current != epoch {
             return violated(
@@ -82,9 +84,11 @@ impl Durability {
         let Some(initial) = self.initial.get(&epoch).copied() else {
             return Ok(());
         };
-        if initial == Zxid::ZERO || initial.counter() == 0 || holds(truth, stable, initial) {
+        let is_txn = initial != Zxid::ZERO && initial.counter() != 0;
+        if !is_txn || holds(truth, stable, initial) {
             return Ok(());
         }
+
         violated(
             NAME,
             format!(

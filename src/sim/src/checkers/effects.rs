@@ -73,6 +73,7 @@ impl Effects {
         let Some(session) = self.sessions.get_mut(&txn.session) else {
             return Ok(());
         };
+
         session.failures += u64::from(txn.error != ErrorCode::OK);
         let first = truth.changes.partition_point(|(at, ..)| *at < txn.zxid);
         truth.changes[first..]
@@ -86,11 +87,13 @@ impl Effects {
         let Some(write) = self.writes.get(&value).copied() else {
             return Ok(());
         };
+
         let id = write.session;
         let wrong = |name, why: String| {
             let what = format!("session {id}: write {value:#x} takes effect at {zxid}, {why}");
             violated(name, what)
         };
+
         let session = self.sessions.entry(id).or_default();
         match write.fate {
             Fate::Undecided => {}
@@ -103,6 +106,7 @@ impl Effects {
         if let Some(later) = session.applied.last().filter(|last| **last > value) {
             return wrong(ORDER, format!("after write {later:#x}"));
         }
+
         let is_skipped = |earlier: &Write| {
             earlier.connection == write.connection
                 && earlier.fate == Fate::Undecided
@@ -111,6 +115,7 @@ impl Effects {
         if !self.has_local_refusals && self.writes.get(&(value - 1)).is_some_and(is_skipped) {
             return wrong(ORDER, "but the previous write has not".to_owned());
         }
+
         session.applied.push(value);
         let fate = Fate::Applied(zxid);
         self.writes.insert(value, Write { fate, ..write });
@@ -138,6 +143,7 @@ impl Effects {
         if std::mem::replace(&mut session.synced_connection, connection) == connection {
             return Ok(());
         }
+
         let mut newest_first = session.applied.iter().rev().map(|v| self.writes[v]);
         let earlier = newest_first.find(|write| write.connection < connection);
         match earlier.map(|write| write.fate) {

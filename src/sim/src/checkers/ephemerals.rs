@@ -14,7 +14,10 @@ pub fn committed(truth: &Truth) -> Verdict {
     let Some(txn) = truth.committed.last() else {
         return Ok(());
     };
-    if txn.op == OpCode::CLOSE_SESSION && truth.tree.ephemerals_of(txn.session).next().is_some() {
+
+    let leaves_ephemerals =
+        txn.op == OpCode::CLOSE_SESSION && truth.tree.ephemerals_of(txn.session).next().is_some();
+    if leaves_ephemerals {
         return violated(
             NAME,
             format!(
@@ -23,6 +26,7 @@ pub fn committed(truth: &Truth) -> Verdict {
             ),
         );
     }
+
     for (owner, _) in truth.tree.ephemeral_owners() {
         if truth.tree.session_timeout(owner).is_none() {
             return violated(

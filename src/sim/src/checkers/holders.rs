@@ -15,6 +15,7 @@ pub fn check(truth: &Truth, client: &Client, now: Time) -> Verdict {
     if !client.holds_locks(now) || (client.timeout_ms as u64) < TIMEOUT_MS_MIN {
         return Ok(());
     }
+
     let session = client.session;
     let silent_ms = (now - client.heard_at) / MS;
     match truth.expiry_of(session) {

@@ -79,6 +79,7 @@ pub fn check(history: &[Operation]) -> Result<usize, Violation> {
             keys.entry(operation.key).or_default().push(operation);
         }
     }
+
     let mut undecided = 0;
     for (key, mut operations) in keys {
         operations.sort_by_key(|o| (o.response.is_none(), o.hint, o.from));
@@ -105,8 +106,10 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
         register: Register,
         next: usize,
     }
+
     let answered = operations.iter().filter(|o| o.response.is_some()).count();
     let has = |done: &[u64], at: usize| done[at / 64] >> (at % 64) & 1 == 1;
+
     let mut seen: HashSet<(Vec<u64>, Register)> = HashSet::new();
     let mut stack = vec![Frame {
         done: vec![0; operations.len().div_ceil(64)],
@@ -115,11 +118,13 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
     }];
     let mut left = vec![answered];
     let mut steps = 0;
+
     while let Some(frame) = stack.last_mut() {
         let to_do = left[left.len() - 1];
         if to_do == 0 {
             return Some(true);
         }
+
         // An operation cannot come next if it began after another remaining operation had ended.
         let horizon = operations
             .iter()
@@ -128,6 +133,7 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
             .filter_map(|(_, o)| o.response.map(|(until, _)| until))
             .min()
             .unwrap_or(u64::MAX);
+
         let mut found = None;
         while frame.next < operations.len() {
             let at = frame.next;
@@ -136,12 +142,15 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
             if has(&frame.done, at) || o.from > horizon {
                 continue;
             }
+
             let (register, response) = apply(frame.register, o.call);
             match o.response {
                 Some((_, seen)) if seen != response => continue,
+                // An operation without a response may be left out, so it is only tried where it has an effect.
                 None if register == frame.register => continue,
                 _ => {}
             }
+
             let mut done = frame.done.clone();
             done[at / 64] |= 1 << (at % 64);
             if seen.insert((done.clone(), register)) {
@@ -149,10 +158,12 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
                 break;
             }
         }
+
         steps += 1;
         if steps > STEPS_MAX {
             return None;
         }
+
         match found {
             Some((done, register, answered)) => {
                 stack.push(Frame {

@@ -78,16 +78,18 @@ fn continues(
                 format!("server {node}: {} appended after {last}", txn.zxid),
             )?;
         }
-        if truth
+
+        let is_proposed = truth
             .proposed
             .get(&txn.zxid)
-            .is_none_or(|p| p.bytes != txn.bytes)
-        {
+            .is_some_and(|p| p.bytes == txn.bytes);
+        if !is_proposed {
             violated(
                 NAME,
                 format!("server {node}: {} was never proposed so", txn.zxid),
             )?;
         }
+
         if txn.zxid.epoch() > stable.accepted {
             violated(
                 NAME,
@@ -97,6 +99,7 @@ fn continues(
                 ),
             )?;
         }
+
         last = txn.zxid;
     }
     Ok(())

@@ -22,6 +22,7 @@ impl Requests {
         if txn.cxid == 0 || txn.error != ErrorCode::OK {
             return Ok(());
         }
+
         let newest = self.newest.entry(txn.session).or_insert(txn.cxid);
         if txn.cxid < *newest {
             return violated(
@@ -32,6 +33,7 @@ impl Requests {
                 ),
             );
         }
+
         *newest = txn.cxid;
         Ok(())
     }
@@ -55,10 +57,11 @@ impl Requests {
                 ),
             );
         };
-        if txn.zxid != zxid
-            || txn.error != error
-            || path.is_some_and(|p| txn.path.as_deref() != Some(p))
-        {
+
+        let is_same_result = txn.zxid == zxid
+            && txn.error == error
+            && path.is_none_or(|p| txn.path.as_deref() == Some(p));
+        if !is_same_result {
             return violated(
                 NAME,
                 format!(

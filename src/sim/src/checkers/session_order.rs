@@ -29,6 +29,7 @@ impl SessionOrder {
                 ),
             );
         }
+
         self.seen = zxid;
         Ok(())
     }

@@ -85,11 +85,12 @@ impl ClientWatches {
             let Some((at, first)) = truth.first_event(path, kind.events(), since) else {
                 continue;
             };
+
             // A transaction is atomic. Also, a server that learns of several changes late may report only their net
             // result.
-            if zxid > Zxid::ZERO
-                && (at != zxid || (first != event && !same_txn(truth, path, at, event)))
-            {
+            let is_first_change =
+                || at == zxid && (first == event || same_txn(truth, path, at, event));
+            if zxid > Zxid::ZERO && !is_first_change() {
                 return violated(
                     NAME,
                     format!(
@@ -98,9 +99,11 @@ impl ClientWatches {
                     ),
                 );
             }
+
             self.set.remove(&key);
             heard = true;
         }
+
         if heard {
             return Ok(());
         }

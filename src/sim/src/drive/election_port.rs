@@ -21,11 +21,13 @@ impl World {
             let stable = &server.disk.stable;
             self.oracle.notifies(node, server.id, stable, notification);
         }
+
         let Some(to) = self.servers.iter().position(|s| s.id == to) else {
             return;
         };
         let mut bytes = BytesMut::new();
         notification.encode(&mut bytes);
+
         let delay = self.link_delay();
         let lane = self.network.lane(node, to);
         lane.waiting = Some(bytes.to_vec());
@@ -44,11 +46,13 @@ impl World {
             lane.broken = true;
             return;
         }
+
         let Some(bytes) = lane.waiting.take() else {
             return;
         };
         lane.broken = false;
         lane.last = Some(bytes.clone());
+
         // The connection works again in both directions, so the last message in the opposite direction is resent.
         let delay = self.link_delay();
         let back = self.network.lane(to, from);
@@ -62,6 +66,7 @@ impl World {
                 self.schedule(self.now + delay, Event::Lane(to, from));
             }
         }
+
         let sender = self.servers[from].id;
         match Notification::decode(&bytes) {
             Ok(notification) => self.input(to, Input::Notification(sender, notification)),

@@ -29,6 +29,7 @@ impl World {
         if self.would_found_ensemble(node) {
             return self.schedule(self.now + 100 * MS, Event::Start(node));
         }
+
         let is_foreign = self.servers[node].data.is_foreign();
         let (committed, last_seen) = self.configs_at_start(node);
         self.trace(|| configured(node, &committed, last_seen.as_ref()));
@@ -38,6 +39,7 @@ impl World {
             let verdict = self.oracle.configs.configured(node, &committed);
             self.oracle.note(verdict);
         }
+
         let leases = self.leases_at_start(node);
         let scenario = &self.scenario;
         let observer_election_delay = Duration::from_millis(self.rng.below(200));
@@ -47,6 +49,7 @@ impl World {
         server.crash_in = None;
         let stable = &server.disk.stable;
         let tree = stable.checkpoint.to_tree();
+
         let config = PeerConfig {
             id: server.id,
             tick: Duration::from_micros(scenario.tick),
@@ -73,6 +76,7 @@ impl World {
             epoch_wait_max: scenario.epoch_wait_max,
             fresh_identity,
         };
+
         let durable = Durable {
             accepted_epoch: stable.accepted,
             current_epoch: stable.current,
@@ -83,6 +87,7 @@ impl World {
             is_restored: stable.is_restored,
             record: stable.record.clone(),
         };
+
         let log = stable.log.clone();
         let now = server.clock(self.now);
         let zxid = tree.last_zxid();
@@ -93,6 +98,7 @@ impl World {
             log.base,
             log.last()
         );
+
         server.process = Some(Process {
             peer: Peer::new(now, config, durable),
             leases,
@@ -110,10 +116,12 @@ impl World {
             announced: BTreeMap::new(),
         });
         let incarnation = server.incarnation;
+
         self.trace(|| summary);
         if !is_foreign {
             self.oracle.restored(node, zxid);
         }
+
         let soon = self.now + self.scenario.tick / 2;
         self.schedule(soon, Event::HalfTick(node, incarnation));
         self.schedule(self.now, Event::Work(node, incarnation));
@@ -125,8 +133,10 @@ impl World {
         if self.servers[node].process.take().is_none() {
             return;
         }
+
         let is_machine = self.rng.chance(300);
         self.trace(|| format!("server {node} ends (with its machine: {is_machine})"));
+
         let oracle = &mut self.oracle;
         let server = &mut self.servers[node];
         server.crash_in = None;
@@ -137,6 +147,8 @@ impl World {
             }
         });
         self.check_disks();
+
+        // A machine that goes down sends no FIN. Its peers notice by a timeout, or by a reset when they send.
         for (wire, side) in self.network.ends_of(node) {
             if is_machine {
                 if let Some(wire) = self.network.wires.get_mut(&wire) {
@@ -147,6 +159,7 @@ impl World {
                 self.break_wire_end(wire, side);
             }
         }
+
         for other in 0..self.servers.len() {
             let lane = self.network.lane(node, other);
             lane.waiting = None;
@@ -154,6 +167,7 @@ impl World {
             lane.broken = true;
             self.network.lane(other, node).broken = true;
         }
+
         let back = if self.phase == Phase::Faults {
             self.now + self.rng.between(10, 2500) * MS
         } else {
@@ -179,12 +193,14 @@ impl World {
                     self.oracle.proposed(node, txn.zxid, &txn.bytes);
                 }
             }
+
             let server = &mut self.servers[node];
             let now = server.clock(self.now);
             let Some(process) = &mut server.process else {
                 return;
             };
             process.peer.step(now, input, &mut out);
+
             for output in out.drain(..) {
                 if let Some(left) = &mut self.servers[node].crash_in
                     && !matches!(output, Output::Leases(_))
@@ -195,6 +211,7 @@ impl World {
                         return;
                     }
                 }
+
                 self.trace(|| match &output {
                     Output::Configure {
                         committed,
@@ -206,12 +223,14 @@ impl World {
                     let is_foreign = self.servers[node].data.is_foreign();
                     self.oracle.note(foreign::output(node, is_foreign, &output));
                 }
+
                 self.perform(node, output, &mut inputs);
                 if self.oracle.violation.is_some() && self.phase != Phase::Over {
                     return;
                 }
             }
         }
+
         if let Some(process) = &self.servers[node].process
             && let Some(since) = process.serving.as_ref().and_then(|s| s.superseded_at)
         {
@@ -233,6 +252,7 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
+
         if process.timer_at.is_none_or(|timer| timer > at) {
             process.timer_at = Some(at);
             self.schedule(at, Event::Timer(node, incarnation));
@@ -243,6 +263,7 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
+
         let now = self.now;
         let server = &mut self.servers[node];
         let clock = server.clock(now);
@@ -253,6 +274,7 @@ impl World {
             // An earlier tick replaced this one.
             return;
         }
+
         process.timer_at = None;
         if process.peer.deadline().is_some_and(|d| d <= clock) {
             self.input(node, Input::Tick);
@@ -265,11 +287,13 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
+
         if self.rng.chance(self.scenario.fsync_fails) {
             self.trace(|| format!("server {node}: fsync fails"));
             self.crash(node);
             return;
         }
+
         let oracle = &mut self.oracle;
         let server = &mut self.servers[node];
         let is_foreign = server.data.is_foreign();
@@ -280,6 +304,7 @@ impl World {
         });
         self.check_disks();
         self.begin_sync(node);
+
         let last = marks.last().copied();
         let only_last = matches!(last, Some(Mark::Log(_))) && self.rng.chance(500);
         let inputs: Inputs = marks
@@ -312,13 +337,17 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
+
         let next = self.now + self.scenario.tick / 2;
         self.schedule(next, Event::HalfTick(node, incarnation));
         if self.rng.chance(self.scenario.checkpoint) {
             self.checkpoint(node);
         }
+
         let server = &mut self.servers[node];
-        if let Some(process) = server.process.as_ref().filter(|_| server.disk.is_idle()) {
+        if let Some(process) = &server.process
+            && server.disk.is_idle()
+        {
             server.disk.stable.record.reached = process.peer.record().reached.clone();
         }
         self.network.sweep();
@@ -330,13 +359,18 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
-        if !server.disk.is_idle() || process.tree.last_zxid() > server.disk.stable.log.last() {
+
+        // A checkpoint may hold only transactions that are durable in the log.
+        let is_ahead_of_log = process.tree.last_zxid() > server.disk.stable.log.last();
+        if !server.disk.is_idle() || is_ahead_of_log {
             return;
         }
+
         let image = Arc::new(Image::of(&process.tree));
         let up_to = process.log.purge_point(image.zxid, retain);
         self.trace(|| format!("server {node}: checkpoint at {}, purge {up_to}", image.zxid));
         self.input(node, Input::Purged(up_to));
+
         let server = &mut self.servers[node];
         let Some(process) = &mut server.process else {
             return;

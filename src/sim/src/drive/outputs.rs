@@ -30,6 +30,7 @@ impl World {
             }
             return self.check_holders(node);
         }
+
         match output {
             Output::Notify(to, notification) => self.notify(node, to, &notification),
             Output::Dial(to) => self.begin_dial(node, to),
@@ -113,6 +114,7 @@ impl World {
         let Some(process) = &mut self.servers[node].process else {
             return;
         };
+
         process.status = status;
         process.term += 1;
         process.dial = None;
@@ -131,6 +133,7 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
+
         server.data = Data::Own;
         server.disk.stable.is_restored = false;
         process.upstream = upstream;
@@ -140,6 +143,7 @@ impl World {
             Leader::new(epoch, self.scenario.counter_end, members)
         });
         process.serving = Some(Serving::new(epoch, leader));
+
         if leads {
             self.oracle.leader_serves(node, process.term, epoch);
             for server in &mut self.servers {
@@ -157,6 +161,7 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
+
         let mark = write.mark();
         let write = match write {
             Write::AcceptedEpoch(epoch) => disk::Write::AcceptedEpoch(epoch),
@@ -190,6 +195,7 @@ impl World {
                     self.oracle.fail("logs", what);
                     return;
                 };
+
                 process.log.base = image.zxid;
                 process.log.txns.clear();
                 process.tree = image.to_tree();
@@ -205,6 +211,7 @@ impl World {
             Write::SeenConfig(config) => disk::Write::SeenConfig(config),
             Write::CommittedConfig(config) => disk::Write::CommittedConfig(config),
         };
+
         server.disk.push(write, mark);
         self.begin_sync(node);
     }
@@ -214,9 +221,11 @@ impl World {
         let Some(mut process) = server.process.take() else {
             return;
         };
+
         let from = process.log.after(process.tree.last_zxid());
         let until = process.log.after(up_to);
-        if process.tree.last_zxid() < up_to && process.log.get(up_to).is_none() {
+        let lacks_txn = process.tree.last_zxid() < up_to && process.log.get(up_to).is_none();
+        if lacks_txn {
             let what = format!(
                 "server {node} is to deliver {up_to} from a log of {}..{}",
                 process.log.base,
@@ -224,6 +233,7 @@ impl World {
             );
             self.oracle.fail("delivery", what);
         }
+
         for txn in process.log.txns.range(from..until.max(from)) {
             let disks = self.servers.iter().flat_map(Server::disks);
             self.oracle.delivered(node, txn.zxid, &txn.bytes, disks);
@@ -233,6 +243,7 @@ impl World {
                 serving.applied(txn.zxid);
             }
         }
+
         if from < until {
             self.oracle.tree_is_at(node, &process.tree);
         }

@@ -36,6 +36,7 @@ impl World {
             );
             return;
         };
+
         self.next_dial += 1;
         let number = self.next_dial;
         let delay = self.link_delay();
@@ -61,6 +62,7 @@ impl World {
         let Some(dial) = process.dial.as_mut().filter(|d| d.number == number) else {
             return;
         };
+
         dial.tries += 1;
         let to = dial.to;
         let tries = dial.tries;
@@ -68,6 +70,7 @@ impl World {
             .process
             .as_ref()
             .is_some_and(|p| p.status == Status::Leading);
+
         if listens && self.network.can_talk(node, to) {
             if let Some(process) = &mut self.servers[node].process {
                 process.dial = None;
@@ -112,6 +115,7 @@ impl World {
         if matches!(payload, Payload::Stream(_)) {
             delay *= self.rng.between(1, 20);
         }
+
         let now = self.now;
         let (id, side) = WireId::of(link);
         let Some(wire) = self.network.wires.get_mut(&id) else {
@@ -120,6 +124,7 @@ impl World {
         if !wire.end(side).open {
             return;
         }
+
         let pipe = wire.pipe(side);
         pipe.last_at = pipe.last_at.max(now + delay);
         pipe.in_flight.push_back(payload);
@@ -139,6 +144,7 @@ impl World {
         if up_to <= after {
             return;
         }
+
         let Some(process) = &self.servers[node].process else {
             return;
         };
@@ -148,6 +154,7 @@ impl World {
             .range(log.after(after)..log.after(up_to))
             .cloned()
             .collect();
+
         let is_whole = txns.last().is_some_and(|t| t.zxid == up_to) && log.base <= after;
         if !is_whole {
             // The log was purged after the core chose this range, so the learner has to reconnect.
@@ -156,6 +163,7 @@ impl World {
             inputs.push_back(Input::Down(link));
             return;
         }
+
         for txn in txns {
             let zxid = txn.zxid;
             match form {
@@ -186,6 +194,7 @@ impl World {
             self.schedule(again, Event::Arrive(id, from));
             return;
         }
+
         let Some(wire) = self.network.wires.get_mut(&id) else {
             return;
         };
@@ -205,6 +214,7 @@ impl World {
             }
             return;
         }
+
         let link = id.link(from.other());
         let node = receiver.node;
         match payload {
@@ -222,6 +232,7 @@ impl World {
                         } else if let Some(process) = &mut self.servers[node].process {
                             process.silent_since.remove(&link);
                         }
+
                         self.input(node, Input::Packet(link, packet));
                     }
                     other => self
@@ -262,6 +273,7 @@ impl World {
         if !self.alive(node, incarnation) {
             return;
         }
+
         let (id, side) = WireId::of(link);
         let is_open = self
             .network
@@ -273,6 +285,7 @@ impl World {
             .as_ref()
             .and_then(|process| process.silent_since.get(&link));
         let is_silent = since.is_some_and(|since| since + self.silence() <= self.now);
+
         if is_open && is_silent {
             self.break_wire_end(id, side);
             self.input(node, Input::Down(link));
@@ -289,6 +302,7 @@ impl World {
         if !wire.end(side).open {
             return;
         }
+
         wire.end_mut(side).open = false;
         let pipe = wire.pipe(side);
         // The tail of the written data may never have been sent.
@@ -296,6 +310,7 @@ impl World {
         if self.rng.chance(500) {
             pipe.in_flight.truncate(keep);
         }
+
         pipe.in_flight.push_back(Payload::Fin);
         pipe.last_at = pipe.last_at.max(now + delay);
         let at = pipe.last_at;

@@ -61,6 +61,7 @@ impl World {
             if self.scenario.copies_disks {
                 self.copy_disk(at);
             }
+
             let node = &mut self.nodes[at];
             self.nodes[at].data = match std::mem::take(&mut node.data) {
                 Data::Lost(zxid) if node.serves() && node.applied >= zxid => Data::Own,
@@ -89,6 +90,7 @@ impl World {
                 data => data,
             };
         }
+
         self.recover_from_torn_logs();
         Ok(())
     }
@@ -102,10 +104,12 @@ impl World {
             node.has_lost_power = false;
             node.has_truncated_log = false;
         }
+
         let is_due = self.phase == Phase::Recovery && self.now >= self.since + OPERATOR_DELAY;
         if !is_due || self.nodes.iter().any(Node::serves) {
             return;
         }
+
         let voters = self.voters();
         let mut lost = voters.clone();
         lost.retain(|at| {
@@ -115,14 +119,18 @@ impl World {
         });
         let mut torn = lost.clone();
         torn.retain(|at| self.nodes[*at].has_truncated_log);
-        if torn.is_empty() || voters.len() - lost.len() > voters.len() / 2 {
+
+        let has_majority = voters.len() - lost.len() > voters.len() / 2;
+        if torn.is_empty() || has_majority {
             return;
         }
+
         reached("accident: torn logs without a majority");
         for at in 0..self.nodes.len() {
             self.kill_with_power_failures(at, 0);
             self.nodes[at].has_truncated_log = false;
         }
+
         let survivor = voters
             .into_iter()
             .filter(|at| matches!(self.nodes[*at].data, Data::Own))
@@ -182,11 +190,17 @@ impl World {
         })
     }
 
+    /// Whether the ensemble survives damaged or foreign data at this server.
+    fn may_have_accident(&self, victim: usize) -> bool {
+        self.has_spare_copies(victim) && self.all_know_their_ensemble()
+    }
+
     pub(super) fn wipe(&mut self, victim: usize) {
         self.kill(victim);
         if !self.has_spare_copies(victim) {
             return;
         }
+
         if let Some(copy) = self.take_copy_known_as_stale(victim) {
             reached("accident: old copy");
             trace!("server {} is restored from its copy", victim + 1);
@@ -238,13 +252,15 @@ impl World {
 
     /// A member repairs itself once an hour, so a world has one damage for each member at most.
     pub(super) fn flip_bytes(&mut self, victim: usize) {
-        if !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+        if !self.may_have_accident(victim) {
             return;
         }
+
         // A running server finds the damage when it reads the file, or after a later fault.
         if self.rng.chance(750) {
             self.kill(victim);
         }
+
         reached("accident: flipped bytes");
         directories::flip_bytes(&self.nodes[victim].dir, &mut self.rng);
         self.nodes[victim].data = Data::Damaged;
@@ -253,9 +269,10 @@ impl World {
     pub(super) fn delete_files(&mut self, victim: usize) {
         let node = &self.nodes[victim];
         let runs = node.serves() && node.stop.is_some();
-        if !runs || !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+        if !runs || !self.may_have_accident(victim) {
             return;
         }
+
         reached("accident: deleted files");
         match self.rng.below(6) {
             0 => directories::remove(&node.dir, directories::VERSION_2),
@@ -263,18 +280,21 @@ impl World {
             2 if self.is_missed_if_empty(victim) => directories::remove_data(&node.dir),
             _ => directories::remove_one_file(&node.dir, &mut self.rng),
         }
+
         let stops_at = self.within(0, 4000);
         self.nodes[victim].data = Data::Deleted(stops_at);
     }
 
     /// Runs the victim by itself: standalone on its own data, or as a new ensemble of one.
     pub(super) fn send_away(&mut self, victim: usize) {
-        if !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+        if !self.may_have_accident(victim) {
             return;
         }
+
         self.kill(victim);
         let own = self.nodes[victim].dir.clone();
         let dir = directories::copy(&own);
+
         let mut zoo_cfg = self.standalone_cfg(victim);
         if self.rng.chance(500) || !self.all_have_a_write() {
             directories::remove_data(&dir);
@@ -285,6 +305,7 @@ impl World {
             zoo_cfg += &format!("standaloneEnabled=false\nserver.{id}={address}:{election_port}\n");
         }
         directories::prepare(&dir, victim + 1, &zoo_cfg);
+
         self.nodes[victim].dir = dir;
         self.nodes[victim].starts_at = Some(self.now);
         let script = self.spawn_script(victim, administrator::writes_once);
@@ -293,12 +314,10 @@ impl World {
 
     /// Recovers a copy of the victim's data, which then starts at the victim's address.
     pub(super) fn clone_and_recover(&mut self, victim: usize) {
-        if !self.has_spare_copies(victim)
-            || !self.all_know_their_ensemble()
-            || !self.all_have_a_write()
-        {
+        if !self.may_have_accident(victim) || !self.all_have_a_write() {
             return;
         }
+
         self.kill(victim);
         let node = &mut self.nodes[victim];
         let own = node.dir.clone();
@@ -324,10 +343,13 @@ impl World {
         if !has_written {
             return self.replace_foreign_data(at, Some(own));
         }
+
         reached("accident: foreign data");
         trace!("server {} returns with foreign data", at + 1);
         directories::prepare(&self.nodes[at].dir, at + 1, &self.zoo_cfg(at));
-        let own = Some(own).filter(|_| !self.is_missed_if_empty(at) || self.rng.chance(500));
+
+        let gets_own_back = !self.is_missed_if_empty(at) || self.rng.chance(500);
+        let own = gets_own_back.then_some(own);
         Data::Foreign(self.within(1000, 5000), own)
     }
 
@@ -353,6 +375,7 @@ impl World {
         if last == Zxid::ZERO || !self.all_know_their_ensemble() {
             return;
         }
+
         reached("accident: lost quorum");
         self.recover_on(survivor, &[]);
     }
@@ -361,6 +384,7 @@ impl World {
     fn recover_on(&mut self, survivor: usize, untouched: &[usize]) {
         // A recovery ends all sessions at once.
         self.keeps_one_holder = false;
+
         let returning = self.rng.index(2 * self.nodes.len());
         for at in 0..self.nodes.len() {
             self.kill(at);

@@ -71,21 +71,23 @@ impl World {
     pub(super) fn move_clients(&mut self, to: usize) {
         for at in 0..self.drivers.len() {
             let server = self.drivers[at].server();
-            if self
+            let is_blocked = self
                 .wires
                 .blocked()
                 .iter()
-                .any(|(from, _)| Some(*from) == server)
-            {
-                let driver = &mut self.drivers[at];
-                driver.client.disconnected();
-                driver.half_open = driver
-                    .connection
-                    .take()
-                    .map(|old| (old, self.now + 3000 * MS));
-                driver.moves_to = Some(to);
-                driver.wakes_at = Some(self.now);
+                .any(|(from, _)| Some(*from) == server);
+            if !is_blocked {
+                continue;
             }
+
+            let driver = &mut self.drivers[at];
+            driver.client.disconnected();
+            driver.half_open = driver
+                .connection
+                .take()
+                .map(|old| (old, self.now + 3000 * MS));
+            driver.moves_to = Some(to);
+            driver.wakes_at = Some(self.now);
         }
     }
 
@@ -93,17 +95,20 @@ impl World {
         let mut acts = Vec::new();
         let driver = &mut self.drivers[at];
         driver.half_open.take_if(|(_, until)| *until <= self.now);
+
         if self.keeps_one_holder {
             holders::check(&self.truth, &driver.client, self.now)?;
         }
         if driver.is_protected && driver.client.has_timed_out(self.now) {
             return failover::noticed(at, "times out");
         }
+
         if driver.wakes_at.is_some_and(|due| due <= self.now) {
             let next = driver.client.wake(self.now, &mut self.history, &mut acts);
             driver.wakes_at = next;
             self.act(at, std::mem::take(&mut acts));
         }
+
         let (low, high) = self.scenario.link_delay;
         let delay = self.rng.between(low, high);
         let driver = &mut self.drivers[at];
@@ -113,6 +118,7 @@ impl World {
         let epoch = self.nodes[connection.server].epoch;
         let passed = connection.pass(self.now, delay, epoch, &mut self.passwords);
         passed.or_else(|e| violated("responses", e))?;
+
         while let Some(connection) = &mut self.drivers[at].connection
             && let Some(response) = connection.next(self.now)
         {
@@ -120,6 +126,7 @@ impl World {
             if self.drivers[at].is_protected {
                 failover::check_response(at, &response)?;
             }
+
             let was_connected = self.drivers[at].client.is_connected();
             self.drivers[at].client.on_response(
                 self.now,
@@ -130,12 +137,14 @@ impl World {
                 &mut acts,
             )?;
             self.act(at, std::mem::take(&mut acts));
+
             let driver = &mut self.drivers[at];
             if !was_connected && driver.client.is_connected() {
                 // The client was waiting for the handshake response, and can now send requests.
                 driver.wakes_at = Some(self.now);
             }
         }
+
         let driver = &mut self.drivers[at];
         if driver.connection.as_ref().is_some_and(Connection::is_over) {
             if driver.is_protected {
@@ -157,6 +166,7 @@ impl World {
                     let is_worker = self.drivers[at].client.role == Role::Worker;
                     let moves_to = self.drivers[at].moves_to.take().filter(|_| is_worker);
                     let mut server = moves_to.unwrap_or(server);
+
                     let next = self.server_after(self.drivers[at].last_server);
                     let driver = &mut self.drivers[at];
                     if self.scenario.kind == Kind::Sessions
@@ -165,6 +175,7 @@ impl World {
                         server = driver.confined_to.unwrap_or(next);
                         driver.last_server = server;
                     }
+
                     let is_reachable = self.drivers[at].confined_to.is_none_or(|to| to == server);
                     let open = (is_reachable && self.admits_clients(server))
                         .then(|| Connection::open(server));

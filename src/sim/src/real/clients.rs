@@ -122,6 +122,7 @@ impl Connection {
         if self.received.is_empty() {
             return Ok(());
         }
+
         let received = std::mem::take(&mut self.received);
         let mut rest = &received[..];
         let mut responses = Vec::new();
@@ -132,6 +133,7 @@ impl Connection {
         if is_enabled(InjectedBug::EventsLate) {
             responses.sort_by_key(|response| matches!(response, Response::Event { .. }));
         }
+
         self.last = self.last.max(now + delay);
         let last = self.last;
         self.responses
@@ -162,6 +164,7 @@ impl Connection {
         passwords: &mut Passwords,
     ) -> Result<Response, String> {
         let unreadable = |e: jute::Error| format!("a response cannot be read: {e}");
+
         if !self.is_connected {
             self.is_connected = true;
             let response: ConnectResponse<'_> = jute::read(&mut frame).map_err(unreadable)?;
@@ -175,6 +178,7 @@ impl Connection {
                 is_read_only: response.read_only.0 == Some(true),
             });
         }
+
         let header: ReplyHeader = jute::read(&mut frame).map_err(unreadable)?;
         if header.xid == Xid::PING.0 || header.xid == AUTH_XID {
             return Ok(Response::Pong);
@@ -187,6 +191,7 @@ impl Connection {
                 path: event.path.or_empty().to_owned(),
             });
         }
+
         let op = self.asked.pop_front();
         let mut error = header.err;
         let mut path = None;
@@ -201,6 +206,7 @@ impl Connection {
                 _ => {}
             }
         }
+
         Ok(Response::Reply {
             xid: header.xid,
             zxid: header.zxid,

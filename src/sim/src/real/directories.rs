@@ -40,6 +40,7 @@ pub(crate) fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
     let data = dir.join("data");
     fs::create_dir_all(&data).expect("there is space for a directory");
     write(&data.join("myid"), &id.to_string());
+
     let zoo_cfg = zoo_cfg.replace(
         SEPARATE_LOG_DIR,
         &format!("{SEPARATE_LOG_DIR}{}/log", dir.display()),
@@ -113,6 +114,7 @@ pub(crate) fn remove_one_file(dir: &Path, rng: &mut Rng) {
 pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
     let path = &pick_file(dir, rng);
     let mut bytes = fs::read(path).expect("no other thread runs");
+
     // The end of a preallocated file is unused.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
     let from = rng.index(used);
@@ -123,6 +125,7 @@ pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
         let is_plausible = path.ends_with("FORMAT") && flipped.is_ascii_digit();
         *byte = if is_plausible { !*byte } else { flipped };
     }
+
     let name = path.strip_prefix(dir).unwrap_or(path).display();
     trace!("bytes {from}..{to} of {name} are flipped");
     let file = File::options().write(true).open(path);
@@ -135,9 +138,12 @@ pub(crate) fn flip_bytes(dir: &Path, rng: &mut Rng) {
 fn pick_file(dir: &Path, rng: &mut Rng) -> PathBuf {
     let mut files = files_in(dir, VERSION_2);
     let is_log = |path: &&PathBuf| path.file_stem().is_some_and(|stem| stem == "log");
-    if let Some(newest) = files.iter().rfind(is_log).filter(|_| rng.chance(250)) {
+    if let Some(newest) = files.iter().rfind(is_log)
+        && rng.chance(250)
+    {
         return newest.clone();
     }
+
     if rng.chance(600) {
         files.extend(files_in(dir, FERROKEEPER));
     }

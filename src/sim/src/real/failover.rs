@@ -89,6 +89,7 @@ impl World {
         if self.scenario.has_default_timeout && self.rng.chance(200) {
             return self.begin_short_pause(leader);
         }
+
         let voters = self.scenario.voters;
         let follower = (leader + 1 + self.rng.index(voters - 1)) % voters;
         let is_planned = self.rng.chance(250);
@@ -101,21 +102,25 @@ impl World {
                 .rng
                 .pick(if is_planned { HAND_OVERS } else { FAILURES })
         };
+
         let limit = failure.replaced_within();
         let limit = limit.filter(|limit| *limit < SILENCE_MAX || !self.detects_slowly);
         let limit = limit.filter(|_| is_planned || self.rng.chance(800));
         let hits_leader = limit.is_some();
+
         // Until an observer notices that its master is silent, the observer is cut off too.
         let cuts_off_observers =
             self.detects_slowly && !matches!(failure, Failure::Killed | Failure::Terminated);
         // A follower that has suspected a live leader is more patient afterwards.
         self.detects_slowly |=
             !hits_leader && matches!(failure, Failure::CutOff | Failure::CannotReceive);
+
         let victim = if hits_leader { leader } else { follower };
         trace!(
             "{failure:?} at server {}; leader: {hits_leader}",
             victim + 1
         );
+
         let loses_master = |server| self.wires.master_of(server) == Some(victim);
         // An observer that returns to the same epoch is more patient afterwards, too.
         self.detects_slowly |= (voters..self.nodes.len()).any(loses_master);
@@ -128,6 +133,7 @@ impl World {
                 .is_some_and(|server| survives(server) && !(needs_master && loses_master(server)));
             driver.is_protected &= !std::mem::take(&mut driver.has_stale_handshake);
         }
+
         // Some failures outlast the sessions of clients that cannot reach another member.
         let ends_at = if is_planned {
             self.within(200, 400)
@@ -140,6 +146,7 @@ impl World {
         let extra = if is_later { DEFAULT_TIMEOUT_EXTRA } else { 0 };
         let ends_at = ends_at + extra;
         let limit = limit.map(|limit| limit + extra);
+
         self.nemesis_at = threads::NEVER;
         self.round = Some(Round {
             failure,
@@ -156,10 +163,12 @@ impl World {
     fn begin_short_pause(&mut self, leader: usize) {
         trace!("server {} pauses", leader + 1);
         reached("failover: short pause");
+
         for driver in &mut self.drivers {
             driver.is_protected =
                 !std::mem::take(&mut driver.has_stale_handshake) && driver.server().is_some();
         }
+
         let ends_at = self.now + SHORT_PAUSE;
         threads::freeze(leader, ends_at);
         self.nemesis_at = threads::NEVER;
@@ -185,6 +194,7 @@ impl World {
         let outbound = others.clone().map(|other| (victim, other));
         let inbound = others.map(|other| (other, victim));
         let mut blocked = BTreeSet::new();
+
         match failure {
             Failure::Killed | Failure::PowerLoss => {
                 self.end_process(victim, failure == Failure::PowerLoss);
@@ -198,6 +208,7 @@ impl World {
             Failure::LeadershipRequested => return command(successor, b"rqld"),
             Failure::LeadershipYielded => return command(victim, b"ydld"),
         }
+
         self.wires.block(blocked);
         self.confine_clients(victim);
         self.heal_at = Some(until);
@@ -210,20 +221,23 @@ impl World {
             return Ok(());
         };
         let failure = round.failure;
+
         if failure == Failure::Frozen && self.now < round.ends_at {
             for driver in &mut self.drivers {
                 driver.has_stale_handshake |= driver.is_connecting_to(round.victim);
             }
         }
+
         let took = self.now - round.began_at;
         let wrong =
             |what: &str| violated(NAME, format!("{} ms after {failure:?}: {what}", took / MS));
         let serves = |node: &Node| node.serves() && node.epoch == self.newest;
+
         if let Some(limit) = round.limit {
             let mut voters = self.nodes[..self.scenario.voters].iter().enumerate();
-            if self.newest > round.epoch
-                && voters.all(|(at, node)| at == round.victim || serves(node))
-            {
+            let is_replaced = self.newest > round.epoch
+                && voters.all(|(at, node)| at == round.victim || serves(node));
+            if is_replaced {
                 trace!("the leader is replaced {} ms after {failure:?}", took / MS);
                 reached(match limit {
                     SILENCE_MAX.. => "failover: silent leader",

@@ -21,12 +21,14 @@ impl World {
         if self.nodes[at].data.is_foreign() {
             return Ok(());
         }
+
         let header: TxnHeader = jute::from_slice(txn).expect("a server applies transactions");
         let zxid = header.zxid;
         let wrong = |why: String| {
             let what = format!("server {} applies {zxid} after {after}: {why}", at + 1);
             violated(NAME, what)
         };
+
         match self.truth.committed.get(self.truth.position(after)) {
             Some(known) if known.bytes == txn => return Ok(()),
             Some(_) if self.scenario.kind == Kind::Restore && zxid.epoch() > after.epoch() => {
@@ -36,6 +38,7 @@ impl World {
             None if !zxid.follows(after) => return wrong("there is a gap".to_owned()),
             None => {}
         }
+
         self.truth.commit(zxid, txn).or_else(wrong)?;
         ephemerals::committed(&self.truth)?;
         self.history.effects.committed(&self.truth)?;
@@ -50,6 +53,7 @@ impl World {
         let is_large = self.scenario.kind == Kind::SmallDisk && self.phase == Phase::Faults;
         let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
         let mut committed = None;
+
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let Some(tree) = node
                 .pipeline
@@ -60,10 +64,14 @@ impl World {
             if tree.is_placeholder() || node.data.is_foreign() {
                 continue;
             }
+
             node.applied = tree.applied_zxid();
             node.epoch = tree.last_zxid().epoch();
             self.newest = self.newest.max(node.epoch);
-            if compares && node.applied >= self.truth.last() && node.compared != node.applied {
+
+            let is_due =
+                compares && node.applied >= self.truth.last() && node.compared != node.applied;
+            if is_due {
                 node.compared = node.applied;
                 let truth = &self.truth.tree;
                 if image::digest(&tree) != *committed.get_or_insert_with(|| image::digest(truth)) {
@@ -79,11 +87,15 @@ impl World {
     /// Checks an expired session. The client must have been silent for long enough, unless faults kept its touches from
     /// the leader.
     fn expired(&self, session: SessionId) -> Verdict {
+        if !self.must_serve {
+            return Ok(());
+        }
         let mut clients = self.drivers.iter().map(|driver| &driver.client);
         let client = clients.find(|client| client.session == session && client.is_connected());
-        let Some(client) = client.filter(|_| self.must_serve) else {
+        let Some(client) = client else {
             return Ok(());
         };
+
         let now_ms = self.now / MS;
         let heard_ms = client.heard_at / MS;
         let timeout_ms = client.timeout_ms as u64;

@@ -137,6 +137,7 @@ impl base::hooks::Simulator for Hooks {
             /// The simulated clock counts microseconds, so the remainder is carried to the next charge.
             static REMAINDER_NS: Cell<u64> = const { Cell::new(0) };
         }
+
         if threads::server().is_some() {
             let time = time.saturating_mul(CPU_SLOWDOWN.load(Ordering::Relaxed));
             let nanos = REMAINDER_NS.get() + time.min(CHARGE_MAX).as_nanos() as u64;

@@ -114,16 +114,19 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
     leave_on_panic();
     // An interrupted run may have had the same process id.
     let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
+
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
     injected_bug::inject(bug);
     base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
     hooks::slow_down_by(scenario.cpu_slowdown);
+
     // Read before the world begins, so that this machine's zone files have no part in a run.
     base::timestamp::local_zone();
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);
+
     let mut world = World::new(scenario, rng);
     let verdict = world.run();
     let stats = seeds::RunStats {
@@ -132,6 +135,7 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
         epochs: world.newest.0 as u64,
         snapshots: world.snapshots,
     };
+
     match &verdict {
         Ok(()) => {
             for name in hooks::reached() {
@@ -185,11 +189,13 @@ impl World {
             rng,
             scenario,
         };
+
         world.truth.restarts_xids = world.scenario.behaviour.restarts_xids
             || world.scenario.kind == Kind::HostileClients
             || world.scenario.has(Fault::HostileClient);
         world.history.effects.has_local_refusals = world.scenario.may_run_out_of_space();
         trace!("{:?}", world.scenario);
+
         for _ in 0..world.scenario.servers() {
             world.add_server();
         }
@@ -199,6 +205,7 @@ impl World {
         for _ in 0..world.scenario.holders {
             world.add_client(Role::Holder);
         }
+
         if world.scenario.kind == Kind::Sessions {
             for driver in world
                 .drivers
@@ -217,11 +224,13 @@ impl World {
         while !self.advance()? {
             self.now += STEP;
             threads::sleep(self.now.saturating_sub(threads::now()));
+
             self.poll_servers()?;
             self.compare_trees()?;
             self.follow_accidents()?;
             self.follow_round()?;
             self.check_sessions()?;
+
             self.nemesis();
             self.wires
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);
@@ -231,12 +240,14 @@ impl World {
                 self.drive_client(driver)?;
             }
         }
+
         if hooks::reached().contains("tree differs") {
             return violated(
                 "history",
                 "a server has repaired a tree that differed".to_owned(),
             );
         }
+
         match self.scenario.kind {
             // A restore rolls back acknowledged writes.
             Kind::Restore => Ok(()),
@@ -257,7 +268,9 @@ impl World {
                 let waits = self.scenario.kind != Kind::Faults && !self.side_workloads.is_empty();
                 let is_disturbed = self.round.is_some()
                     || (self.scenario.kind == Kind::Sessions && self.now < self.nemesis_at - STEP);
-                if self.now >= self.scenario.faults_until && !waits && !is_disturbed {
+
+                let is_over = self.now >= self.scenario.faults_until && !waits && !is_disturbed;
+                if is_over {
                     if self.scenario.kind != Kind::Faults && !self.has_begun {
                         violated("calm", "the servers have not begun to serve".to_owned())?;
                     }
@@ -279,6 +292,7 @@ impl World {
                 } else {
                     waiting
                 };
+
                 if waiting.is_none() {
                     self.leave();
                     self.enter(Phase::Leaving);
@@ -294,6 +308,7 @@ impl World {
                 (waiting, LEAVING_MAX)
             }
         };
+
         liveness::in_time(waiting, self.since, self.now, limit)?;
         Ok(false)
     }

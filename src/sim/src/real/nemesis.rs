@@ -20,9 +20,11 @@ impl World {
             self.drivers.iter_mut().for_each(|d| d.confined_to = None);
             trace!("the network is whole");
         }
+
         if self.phase != Phase::Faults || self.now < self.nemesis_at {
             return;
         }
+
         match self.scenario.kind {
             Kind::Faults => {
                 let (low, high) = self.scenario.pause;
@@ -51,6 +53,7 @@ impl World {
         let victim = self.victim(Fault::SlowDisk);
         let until = self.within(300, 3000);
         self.nemesis_at = until + self.rng.between(100, 500) * MS;
+
         match self.rng.below(4) {
             0 => {
                 trace!("the network is slow");
@@ -175,11 +178,13 @@ impl World {
             self.scenario.kind,
             Kind::Restore | Kind::Failover | Kind::Sessions
         );
+
         let follower = self
             .nodes
             .iter()
             .position(|node| !node.leads())
             .unwrap_or(0);
+
         match self.scenario.kind {
             Kind::Faults | Kind::Slow | Kind::Sessions => {}
             // Clients need time to connect.
@@ -216,6 +221,7 @@ impl World {
             *self
                 .rng
                 .weighted(&[(3, (true, true)), (1, (true, false)), (1, (false, true))]);
+
         for other in (0..self.nodes.len()).filter(|other| *other != victim && self.rng.chance(800))
         {
             if outbound {
@@ -226,6 +232,7 @@ impl World {
             }
         }
         trace!("blocked, counted from 0: {blocked:?}");
+
         self.wires.block(blocked);
         self.confine_clients(victim);
         self.heal_at = Some(self.within(100, 5000));
@@ -237,6 +244,7 @@ impl World {
         let Some(leader) = self.nodes.iter().position(Node::leads) else {
             return self.rng.index(count);
         };
+
         match fault {
             Fault::FreezeAtWork
             | Fault::KillAllAndWipe
@@ -254,6 +262,7 @@ impl World {
         self.heal_at = Some(self.now);
         self.wires.slow_until = 0;
         self.wires.bandwidth_limit = None;
+
         for at in 0..self.nodes.len() {
             threads::freeze(at, 0);
             let mut disk = disks::of(at);

@@ -105,24 +105,30 @@ impl Operator {
             while let Some(response) = connection.next(now) {
                 is_answered |= matches!(response, Response::Reply { .. });
             }
-            if is_answered || connection.is_over() || now >= self.gives_up_at {
+
+            let is_done = is_answered || connection.is_over() || now >= self.gives_up_at;
+            if is_done {
                 self.connection = None;
                 self.acts_at = now + self.rng.between(30, 900) * MS;
             }
             return;
         }
+
         if now < self.acts_at || restores.is_some_and(|members| self.are_first(members)) {
             return;
         }
+
         let change = match restores {
             Some(members) => self.beginning(members),
             None => self.change(),
         };
+
         let server = self.rng.index(self.servers);
         self.acts_at = now + 100 * MS;
         let Ok(mut connection) = Connection::open(server) else {
             return;
         };
+
         let connect = Request::Connect {
             session: SessionId::NONE,
             timeout_ms: TIMEOUT_MS,
@@ -141,6 +147,7 @@ impl Operator {
             ),
         };
         connection.send(now, 0, &reconfigure, &self.passwords);
+
         self.next_xid += 1;
         self.gives_up_at = now + RESPONSE_TIMEOUT;
         self.connection = Some(connection);
@@ -152,12 +159,14 @@ impl Operator {
     fn beginning(&mut self, members: &str) -> Change {
         // An observer counts towards no quorum, so a lone voter cannot promote one. The observer has to leave first.
         let observer = members.lines().find(|line| line.contains("observer"));
-        if let Some(line) = observer.filter(|_| members.matches("participant").count() == 1) {
+        let has_lone_voter = members.matches("participant").count() == 1;
+        if has_lone_voter && let Some(line) = observer {
             return Change {
                 leaving: line.split(['.', '=']).nth(1).map(str::to_owned),
                 ..Change::default()
             };
         }
+
         if self.rng.chance(700) {
             let at = self.rng.index(self.servers);
             return Change {
@@ -165,6 +174,7 @@ impl Operator {
                 ..Change::default()
             };
         }
+
         let lines: Vec<String> = (0..self.servers).map(|at| self.line(at)).collect();
         Change {
             all: Some(lines.join(",")),
@@ -187,6 +197,7 @@ impl Operator {
                 ..Change::default()
             };
         }
+
         let at = self.rng.index(self.servers);
         if self.rng.chance(400) {
             Change {

@@ -56,6 +56,7 @@ impl World {
         let client = self.drivers.len();
         self.add_client(Role::Holder);
         self.drivers[client].confined_to = Some(observer);
+
         if fault == RelayFault::LaggingMaster {
             let other = (0..observer).find(|voter| ![leader, master].contains(voter));
             master = other.expect("there are three voters");
@@ -63,9 +64,11 @@ impl World {
         } else {
             self.drivers[client].client.timeout_ms = (LONG_TIMEOUT / MS) as i32;
         }
+
         for driver in &mut self.drivers {
             driver.is_protected &= driver.server() == Some(leader);
         }
+
         self.sessions.relay = Some(RelayScript {
             fault,
             client,
@@ -81,6 +84,7 @@ impl World {
         let Some(mut script) = self.sessions.relay.take_if(|script| script.due <= self.now) else {
             return Ok(());
         };
+
         if let Step::End = script.next {
             reached("relay fault");
             let driver = &mut self.drivers[script.client];
@@ -90,6 +94,7 @@ impl World {
             self.nemesis_at = self.now + PAUSE;
             return Ok(());
         }
+
         if let Some((next, pause)) = self.take_relay_step(&mut script) {
             trace!("{:?}: {:?}", script.fault, script.next);
             script.next = next;
@@ -97,6 +102,7 @@ impl World {
         } else if self.now > script.due + STEP_LIMIT {
             return violated("relay", format!("{:?} does not come about", script.next));
         }
+
         self.sessions.relay = Some(script);
         Ok(())
     }
@@ -110,6 +116,7 @@ impl World {
             master,
             ..
         } = *script;
+
         Some(match script.next {
             Step::Connect => {
                 self.drivers[script.client].server()?;
@@ -155,7 +162,10 @@ impl World {
                 if left == 0 || self.wires.master_of(observer) == Some(master) {
                     return Some((Step::End, left));
                 }
-                self.nodes.iter().all(Node::serves).then_some(())?;
+                if !self.nodes.iter().all(Node::serves) {
+                    return None;
+                }
+
                 self.wires.cut(observer, || true);
                 (Step::ChangeMaster, 2 * PAUSE)
             }

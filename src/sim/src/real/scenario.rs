@@ -240,11 +240,13 @@ impl Scenario {
             _ => *rng.weighted(&[(2, 1), (15, 3), (3, 5)]),
         };
         let is_standalone = voters == 1 && kind != Kind::NewPort;
+
         // Separate generators, so that these choices do not affect the rest of the seed's world.
         let mut of_accidents = rng.clone().fork();
         let mut of_elections = of_accidents.clone().fork();
         let mut of_files = of_elections.clone().fork().fork();
         let has_accidents = has_faults && !is_standalone && of_accidents.chance(250);
+
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
         let faults = if has_accidents { ACCIDENTS } else { faults };
         // Learner syncs are only stressed by a large tree that changes quickly.
@@ -256,6 +258,7 @@ impl Scenario {
             (rng.between(100, 1000) * MS, rng.between(2000, 6000) * MS)
         };
         let options = OPTIONS.iter().filter(|_| has_faults && rng.chance(150));
+
         let mut scenario = Scenario {
             options: options.copied().collect(),
             kind,
@@ -359,6 +362,7 @@ impl Scenario {
                 1 << 30
             },
         };
+
         // Without the marks, nothing tells a late member that another one has lost its data.
         scenario.has_late_member &= scenario.marks_new_servers;
         if matches!(kind, Kind::Failover | Kind::Slow | Kind::Sessions) {
@@ -375,6 +379,7 @@ impl Scenario {
         } else {
             (2000, 5)
         };
+
         // The shortest sessions for which the handbook promises that the replacement of a frozen leader is only a pause.
         let timeout_ms = if self.kind == Kind::Failover && self.has_default_timeout {
             6000
@@ -385,6 +390,7 @@ impl Scenario {
         self.behaviour.moves = 3;
         self.clients = 4;
         self.holders = 6;
+
         if self.kind == Kind::Sessions {
             self.behaviour.moves = 0;
             self.clients = rng.between(1, 3) as usize;
@@ -394,6 +400,7 @@ impl Scenario {
             self.local_sessions = false;
             self.request_bytes_max = 1 << 20;
         }
+
         if self.kind != Kind::Slow {
             self.link_delay = (0, 2 * MS);
             self.disk_delay = (20, *rng.pick(&[200, 2 * MS]));
@@ -404,6 +411,7 @@ impl Scenario {
             self.checkpoints = 0;
             self.snapshot_txns = None;
         }
+
         if self.kind == Kind::Sessions && rng.chance(200) {
             let fault = *rng.pick(&[
                 RelayFault::LostTouch,
@@ -462,6 +470,7 @@ impl Scenario {
             request_max = self.request_bytes_max,
             sync_limit = self.sync_limit,
         );
+
         if self.detects_slowly {
             text += &format!(
                 "election.failureTimeoutMs={}\n",
@@ -470,6 +479,7 @@ impl Scenario {
         } else if !self.has_default_timeout {
             text += "election.failureTimeoutMs=500\n";
         }
+
         // A short tick would otherwise cap the timeouts that these scenarios ask for.
         if matches!(self.kind, Kind::Sessions | Kind::Failover) {
             text += "maxSessionTimeout=40000\n";
@@ -477,7 +487,9 @@ impl Scenario {
         if self.early_commits {
             text += "earlyCommits=true\n";
         }
-        if !self.is_seamless && (at == 0 || !self.is_mixed) {
+
+        let stands_for_java = !self.is_seamless && (at == 0 || !self.is_mixed);
+        if stands_for_java {
             text += "election.seamless=false\n";
         }
         if self.observer_masters {
@@ -492,6 +504,7 @@ impl Scenario {
         if self.has_log_dir {
             text += &format!("{}\n", directories::SEPARATE_LOG_DIR);
         }
+
         text + &self.options.join("\n") + "\n"
     }
 
@@ -506,6 +519,7 @@ impl Scenario {
         let has = |disturbance| {
             is(Kind::Sessions) && self.relay_fault.is_none() && self.disturbance == disturbance
         };
+
         match bug {
             Bug::ReportsOutliveRole => self.relay_fault == Some(RelayFault::LostTouch),
             Bug::ReportsOutliveReadOnlyMode => self.relay_fault == Some(RelayFault::ReadOnlyMaster),

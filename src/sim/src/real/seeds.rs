@@ -92,6 +92,7 @@ pub fn run_world_if_asked() {
     let Some(seed) = variable(SEED).and_then(|seed| seed.parse().ok()) else {
         return;
     };
+
     let bug = variable(BUG).and_then(|name| InjectedBug::named(&name));
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
     nix::unistd::alarm::set(HANGS_AFTER_S);
@@ -110,6 +111,7 @@ impl Search<'_> {
         let worlds = worlds.filter(|(_, world)| !self.only_failovers || is_failover(world));
         let worlds =
             worlds.filter(|(_, world)| !self.only_observer_masters || world.has_observer_master());
+
         let worlds = Mutex::new(worlds);
         let found = Mutex::new(Found::default());
         let next = || {
@@ -119,6 +121,7 @@ impl Search<'_> {
                 None
             }
         };
+
         let work = || {
             while let Some((seed, scenario)) = next() {
                 let outcome = self.run_one(seed);
@@ -141,6 +144,7 @@ impl Search<'_> {
                 }
             }
         };
+
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
         let mut found = found.into_inner();
@@ -157,6 +161,7 @@ impl Search<'_> {
         if !self.traces {
             command.stdout(Stdio::piped());
         }
+
         // SAFETY: a plain system call. parking_lot and RocksDB derive some choices from addresses, so those must not be
         // random.
         unsafe {
@@ -165,10 +170,12 @@ impl Search<'_> {
                 Ok(())
             });
         }
+
         let world = command.spawn().expect("this program can be started");
         let directory = directories::of_world(world.id());
         let ended = world.wait_with_output().expect("it is our own child");
         let _ = std::fs::remove_dir_all(directory);
+
         let output = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
         match ended.status.code() {
             Some(0) => Ok(output),

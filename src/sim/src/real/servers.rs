@@ -90,6 +90,7 @@ impl World {
         if self.scenario.first_zxid > Zxid::ZERO {
             write_empty_tree(&dir, self.scenario.first_zxid);
         }
+
         disks::of(at).delay = self.scenario.disk_delay;
         let mut starts_at = self.rng.below(100) * MS;
         if self.scenario.has_late_member && at == 0 {
@@ -158,14 +159,17 @@ impl World {
                 }
             }
         }
+
         for at in 0..self.nodes.len() {
             let node = &mut self.nodes[at];
             if self.must_serve && !node.serves() {
                 return violated("calm", format!("server {} has stopped serving", at + 1));
             }
+
             let snapshots = node.pipeline.map_or(0, |own| own.context().installs());
             self.snapshots += snapshots.saturating_sub(node.snapshots);
             node.snapshots = snapshots;
+
             if let Some(checkpoints) = node.checkpoints {
                 if self.rng.chance(self.scenario.checkpoints) {
                     checkpoints.request_checkpoint();
@@ -174,6 +178,7 @@ impl World {
                     checkpoints.request_snapshot(AfterSnapshot::Purge);
                 }
             }
+
             if node.starts_at.take_if(|due| *due <= self.now).is_some() {
                 self.start(at);
             }
@@ -194,6 +199,7 @@ impl World {
         self.nodes[at].starts += 1;
         // A RocksDB background thread may block forever on a killed process.
         storage::set_background_threads(self.nodes.iter().map(|node| node.starts).sum());
+
         let dir = self.nodes[at].dir.clone();
         let is_killed = self.kills_at_start();
         let mut disk = disks::of(at);
@@ -204,6 +210,7 @@ impl World {
         if is_killed {
             disk.sync_fault = Some((self.rng.below(80), SyncFault::KilledBeforeSync));
         }
+
         let (stop, stopped) = oneshot::channel();
         self.nodes[at].stop = Some(stop);
         let stopped = move || Ok(async { _ = stopped.await });
@@ -238,10 +245,12 @@ impl World {
         threads::kill(at);
         self.must_serve = false;
         trace!("server {} is dead; its power failed: {power_fails}", at + 1);
+
         if !power_fails {
             sockets::close_all(at).expect("a process can list its descriptors");
         }
         disks::of(at).sync_fault = None;
+
         let node = &mut self.nodes[at];
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
@@ -250,11 +259,13 @@ impl World {
         node.compared = Zxid::ZERO;
         node.snapshots = 0;
         node.has_lost_power |= power_fails;
+
         let mut rng = Rng::new(self.now + at as u64);
         node.dir = directories::hand_over(&node.dir, power_fails.then_some(&mut rng));
         if matches!(node.data, Data::Deleted(_)) {
             node.data = Data::Damaged;
         }
+
         if rng.chance(self.scenario.state_losses) {
             base::hooks::reached("accident: lost state");
             // Only the ack mark tells a torn log from a damaged one.
@@ -269,9 +280,12 @@ impl World {
                 },
             );
         }
+
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
-        if self.scenario.is_standalone && self.scenario.kind == Kind::Faults && self.rng.chance(200)
-        {
+        let becomes_ensemble = self.scenario.is_standalone
+            && self.scenario.kind == Kind::Faults
+            && self.rng.chance(200);
+        if becomes_ensemble {
             trace!("the server becomes an ensemble of one");
             self.scenario.is_standalone = false;
             directories::prepare(&self.nodes[at].dir, at + 1, &self.zoo_cfg(at));

@@ -105,20 +105,26 @@ impl World {
         let mut clients = self.drivers.iter().map(|driver| &driver.client);
         let is_whole = self.nodes.iter().all(|node| self.is_current(node))
             && clients.all(|client| client.is_done || client.is_connected());
-        let Some(leader) = self.nodes.iter().position(Node::leads).filter(|_| is_whole) else {
+        if !is_whole {
+            return;
+        }
+        let Some(leader) = self.nodes.iter().position(Node::leads) else {
             return;
         };
+
         self.sessions.is_resting = !self.sessions.is_resting;
         if self.sessions.is_resting {
             self.kill_a_holder(None);
             self.nemesis_at = self.now + REST;
             return;
         }
+
         let disturbance = if self.rng.chance(850) {
             self.scenario.disturbance
         } else {
             *self.rng.pick(DISTURBANCES)
         };
+
         for driver in &mut self.drivers {
             let client = &driver.client;
             let is_idle = client.role == Role::Holder && client.leaving.is_none();
@@ -128,6 +134,7 @@ impl World {
                 .protected_from_ms(disturbance, is_at_leader, self.now);
             driver.is_protected = is_idle && shortest_ms.is_some_and(|ms| client.timeout_ms >= ms);
         }
+
         if let Some(fault) = self.scenario.relay_fault {
             self.nemesis_at = threads::NEVER;
             return self.begin_relay_script(fault, leader);
@@ -144,6 +151,7 @@ impl World {
         let upstream = self.wires.master_of(learner).unwrap_or(leader);
         let direction = *self.rng.pick(&[(upstream, learner), (learner, upstream)]);
         trace!("{disturbance:?}; counted from 0: leader {leader}, direction {direction:?}");
+
         let flaps = disturbance == Disturbance::Rejoin && self.rng.chance(200);
         let until = match disturbance {
             _ if flaps => self.now + LENGTH_MS.1 * MS,
@@ -152,6 +160,7 @@ impl World {
             Disturbance::LongLeaderStall => self.within(12_000, 18_000),
             _ => self.within(LENGTH_MS.0, LENGTH_MS.1),
         };
+
         match disturbance {
             Disturbance::Rejoin if flaps => {
                 let delay = Impairment::Delay(FLAPPING_DELAY);
@@ -204,30 +213,32 @@ impl World {
             }
             Disturbance::LongLeaderStall => disks::of(leader).hangs_until = until,
         }
+
         until
     }
 
     /// Breaks a flapping link. At the first break one of the learner's clients dies, whose last touch may be unconfirmed.
     fn flap(&mut self) {
-        let Some(mut link) = self
-            .sessions
-            .flapping
-            .take()
-            .filter(|link| self.now < link.until)
-        else {
+        let Some(mut link) = self.sessions.flapping.take() else {
             return;
         };
+        if self.now >= link.until {
+            return;
+        }
+
         link.served = if self.nodes[link.learner].serves() {
             link.served + STEP
         } else {
             0
         };
+
         if link.served == FLAPPING_DELAY {
             self.wires.cut(link.learner, || true);
             if !std::mem::replace(&mut link.has_victim, true) {
                 self.kill_a_holder(Some(link.learner));
             }
         }
+
         self.sessions.flapping = Some(link);
     }
 
@@ -240,6 +251,7 @@ impl World {
                 && client.timeout_ms < LONG_TIMEOUT_MS
                 && (member.is_none() || driver.server() == member)
         });
+
         if let Some(driver) = victim {
             let client = &mut driver.client;
             trace!("the client of session {} dies", client.session);
@@ -257,11 +269,8 @@ impl World {
         let next = (last + 1) % self.nodes.len();
         let is_disturbed =
             self.heal_at.is_some() || self.sessions.relay.is_some() || !self.nodes[next].serves();
-        if is_disturbed && self.scenario.has_observer_master() && next >= self.scenario.voters {
-            0
-        } else {
-            next
-        }
+        let is_relayed = self.scenario.has_observer_master() && next >= self.scenario.voters;
+        if is_disturbed && is_relayed { 0 } else { next }
     }
 
     fn is_current(&self, node: &Node) -> bool {
@@ -273,10 +282,12 @@ impl World {
         if self.scenario.kind != Kind::Sessions {
             return Ok(());
         }
+
         if self.phase != Phase::Leaving {
             self.flap();
         }
         self.follow_relay_script()?;
+
         // That client cannot leave its observer, so only the check for two holders applies.
         let confined = self.sessions.relay.as_ref().map(|script| script.client);
         for (at, driver) in self.drivers.iter().enumerate() {
@@ -287,11 +298,14 @@ impl World {
                 return violated("living session", what);
             }
         }
+
         let voters = &self.nodes[..self.scenario.voters];
         let serving = voters.iter().filter(|node| self.is_current(node)).count();
-        if serving <= voters.len() / 2 || self.now < self.sessions.no_service_until {
+        let has_service = serving > voters.len() / 2 && self.now >= self.sessions.no_service_until;
+        if !has_service {
             return Ok(());
         }
+
         for (session, left) in &mut self.sessions.dead {
             if self.truth.expiry_of(*session).is_some() {
                 reached("dead session ended");

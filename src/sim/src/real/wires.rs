@@ -49,6 +49,7 @@ impl Pipe {
                 Ok(written) => written,
                 Err(e) => return e.kind() == io::ErrorKind::WouldBlock,
             };
+
             bytes.drain(..written);
             bytes_max -= written;
             self.waiting_bytes -= written;
@@ -56,6 +57,7 @@ impl Pipe {
                 self.waiting.pop_front();
             }
         }
+
         if self.ended && !self.eof_forwarded {
             self.eof_forwarded = true;
             to.end();
@@ -116,6 +118,7 @@ impl Wires {
         for opened in sockets::take_opened() {
             self.wires.push((opened, Default::default()));
         }
+
         let slow = if now < self.slow_until {
             self.slow_by
         } else {
@@ -138,6 +141,7 @@ impl Wires {
                 .is_multiple_of(THROTTLE_INTERVAL)
                 .then_some((per_second * THROTTLE_INTERVAL / (1000 * MS)) as usize),
         };
+
         self.wires.retain_mut(
             |(
                 Opened {

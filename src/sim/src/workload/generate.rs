@@ -39,12 +39,14 @@ impl Client {
             self.send(RequestKind::Rank, OpCode::GET_CHILDREN, body, now, acts);
             return;
         }
+
         if self.behaviour.many_ephemerals && self.rng.chance(200) {
             return self.create_ephemeral(now, acts);
         }
         if self.rng.chance(self.behaviour.large_nodes) {
             return self.send_large_node_request(now, acts);
         }
+
         let key = self.rng.below(u64::from(KEYS)) as u32;
         let path = path_of(key);
         let watch = self.rng.chance(500);

@@ -60,6 +60,7 @@ impl Client {
         let (directory, node) = self.large_node_paths();
         let data = [self.rng.next_u64() as u8; LARGE_BYTES];
         let large = format!("{LARGE_NODES_ROOT}/l{}", self.rng.below(16));
+
         let (op, body) = match self.rng.below(20) {
             0 => (
                 OpCode::CREATE,
@@ -194,6 +195,7 @@ impl Client {
             .body
             .first_chunk()
             .map(|n| u32::from_be_bytes(*n) as usize);
+
         let holds = match expected {
             Expected::Anything => true,
             Expected::Children(path) | Expected::Count(path) if !is_ok => {
@@ -222,6 +224,7 @@ impl Client {
             Expected::WatchIsThere => is_ok == self.recursive_watch.is_some(),
             Expected::WatchEnds => is_ok == self.recursive_watch.take().is_some(),
         };
+
         if holds {
             Ok(())
         } else {

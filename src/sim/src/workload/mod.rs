@@ -313,12 +313,14 @@ impl Client {
             acts.push(Action::Disconnect);
             return None;
         }
+
         match self.link {
             Link::Down => {
                 if self.leaving.is_some() && self.session == SessionId::NONE {
                     self.is_done = true;
                     return None;
                 }
+
                 let server = match self.role {
                     Role::Probe(server) => server,
                     Role::Worker | Role::Holder => self.rng.index(self.servers),
@@ -326,6 +328,7 @@ impl Client {
                 self.link = Link::Connecting;
                 self.connection += 1;
                 self.heard_at = now;
+
                 acts.push(Action::Connect(server));
                 acts.push(Action::Send(Request::Connect {
                     session: self.session,
@@ -373,12 +376,13 @@ impl Client {
             self.drop_link(acts);
             return now + self.rng.between(1, 50) * MS;
         }
+
         if self.leaving == Some(Leave::Properly) {
-            if !self
+            let is_closing = self
                 .outstanding
                 .iter()
-                .any(|o| matches!(o.what, RequestKind::Close))
-            {
+                .any(|o| matches!(o.what, RequestKind::Close));
+            if !is_closing {
                 if self.rng.chance(400) {
                     // This create may upgrade a local session, with the close pipelined right behind.
                     let path = self.ephemeral("last");
@@ -395,6 +399,7 @@ impl Client {
             }
             return now + 500 * MS;
         }
+
         if let Role::Probe(_) = self.role {
             if self.outstanding.is_empty() {
                 self.values += 1;
@@ -404,6 +409,7 @@ impl Client {
             }
             return now + 300 * MS;
         }
+
         if self.role == Role::Holder {
             if now >= self.pings_at {
                 self.pings_at = now + self.timeout() / 3;
@@ -411,12 +417,14 @@ impl Client {
             }
             return self.pings_at;
         }
+
         if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.behaviour.busy) {
             self.send_random_request(now, history, acts);
         } else if now > self.asked_at + self.timeout() / 4 {
             self.asked_at = now;
             acts.push(Action::Send(Request::Ping));
         }
+
         if self.rng.chance(self.behaviour.moves) {
             self.drop_link(acts);
             return now + self.rng.between(1, 30) * MS;

@@ -26,6 +26,7 @@ impl Client {
         acts: &mut Vec<Action>,
     ) -> Verdict {
         self.heard_at = now;
+
         match response {
             Response::Connected {
                 session,
@@ -45,6 +46,7 @@ impl Client {
                 if zxid > Zxid::ZERO && matches!(next, Some(RequestKind::Flags)) {
                     self.rewatched(truth, zxid.previous());
                 }
+
                 return match &mut self.recursive_watch {
                     Some(watch) if path.starts_with(LARGE_NODES_ROOT) => {
                         watch.fired(truth, &path, kind, zxid)
@@ -66,6 +68,7 @@ impl Client {
                 self.order
                     .replied(self.session, xid, outstanding.xid, zxid)?;
                 self.last_zxid = self.last_zxid.max(zxid);
+
                 let is_write = matches!(route(outstanding.op), Route::Write(_));
                 // A server that is out of disk space or has no leader rejects writes locally, without a transaction.
                 let is_judged =
@@ -73,6 +76,7 @@ impl Client {
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
                     Requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
                 }
+
                 if matches!(outstanding.what, RequestKind::Flags) {
                     self.rewatched(truth, zxid);
                 }
@@ -82,6 +86,7 @@ impl Client {
                 if let Some(watch) = &mut self.recursive_watch {
                     watch.seen(truth, zxid)?;
                 }
+
                 let stale = newest.is_some_and(|newest| newest > epoch);
                 let reply = Reply {
                     zxid,
@@ -108,14 +113,17 @@ impl Client {
             self.drop_link(acts);
             return;
         }
+
         if self.session == SessionId::NONE {
             self.order = SessionOrder::default();
         }
         self.session = session;
+
         acts.push(Action::Send(Request::Auth(format!(
             "client{}:secret",
             self.number
         ))));
+
         if !self.watches.is_empty() {
             let body = requests::set_watches(
                 self.last_zxid,
@@ -125,9 +133,11 @@ impl Client {
             );
             self.send(RequestKind::Watches, OpCode::SET_WATCHES, body, now, acts);
         }
+
         // Sent after setWatches, because any response may reflect a later state than the client last saw.
         let body = requests::get(Flag::PATH, false);
         self.send(RequestKind::Flags, OpCode::GET_DATA, body, now, acts);
+
         if std::mem::take(&mut self.is_in_doubt) {
             let body = requests::sync("/");
             self.send(RequestKind::Sync, OpCode::SYNC, body, now, acts);
@@ -159,9 +169,11 @@ impl Client {
                     seen.as_ref()
                         .map(|(data, version)| (data.as_slice(), *version)),
                 )?;
+
                 if watch && error == ErrorCode::OK {
                     self.watches.set(&path, Kind::Data, zxid);
                 }
+
                 // A deposed leader that does not know of its successor responds to a sync from stale state, as Java
                 // does.
                 if let Some(at) = counts
@@ -185,6 +197,7 @@ impl Client {
                         format!("{path} at {zxid} was output to be there: {exists}"),
                     );
                 }
+
                 if watch {
                     let kind = if exists { Kind::Data } else { Kind::Exist };
                     self.watches.set(&path, kind, zxid);
@@ -247,6 +260,7 @@ impl Client {
             }
             return Ok(false);
         }
+
         let names = requests::names(&reply.body).unwrap_or_default();
         reads::children(truth, "/lock", reply.zxid, &names)?;
         Ok(true)
@@ -290,6 +304,7 @@ fn conclude(
             history.effects.answered(value, zxid, error)?;
         }
     }
+
     // The error of a multi does not say which of its operations failed.
     let is_single = ops.len() == 1;
     let response = match error {
@@ -304,6 +319,7 @@ fn conclude(
             return Ok(());
         }
     };
+
     for at in ops {
         history.end(*at, now, zxid, response);
     }

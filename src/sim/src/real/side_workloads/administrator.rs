@@ -22,6 +22,7 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the operator")?;
     session.ask(OpCode::CREATE, requests::create(PATH, b"", PERSISTENT))?;
     backup::take(&config, &backup, false)?;
+
     let mut moments = Vec::new();
     for count in 0..150 {
         let write = requests::set(PATH, &[count; LARGE_BYTES], -1);
@@ -34,11 +35,13 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
             ensure(!taken.gap, "the log was purged before its time")?;
         }
     }
+
     let dir = context.dir.with_file_name("restored");
     directories::prepare(&dir, 1, "clientPort=2181\nextendedTypesEnabled=true\n");
     let new = servers::load(&dir)?;
     let beyond = restore(&new, &backup, Target::Time(WallTime::now() + millis(1000)));
     ensure(beyond.is_err(), "a time after the last backup is restored")?;
+
     // The backup of a member may end just before the last recorded point in time.
     let (moment, count) = *context.rng.pick(&moments[..moments.len() - 1]);
     restore(&new, &backup, moment)?;
@@ -54,9 +57,11 @@ pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
 pub(crate) fn restores(mut context: ScriptContext) -> Outcome {
     threads::sleep(context.rng.below(2000) * MS);
     let snapshot = http(&context, "GET /commands/snapshot", &[])?;
+
     threads::sleep(context.rng.between(1000, 5000) * MS);
     await_removals(&context)?;
     http(&context, "POST /commands/restore", &snapshot)?;
+
     let mut session = Session::open(&context, "the operator")?;
     let later = session.try_ask(OpCode::EXISTS, requests::exists("/old", false))?;
     ensure(
@@ -123,6 +128,7 @@ fn await_removals(context: &ScriptContext) -> Outcome {
     for _ in 0..2 {
         session.ask(OpCode::MULTI, requests::multi_of(vec![create.clone(); 60]))?;
     }
+
     let mut before = 1;
     for _ in 0..200 {
         session.ask(OpCode::GET_ALL_CHILDREN_NUMBER, requests::bytes(&"/old"))?;
@@ -144,6 +150,7 @@ pub(crate) fn moves_the_quorum_port(context: ScriptContext) -> Outcome {
         OpCode::RECONFIG,
         requests::reconfig(Some(&joining), None, None),
     )?;
+
     threads::sleep(1000 * MS);
     let listens = TcpStream::connect(sockets::address(context.server, QUORUM_PORT + 1)).is_ok();
     ensure(listens, "the leader does not listen on its new port")
@@ -159,6 +166,7 @@ fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>>
         body.len()
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
+
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;
     match response.windows(4).position(|four| four == b"\r\n\r\n") {
@@ -183,8 +191,10 @@ pub(crate) fn fills_the_disk(mut context: ScriptContext) -> Outcome {
         count > 20,
         "writes are refused while the disk is nearly empty",
     )?;
+
     let mut session = Session::open(&context, "the client that deletes")?;
     session.ask(OpCode::DELETE, requests::delete("/filler1", -1))?;
+
     hooks::kill(context.server);
     disks::of(context.server).fill(0);
     // The world restarts the server, and reports a violation if the start fails.

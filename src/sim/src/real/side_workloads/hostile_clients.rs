@@ -126,6 +126,7 @@ fn closes_behind_a_create(context: ScriptContext) -> Outcome {
     session.send(&[create, close])?;
     session.response()?;
     session.response()?;
+
     let mut next = Session::open(&context, "the next client")?;
     let exists = next.try_ask(OpCode::EXISTS, requests::exists("/brief", false))?;
     ensure(
@@ -142,6 +143,7 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
         op: OpCode::SET_DATA,
         body: requests::set(path, b"", -1),
     };
+
     for _ in 0..10 {
         session.send(&[write("/restless")])?;
         session.stream = context.connect()?;
@@ -166,6 +168,7 @@ fn comes_from_a_newer_member(context: ScriptContext) -> Outcome {
         last_zxid: Zxid(i64::MAX),
         read_only: false,
     }])?;
+
     ensure(
         session.frame().is_err(),
         "a server that is behind its client accepts the handshake",
@@ -217,6 +220,7 @@ pub(crate) fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
     for _ in 0..40 {
         session.ask(OpCode::SET_DATA, requests::set(&path, b"", -1))?;
     }
+
     let length = context.rng.between(3000, 7000) * MS;
     writes_through_a_stall(&context, &mut session, &path, length)
 }

@@ -110,6 +110,7 @@ impl Session {
             passwords: Passwords::new(),
             body: Vec::new(),
         };
+
         session.send(&[session.greeting()])?;
         let frame = session.frame()?;
         let welcome: ConnectResponse<'_> = jute::from_slice(&frame)?;

@@ -69,6 +69,7 @@ impl Disk {
         let now = threads::now();
         let slow = if now < self.slow_until { SLOW } else { 0 };
         let time = threads::with_rng(|rng| rng.between(self.delay.0, self.delay.1 + slow));
+
         let sync_fault = self.sync_fault.take_if(|(syncs, _)| *syncs == 0);
         if let Some((syncs, _)) = &mut self.sync_fault {
             *syncs -= 1;
@@ -92,6 +93,7 @@ fn sync(fd: c_int) -> c_int {
     let path = PathBuf::from(format!("/proc/self/fd/{fd}"));
     let pending = media::all().begin_sync(&path);
     let pending = pending.expect("an open file can be read");
+
     let mut sync_fault = None;
     if let Some(server) = threads::server() {
         let time;
@@ -107,6 +109,7 @@ fn sync(fd: c_int) -> c_int {
             _ => {}
         }
     }
+
     media::all().complete(pending);
     if let Some(SyncFault::KilledAfterSync) = sync_fault {
         hooks::end_process(End::Killed);

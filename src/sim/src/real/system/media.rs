@@ -86,6 +86,7 @@ impl Media {
         let root = self.read_all(from, &mut current)?;
         let mut paths = BTreeMap::new();
         write_all(root, to, &mut |id| current[&id].clone(), &mut paths)?;
+
         let mut copies = BTreeMap::new();
         for (id, path) in paths {
             copies.insert(id, self.id(&path)?);
@@ -105,6 +106,7 @@ impl Media {
     ) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
+
         let keeps_names = *rng.pick(&[0, 500, 1000]);
         let mut surviving = |id: Id| match (&self.synced[id.0], current.get(&id)) {
             (Content::File(synced), Some(Content::File(current))) => {
@@ -113,8 +115,10 @@ impl Media {
             (Content::Directory(_), Some(current)) if rng.chance(keeps_names) => current.clone(),
             (synced, _) => synced.clone(),
         };
+
         let mut paths = BTreeMap::new();
         write_all(root, to, &mut surviving, &mut paths)?;
+
         for path in paths.values() {
             let sync = self.begin_sync(path)?;
             self.complete(sync);
@@ -154,6 +158,7 @@ impl Media {
         if !metadata.is_dir() {
             return Image::read(path, &metadata).map(Content::File);
         }
+
         let mut entries = BTreeMap::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
@@ -168,6 +173,7 @@ impl Media {
         if let Some(id) = self.ids.get(&inode) {
             return Ok(*id);
         }
+
         let id = self.add(if metadata.is_dir() {
             Content::Directory(BTreeMap::new())
         } else {
@@ -255,6 +261,7 @@ impl Image {
         );
         let len = *rng.pick(&[self.len, current.len, between as usize]);
         let per_mille = *rng.pick(&[0, 500, 900, 1000]);
+
         let mut bytes = self.bytes.to_vec();
         bytes.resize(bytes.len().max(current.bytes.len()), 0);
         for (old, new) in bytes
@@ -267,6 +274,7 @@ impl Image {
                 old[..new.len()].copy_from_slice(new);
             }
         }
+
         bytes.truncate(len);
         Image {
             bytes: Arc::new(bytes),

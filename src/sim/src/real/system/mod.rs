@@ -75,6 +75,7 @@ impl Original {
                     address = libc::dlsym(libc::RTLD_NEXT, name);
                 }
             }
+
             assert!(!address.is_null(), "the C library has no {}", self.name);
             self.address.store(address, Ordering::Relaxed);
         }
@@ -95,7 +96,12 @@ type Inode = (u64, u64);
 /// The inode of an open file or socket.
 fn inode_of(fd: c_int) -> Option<Inode> {
     let mut about = std::mem::MaybeUninit::<libc::stat>::uninit();
-    // SAFETY: the struct is read only if the call has filled it.
-    let about = unsafe { (libc::fstat(fd, about.as_mut_ptr()) == 0).then(|| about.assume_init()) }?;
+    // SAFETY: the call only writes to the struct.
+    if unsafe { libc::fstat(fd, about.as_mut_ptr()) } != 0 {
+        return None;
+    }
+
+    // SAFETY: the call has filled the struct.
+    let about = unsafe { about.assume_init() };
     Some((about.st_dev, about.st_ino))
 }

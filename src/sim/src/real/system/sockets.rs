@@ -73,6 +73,7 @@ pub(crate) fn close_all(server: usize) -> io::Result<()> {
     if owned.is_empty() {
         return Ok(());
     }
+
     let nothing = File::open("/dev/null")?;
     for entry in fs::read_dir("/proc/self/fd")? {
         if let Ok(fd) = entry?.file_name().to_string_lossy().parse()
@@ -206,10 +207,12 @@ fn connect_servers(fd: c_int, from: usize, address: SocketAddrV4) -> io::Result<
     if is_blocked((from, to)) || is_blocked((to, from)) {
         return Err(io::ErrorKind::HostUnreachable.into());
     }
+
     let far = Stream::connect(address)?;
     let (own, near) = Socket::pair(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     // SAFETY: the caller owns `fd`, and gets a connected socket under the same number.
     adopt(unsafe { libc::dup2(own.as_raw_fd(), fd) });
+
     NETWORK.lock().opened.push(Opened {
         servers: [from, to],
         port: address.port(),
@@ -223,7 +226,9 @@ fn emulate_blocking(mut call: impl FnMut() -> isize) -> isize {
     loop {
         let result = call();
         let blocks = result < 0 && io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock;
-        if !blocks || threads::owner() != Some(Owner::SideWorkload) || threads::now() >= until {
+        let retries =
+            blocks && threads::owner() == Some(Owner::SideWorkload) && threads::now() < until;
+        if !retries {
             return result;
         }
         threads::sleep(BLOCKING_RETRY_INTERVAL);
@@ -235,8 +240,10 @@ fn emulate_blocking(mut call: impl FnMut() -> isize) -> isize {
 unsafe fn read_address(address: *const sockaddr) -> Option<SocketAddrV4> {
     // SAFETY: every address begins with its family, and an `AF_INET` address is a `sockaddr_in`.
     let address = unsafe {
-        let is_ip = c_int::from((*address).sa_family) == libc::AF_INET;
-        is_ip.then(|| address.cast::<sockaddr_in>().read_unaligned())?
+        if c_int::from((*address).sa_family) != libc::AF_INET {
+            return None;
+        }
+        address.cast::<sockaddr_in>().read_unaligned()
     };
     let ip = Ipv4Addr::from(u32::from_be(address.sin_addr.s_addr));
     Some(SocketAddrV4::new(ip, u16::from_be(address.sin_port)))

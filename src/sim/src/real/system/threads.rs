@@ -106,13 +106,16 @@ fn prepare_process() {
         libc::CPU_SET(libc::sched_getcpu().max(0) as usize, &mut one);
         libc::sched_setaffinity(0, size_of_val(&one), &one);
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed());
+
         // The number of malloc arenas would otherwise depend on the machine.
         libc::mallopt(libc::M_ARENA_MAX, 2);
+
         let mut limit: libc::rlimit = std::mem::zeroed();
         libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
         limit.rlim_max = limit.rlim_max.min(DESCRIPTORS_MAX as u64);
         limit.rlim_cur = limit.rlim_max;
         libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
+
         // The kernel pauses each time the descriptor table grows, so grow the table once up front.
         libc::close(libc::fcntl(1, libc::F_DUPFD, limit.rlim_max / 3));
     }
@@ -221,11 +224,12 @@ pub(crate) fn may_preempt(point: PreemptionPoint) {
     if server().is_none() {
         return;
     }
+
     let mut scheduler = scheduler();
     let share = scheduler.preemptions;
-    if scheduler.rng.chance(share)
-        && (point == PreemptionPoint::BeforeLock || scheduler.rng.below(RARER_THAN_AT_LOCKS) == 0)
-    {
+    let is_preempted = scheduler.rng.chance(share)
+        && (point == PreemptionPoint::BeforeLock || scheduler.rng.below(RARER_THAN_AT_LOCKS) == 0);
+    if is_preempted {
         let time = scheduler.rng.below(PREEMPTED_MAX) >> scheduler.rng.below(12);
         drop(scheduler);
         sleep(time);
@@ -301,6 +305,7 @@ impl Scheduler {
         let mut first = NEVER;
         let mut baton = self.threads[0].baton;
         let mut candidates = 0;
+
         for thread in self.threads.iter().filter(|thread| thread.until < NEVER) {
             let frozen_until = match thread.owner {
                 Owner::Server(server) => self.frozen_until[server],
@@ -312,12 +317,14 @@ impl Scheduler {
                 baton = thread.baton;
                 candidates = 1;
             } else if at == first {
+                // Reservoir sampling gives each of the earliest threads the same chance.
                 candidates += 1;
                 if self.rng.below(candidates) == 0 {
                     baton = thread.baton;
                 }
             }
         }
+
         (first, baton)
     }
 
@@ -328,6 +335,7 @@ impl Scheduler {
         // SAFETY: the pointer and the length are those of the array.
         let count =
             unsafe { real::epoll_wait(self.epoll, events.as_mut_ptr(), EVENTS_MAX as c_int, 0) };
+
         let mut woken = 0;
         for event in &events[..count.max(0) as usize] {
             self.readable[event.u64 as usize] = true;

@@ -29,6 +29,7 @@ replace! {
         let baton = Baton::new();
         let bug = injected_bug::injected();
         let start = Box::into_raw(Box::new(Start { owner, baton, bug, routine, argument }));
+
         let error = real::pthread_create(handle, attributes, run_thread, start.cast());
         assert_eq!(error, 0, "the machine has no thread left");
         threads::add(*handle, owner, baton);
@@ -87,6 +88,7 @@ replace! {
         if WATCHED.replace(epoll) != epoll {
             threads::watch(epoll);
         }
+
         let until = Time::try_from(timeout_ms).map_or(NEVER, |ms| threads::now() + SPIN.max(ms * MS));
         loop {
             let count = real::epoll_wait(epoll, events, count_max, 0);
@@ -147,6 +149,7 @@ unsafe fn futex(word: *mut u32, op: c_int, value: u32, timeout: *const timespec)
     if op == libc::FUTEX_WAKE {
         return threads::wake(key, value as usize) as c_int;
     }
+
     // SAFETY: the waiting thread keeps the futex word and the timeout alive.
     let (word, timeout) = unsafe { (AtomicU32::from_ptr(word), timeout.as_ref()) };
     let until = match op {
@@ -154,6 +157,7 @@ unsafe fn futex(word: *mut u32, op: c_int, value: u32, timeout: *const timespec)
         libc::FUTEX_WAIT_BITSET => timeout.map(|at| clocks::deadline(libc::CLOCK_MONOTONIC, at)),
         _ => panic!("the futex operation {op} is not simulated"),
     };
+
     if word.load(Ordering::Relaxed) != value {
         return fail(libc::EAGAIN);
     }
