@@ -218,8 +218,8 @@ impl Oracle {
         let counts = vote.zxid != Vote::LOST_DATA;
         let votes_for_itself = vote.state == PeerState::Looking && vote.leader == id;
         if votes_for_itself && counts {
-            let output = (vote.zxid, vote.peer_epoch);
-            let verdict = votes::for_itself(node, output, stable.last(), stable.current);
+            let claimed = (vote.zxid, vote.peer_epoch);
+            let verdict = votes::for_itself(node, claimed, stable.last(), stable.current);
             self.note(verdict);
         }
     }

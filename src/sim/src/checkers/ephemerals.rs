@@ -47,7 +47,7 @@ pub fn closed(truth: &Truth, session: SessionId) -> Verdict {
     if left > 0 || truth.tree.session_timeout(session).is_some() {
         return violated(
             NAME,
-            format!("session {session} was output to have ended, and lives on with {left} nodes"),
+            format!("session {session} was reported to have ended, and lives on with {left} nodes"),
         );
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::truth::{Truth, Version};
 
 const NAME: &str = "reads";
 
-/// `seen` is `None` if the response output that the znode does not exist.
+/// `seen` is `None` if the response said that the znode does not exist.
 pub fn node(truth: &Truth, path: &str, zxid: Zxid, seen: Option<(&[u8], i32)>) -> Verdict {
     let expected: Option<&Version> = truth.node(path, zxid);
     if seen == expected.map(|v| (v.data.as_slice(), v.version)) {

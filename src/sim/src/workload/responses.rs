@@ -8,7 +8,7 @@ use proto::{ErrorCode, OpCode};
 use super::large_nodes::LARGE_NODES_ROOT;
 use super::{Action, Client, History, Link, Request, RequestKind, Response, Time};
 use crate::checkers::linearizability::{self, Call};
-use crate::checkers::requests::Requests;
+use crate::checkers::requests;
 use crate::checkers::session_order::SessionOrder;
 use crate::checkers::watches::Kind;
 use crate::checkers::{Verdict, Violation, ephemerals, reads, violated};
@@ -74,7 +74,7 @@ impl Client {
                 let is_judged =
                     !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
-                    Requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
+                    requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
                 }
 
                 if matches!(outstanding.what, RequestKind::Flags) {
@@ -194,7 +194,7 @@ impl Client {
                 if exists != truth.node(&path, zxid).is_some() {
                     return violated(
                         "reads",
-                        format!("{path} at {zxid} was output to be there: {exists}"),
+                        format!("{path} at {zxid} was reported to be there: {exists}"),
                     );
                 }
 
