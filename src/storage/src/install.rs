@@ -143,19 +143,23 @@ impl Install {
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
         let remove = |path: &Path| atomic_file::remove(path).map_err(failed);
 
-        // The state is removed first. After a crash, a state with transactions that the files lack would look like
-        // a rollback by the operator.
+        // The state is removed first. Otherwise a crash could leave a state with transactions that the files lack,
+        // which would look like a rollback by the operator.
         state.abandon_checkpoint();
         state.discard()?;
 
+        // The lock keeps purges and other snapshots from changing the files meanwhile.
         let mut newest = files.0.snapshot.lock();
         let snapshots = java::all_snapshots(&config.data_dir)?;
         let mut old = [snapshots.clone(), java::logs(&config.data_log_dir)?].concat();
         let acknowledged = AckMark::read(&layout.log);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
+        // This is the highest zxid that the old files show. A snapshot below it would not supersede those files at the
+        // next start, so they have to be removed before the snapshot is published.
         let reached = known.fold(log.last_zxid(), Zxid::max);
 
         if keeps_history && zxid >= reached {
+            // The old log stays, so its last file is synced and closed. Later entries begin a new file.
             files.0.log.end_file()?;
             // Only a compressed snapshot of the same zxid would be in the way.
             old = snapshots;
@@ -187,11 +191,14 @@ impl Install {
         *files.0.damage.lock() = None;
 
         if is_final {
+            // The stop mark lets the next start do without a log, as with a new, empty dataLogDir.
             files.mark_final(zxid)?;
         } else {
-            // A start with an interim log has left the mark in place.
+            // Writes will follow this snapshot, so no stop mark may say that a start needs no log. A normal start
+            // removes that mark, but a start with an interim log has left it in place.
             StopMark::remove(layout).map_err(failed)?;
         }
+        // During a self-repair, an interim log has stood in for the damaged files. The snapshot makes it obsolete.
         os::remove(&layout::interim_dir(config)).map_err(failed)
     }
 }

@@ -324,11 +324,11 @@ impl LearnerLink {
     /// Whether this is a live follower that takes early commits, and forms a quorum with this server alone.
     pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
         let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
-        let is_one_of_both = |id: ServerId| id == ctx.config.id || self.is_follower(id);
+        let is_in_pair = |id: ServerId| id == ctx.config.id || self.is_follower(id);
         ctx.config.early_commits
             && self.is_live()
             && self.trailer.as_ref().is_some_and(has_asked)
-            && ctx.configs.met(is_one_of_both)
+            && ctx.configs.met(is_in_pair)
     }
 
     /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is alive.

@@ -67,7 +67,8 @@ impl FinalProcessor {
         })
     }
 
-    /// Removes the transaction's request from the queue. Returns the arrival time and the operation of a client's write.
+    /// Removes the transaction's request from the queue, and responds to that request. Returns the arrival time and the
+    /// operation of a client's write.
     fn complete_head(
         &self,
         client: &Client,
@@ -85,7 +86,8 @@ impl FinalProcessor {
                 ..
             }) => {
                 let forwarded = submission.forwarded();
-                // A forwarded write is identified by request number, and a write prepared here by xid.
+                // A forwarded write is identified by request number, and a write prepared here by xid. The xid has lost
+                // its sign bit, because negative values are reserved for request numbers.
                 let is_own_txn = forwarded.is_some_and(|write| header.cxid == write.number)
                     || header.cxid == xid & i32::MAX;
                 assert!(
@@ -94,10 +96,14 @@ impl FinalProcessor {
                     header.cxid
                 );
 
+                // A learner forwards the creation of an ephemeral even if the session is local and may not be upgraded.
+                // The leader rejects that write, but only the learner knows the right error code.
                 let refused_as = forwarded.and_then(|write| write.refused_as);
                 // Releases the permits.
                 drop(submission);
 
+                // A request that uses ClickHouse Keeper's extensions is logged as an ordinary multi, so its response is
+                // rebuilt from the request and the results of that multi.
                 let body = asked.as_deref();
                 let extended =
                     body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));
@@ -106,6 +112,8 @@ impl FinalProcessor {
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
+                    // This response advances the client's zxid, so responses to setWatches need no longer repeat the
+                    // zxid from the handshake.
                     state.mark_zxid_sent();
                     let bytes = put_reply(state.out(), xid, header.zxid, |out| {
                         put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
@@ -124,6 +132,8 @@ impl FinalProcessor {
                 let session = self.context.sessions.track(id, terms.timeout, now);
                 welcome::session_opened(&self.context, client, state, session, terms);
             }
+            // A fence logs that the session has resumed on this connection, so that the previous member closes the old
+            // connection and never resends its writes (P4). The client gets no response.
             Some(Waiting::Fence { .. }) => {
                 // The session has moved on: the leader says so, or a follower has cancelled its observer's request.
                 if !fence::is_fence(header, txn, applied) {

@@ -73,6 +73,8 @@ impl LearnerRequests<'_> {
         Ok(taken)
     }
 
+    /// Prepares packets under one acquisition of the locks, until the time is used up or a packet cannot be decoded.
+    /// Returns the number of packets consumed, and the flush that the caller must schedule, even after an error.
     fn prepare_batch(
         &self,
         link: LinkId,
@@ -82,6 +84,8 @@ impl LearnerRequests<'_> {
         let tree = self.context.tree.read();
         let time = WallTime::now();
         let mut preparing = self.prep.lock();
+        // Prep is gone only if this server no longer leads, and the packets are then dropped. A hand-over does not
+        // remove prep: the driver holds the learners' requests meanwhile.
         let Some(prep) = preparing.prep() else {
             return (Ok(packets.len()), Wake::Nobody);
         };
@@ -113,6 +117,8 @@ impl LearnerRequests<'_> {
             let origin = Origin {
                 link,
                 server_byte: RequestNumbers::server_byte(request.cxid),
+                // A REQUEST's zxid is what the client's server had applied when it last began to serve. A new link may
+                // write for a session only if that zxid is later than the session's last resumption (P4).
                 joined_at: packet.zxid,
             };
             self.prepare_one(origin, &request, &ids, &tree, prep, time);
@@ -124,6 +130,7 @@ impl LearnerRequests<'_> {
         }
 
         *time_left = time_left.saturating_sub(began.elapsed());
+        // A learner always counts as `Many`, because the inline flush is only for a single local connection.
         let wake = preparing.submitted(submitted, GroupSource::Many);
         (decoded.map(|()| submitted), wake)
     }

@@ -36,7 +36,8 @@ pub(crate) struct Resumed {
     before: Option<ConnId>,
 }
 
-/// Handles a connect request.
+/// Handles a connect request. Returns `Some` only if a session was resumed at once, and the caller must then call
+/// [`take_over`]. Otherwise the handshake was refused, still waits, or is for a new session.
 pub(crate) fn connect(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
@@ -51,12 +52,16 @@ pub(crate) fn connect(
     };
 
     let id = request.session_id;
+    // This is only the connection throttle. `attempt` checks whether this server can serve the client.
     if !admits(batch.stages, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
 
     let settings = &context.settings;
+    // A drained server still admits the operator's tools, and a session that returns because it has found no other
+    // server. The password is checked this early so that a stranger cannot use up that return. A wrong password gets
+    // its response later, in `Handshake::resume`.
     let is_password_valid = settings.session_keys.accepts(id, request.passwd.or_empty());
     let drain = &batch.stages.connections.drain;
     let Some(drain_class) = drain.admit(&request, is_password_valid, context.now()) else {
@@ -70,6 +75,8 @@ pub(crate) fn connect(
     }
 
     let terms = SessionTerms {
+        // A member that is far from the quorum grants a longer timeout than requested, because the session's lease
+        // would otherwise run out between two renewals.
         timeout: millis(request.time_out)
             .max(batch.stages.connections.gate.timeout_min())
             .clamp(settings.session_timeout_min, settings.session_timeout_max),
@@ -82,10 +89,14 @@ pub(crate) fn connect(
         zxid_seen: request.last_zxid_seen,
         terms,
         arrived_at: batch.now,
+        // A learner sends this zxid with the revalidation, so that the leader can tell whether the session may have
+        // resumed elsewhere after this request arrived.
         applied: Some(batch.tree.applied_zxid()),
     };
     state.begin_handshake(pending);
 
+    // A short wait can save a refusal during an election, or while this server is just behind the client. A new session
+    // also waits for a storm of resumptions to pass. `poll_waiting` continues the handshake.
     if must_wait(&pending, batch) {
         return None;
     }

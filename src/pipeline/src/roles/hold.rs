@@ -120,10 +120,9 @@ impl Stages {
             .prepare_resend(&client.state(), session, tree);
         let is_alive = !session.is_closing()
             && (session.is_local() || tree.session_timeout(session.id).is_some());
-        let are_extensions_served =
-            || !client.uses_extensions() || self.context.rules.extensions.are_served();
+        let is_supported = !client.uses_extensions() || self.context.rules.extensions.are_served();
 
-        serves && can_resend && is_alive && are_extensions_served()
+        serves && can_resend && is_alive && is_supported
     }
 
     /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.

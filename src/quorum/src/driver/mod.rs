@@ -299,7 +299,7 @@ impl QuorumPeer {
                 if let Some(learner) = self.links.get(link) {
                     learner.mark_served();
                     core.outbox.send(link, &packet);
-                    // A learner ignores heartbeats before UPTODATE, so none may overtake that packet.
+                    // A learner does not respond to pings before UPTODATE, so none may overtake that packet.
                     learner.pin_queued();
                     return self.learner_joined(core, link);
                 }

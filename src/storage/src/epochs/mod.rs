@@ -113,7 +113,7 @@ impl Epochs {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
 
-        // The accepted epoch is written before `currentEpoch` is removed, which may be the only readable promise.
+        // `currentEpoch` may be the only readable promise, so it is removed only after `acceptedEpoch` is written.
         self.set_accepted(self.accepted.unwrap_or(Epoch::ZERO))?;
         self.set_fuzzy(self.is_fuzzy)?;
         self.set_flag(CURRENT, false)?;

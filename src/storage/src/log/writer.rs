@@ -228,7 +228,7 @@ impl ActiveFile {
 
         let end = self.end + buffer.len() as u64;
         let is_large = end - start >= LARGE_GROUP_BYTES as u64;
-        // Zeros always follow the last entry, because a file without them counts as cut by Java: see `Tail::Cut`.
+        // Zeros always follow the last entry. A file without them looks as if Java had truncated it: see `Tail::Cut`.
         let padded = end + ENTRY_HEAD_BYTES as u64;
         let grows = padded > self.len;
         if grows {

@@ -35,10 +35,13 @@ impl Election {
     pub(super) fn lead_from_copy(&mut self, round: &Round) -> Option<Vote> {
         let id = self.settings.id;
         let copy_end = self.trailer.as_ref()?.copy_end?;
+        // Despite its name, `lost_voters` knows all other LOOKING voters, including the intact ones.
         let others = &round.lost_voters;
 
-        // A copy keeps the committed writes only if no voter that this server hears may have more (P2).
+        // A copy keeps the committed writes only if no voter that this server hears may have more (P2). Ranking is not
+        // enough, because a lost voter's imported or damaged files may be ahead although they rank lower.
         let has_best_copy = self.best_copy(round) == Some(id);
+        // A server that yields, abstains or is no voter has not proposed itself.
         let is_candidate = round.initial.leader == id;
         if !has_best_copy || !is_candidate || others.may_be_ahead() {
             return None;
@@ -60,8 +63,11 @@ impl Election {
             Counting::AllVoters
         };
 
+        // Discovery waits for the promises that `counting` demands. `is_lossless` only decides whether the members
+        // raise the alarm `data_may_be_lost`.
         self.counting = counting;
         self.is_lossless = !self.is_quorum_lost(round);
+        // A lost voter adopts no other vote, so the proposal still names this server, but with the zxid `LOST_DATA`.
         Some(Vote {
             zxid: copy_end,
             ..round.proposal

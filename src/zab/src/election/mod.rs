@@ -592,7 +592,9 @@ impl Election {
         }
     }
 
-    /// Handles a notification from a voter that is either LOOKING or has a leader.
+    /// Handles a notification from a voter that is either LOOKING or has a leader. Returns the vote of an existing
+    /// leader if this server can join that leader at once. A proposal that has a quorum wins later, in
+    /// [`Election::on_time`].
     fn weigh(
         &mut self,
         now: PeerTime,
@@ -603,6 +605,8 @@ impl Election {
     ) -> Option<Vote> {
         let vote = Vote::of(notification);
         let mut is_refused = false;
+        // A server yields after it has led without keeping a quorum of followers. It must not help to elect itself
+        // again, nor a candidate with an older history than its own.
         if let Some(yielding) = &mut round.yielding
             && notification.state == PeerState::Looking
         {
@@ -610,8 +614,9 @@ impl Election {
             is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
 
-        // A lost voter may have acknowledged what only an absent voter still has. So a vote by that voter, or for
-        // it, could elect a leader that lacks a committed write (P2).
+        // A lost voter may have acknowledged what only an absent voter still has. So a vote by that voter, or for it,
+        // could elect a leader that lacks a committed write (P2). Only LOOKING voters count as lost: the caller has
+        // already removed a sender that now leads from a copy, so its invitation passes.
         if round.lost_voters.contains(from) {
             return None;
         }
@@ -621,7 +626,8 @@ impl Election {
             return None;
         }
 
-        // An invitation needs no quorum of votes, because the leader checks its rule again in discovery.
+        // An invitation comes from a leader that has a copy or needs lost voters. It needs no quorum of votes, because
+        // the leader checks its rule again in discovery.
         if let Some((counting, is_lossless)) = invitation(from, notification) {
             self.clock = vote.round;
             self.counting = counting;
@@ -636,6 +642,7 @@ impl Election {
             if notification.state == PeerState::Looking {
                 self.correct(round, from, vote, out);
             } else if notification.state == PeerState::Leading {
+                // If the candidate already leads in this round, this entry makes `finalize_delay` end the wait.
                 round.established.insert(from, received(notification));
             }
             round.wake = Wake::Settle(now + self.finalize_delay(round));
@@ -648,6 +655,8 @@ impl Election {
                 self.count(round, from, vote, out);
                 None
             }
+            // An empty newcomer does not follow a leader without a history while some voter shows data, because that
+            // would found a second ensemble.
             _ if round.founds_beside_data(&vote) => None,
             PeerState::Following | PeerState::Leading => self.join(round, from, vote, notification),
             PeerState::Observing => None,

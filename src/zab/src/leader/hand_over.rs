@@ -266,7 +266,8 @@ impl Leader {
         }
     }
 
-    /// Call after every input.
+    /// Moves a hand-over to its next phase, or abandons it. Returns an error when this server's role ends. Call after
+    /// every input.
     pub(crate) fn advance_hand_over(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let Some(mut hand_over) = self.hand_over.take() else {
             return Ok(());
@@ -274,6 +275,8 @@ impl Leader {
 
         let is_late = ctx.now >= hand_over.deadline;
         let next = match hand_over.phase {
+            // An announcement cannot be taken back. The role ends when the last learner has read it and closed its
+            // link, or at the deadline.
             Phase::Announced(successor) => {
                 self.hand_over = Some(hand_over);
                 if is_late {
@@ -287,6 +290,8 @@ impl Leader {
                 ref mut candidates,
             } => {
                 candidates.retain(|server, _| self.check_successor(*server, ctx).is_ok());
+                // The first deadline only wakes the leader after `STRAGGLER_WAIT`. The phase itself lasts until
+                // `limit`.
                 let limit = hand_over.since + ctx.config.hand_over_limit();
                 if is_late {
                     hand_over.deadline = limit;
@@ -294,6 +299,8 @@ impl Leader {
 
                 let has_waited = ctx.now >= hand_over.since + STRAGGLER_WAIT;
                 let has_accepted = |id| candidates.get(&id) == Some(&true);
+                // A leader whose disk hangs or is stalled cannot take part in the next epoch, and sets `needs_quorum`.
+                // The successor could not establish that epoch unless the followers are a quorum by themselves.
                 let may_choose = !hand_over.needs_quorum || ctx.configs.met(has_accepted);
                 let chosen = if may_choose {
                     self.choose(zxid, candidates, has_waited)

@@ -201,7 +201,8 @@ impl Leader {
                 ));
             }
 
-            // A learner that reports no history may have, or have had, a committed write that this leader lacks (P2).
+            // A learner that reports no history may have had a committed write that this leader lacks (P2). So its
+            // promise counts only if it is excused.
             let may_count = reports_history || is_excused;
             if may_count && self.counting.includes(learner.is_observer) {
                 self.promises_from.insert(learner.server);

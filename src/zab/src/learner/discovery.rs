@@ -120,7 +120,8 @@ impl Learner {
     }
 }
 
-/// Handles the leader's response to ACKEPOCH.
+/// Handles the leader's response to ACKEPOCH. `wants_snapshot` says that the ACKEPOCH reported no zxid, to request a
+/// snapshot. [`End::Resync`] reconnects to the same leader, without an election, to make that request.
 pub(super) fn begin_sync(
     link: LinkId,
     epoch: Epoch,
@@ -143,13 +144,17 @@ pub(super) fn begin_sync(
             ctx.disk.receive_snapshot(link, ctx.out);
             return Ok(Phase::Receiving(epoch, zxid));
         }
+        // The leader was not told where this log ends, so its DIFF or TRUNC cannot be based on this log.
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
             return End::look("the leader did not send the requested snapshot");
         }
+        // The leader may have other transactions under the zxids of a backup. In this case and the next, the ACKEPOCH
+        // did not request a snapshot, because it would then not have counted towards a new leader's quorum.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_from_backup(last) => {
             let why = "the data is from a backup, and needs a snapshot";
             return Err(End::Resync(why.to_owned()));
         }
+        // The leader's snapshot may fit where more log does not. A server that is up to date has nothing to append.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_outgrown() && zxid != last => {
             let why = "the disk has no space for more of the log";
             return Err(End::Resync(why.to_owned()));

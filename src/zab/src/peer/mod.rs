@@ -591,7 +591,9 @@ impl Peer {
         let Role::AwaitingDisk(..) = &self.role else {
             return;
         };
-        // Votes and promises must rest only on what is durable, so the backlog is written first (P1 and P2).
+        // Votes and promises must rest only on what is durable, so the backlog is written first (P1 and P2). If the log
+        // ends in a later epoch than `currentEpoch`, `recover_epoch` starts one more write to repair that, or stops the
+        // server if that epoch was never accepted.
         if !self.disk.is_idle() || !self.recover_epoch(out) {
             return;
         }
@@ -600,6 +602,7 @@ impl Peer {
         let Role::AwaitingDisk(next, deferred) = role else {
             return;
         };
+        // The successor of a planned hand-over may have died, so an election follows if it starts no epoch in time.
         self.successor_due =
             matches!(next, Next::HandedOver(_)).then(|| now + self.config.hand_over_limit());
         match next {
@@ -609,18 +612,23 @@ impl Peer {
             }
             Next::Look => self.look(now, out),
             Next::Resync(leader) => {
+                // This server rejoins the same leader, and requests a snapshot. The end of the role has paused the
+                // election, which must be settled again to tell LOOKING servers who leads.
                 let vote = self.election.vote();
                 let status = self.status_under(leader);
                 self.election.designate(vote, status);
                 self.join(now, leader, true, out);
             }
             Next::Designated(leader) | Next::HandedOver(leader) => {
+                // No election took place, so this server makes up the vote that it reports to LOOKING servers. The
+                // epoch is unknown until this server serves, when `Election::joined` sets it.
                 let vote = Vote {
                     leader,
                     zxid: self.disk.log().last(),
                     round: self.election.vote().round,
                     peer_epoch: Epoch(-1),
                 };
+                // The election gets the current configurations, which a reconfiguration may just have changed.
                 self.tell_election();
                 self.election.designate(vote, self.status_under(leader));
                 self.join(now, leader, false, out);

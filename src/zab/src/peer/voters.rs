@@ -26,7 +26,8 @@ use crate::role::End;
 use crate::{Mark, Output, vote};
 
 impl Peer {
-    /// Takes over what another member knows about who has had data.
+    /// Merges what another member knows about who has had data into this member's record. If that shows this member to
+    /// be emptied or stale, the member gives up its vote and its role.
     pub(super) fn hear_who_had_data(
         &mut self,
         from: ServerId,
@@ -39,12 +40,17 @@ impl Peer {
         }
 
         let known = &trailer.record.had_data;
-        // A current epoch that is being written follows a leader's complete history.
+        // The disk counts as empty until a current epoch is durable. While that write is in flight, this member already
+        // has the leader's complete history, and must not be marked as lost. Imported data brings its own epoch, which
+        // proves nothing.
         let is_empty = self.disk.is_empty()
             && (self.disk.current_epoch() == Epoch(0) || self.disk.record().is_imported);
         let has_lost_data = is_empty && known.contains(&self.config.id);
+        // This says whether the member had the right to vote until now, so it is read before the record changes.
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
+        // After a recovery, this member may lead with the support of empty voters. That must end once a quorum has its
+        // history, because the others may then commit writes without this member.
         let is_recovered = self.has_history_reached_quorum(from, trailer);
 
         let configs = &self.configs;
@@ -53,6 +59,7 @@ impl Peer {
                 record.has_lost_data |= has_lost_data;
                 record.is_recovering &= !is_recovered;
                 record.had_data.extend(known.iter().copied().chain(sender));
+                // The id of a removed member is free for a new, empty server.
                 record.had_data.retain(|id| configs.lists(*id));
             },
             out,
@@ -65,7 +72,9 @@ impl Peer {
             format!("server {from} knows that this empty server has had data")
         } else if !is_empty && self.is_stale(from, trailer) {
             let mut record = self.disk.record().clone();
+            // The files become a copy of their ensemble, so they may still lead if no voter has a better history.
             record.copy_of = record.origin();
+            // Only one member's claim supports this, so it stays in memory for now, and a restart undoes it.
             self.disk.assume_data_lost(record);
             format!("server {from} knows that this server has had newer data")
         } else {

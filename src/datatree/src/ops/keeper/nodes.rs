@@ -116,8 +116,10 @@ pub(crate) fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
 /// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does not exist, and
 /// `/keeper` must really be created before it can have children.
 pub(crate) fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
-    let stat = stat(ctx, path)?;
-    (path != TOP).then_some(stat)
+    if path == TOP {
+        return None;
+    }
+    stat(ctx, path)
 }
 
 pub(crate) fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
