@@ -16,7 +16,7 @@ use storage::StorageError;
 
 use crate::forward::{ServingPeriod, Synced};
 use crate::intake::{handshake, resend};
-use crate::prep::{LogJob, Wake};
+use crate::prep::LogJob;
 use crate::roles::NewRole;
 use crate::session_tracker::SessionTracker;
 use crate::stages::Stages;

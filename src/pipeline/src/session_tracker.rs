@@ -21,6 +21,10 @@ use crate::stages::Stages;
 
 /// How often a session is checked while a member's report is missing.
 const REPORT_POLL: Duration = Duration::from_millis(100);
+/// How long expiry waits for its last closes, and how often it polls. The same thread raises alarms, so it must not wait
+/// for a disk that hangs.
+const CLOSES_WAIT_MAX: Duration = Duration::from_millis(100);
+const CLOSES_POLL: Duration = Duration::from_millis(1);
 /// The time that the simulator charges for the check of one session.
 const CHECK_TIME: Duration = Duration::from_micros(50);
 
@@ -127,23 +131,27 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Time until [`SessionTracker::expire_sessions`] should be called again. That is at least one time slice, in which
-    /// the closes of the last call are applied. Otherwise a client's write would queue behind all sessions that are due.
+    /// Time until [`SessionTracker::expire_sessions`] may have work.
     pub fn until_expiry(self) -> Duration {
         let now = self.0.context.now();
         let deadline = self.0.context.sessions.next_deadline(now);
-        (deadline - now).max(TimeSlice::STANDARD)
+        (deadline - now).max(millis(1))
     }
 
     /// Expires sessions whose clients have been silent for too long, for one time slice.
     pub fn expire_sessions(self) {
         let now = self.0.context.now();
         self.0.connections.liveness.detect_process_pause(now);
-        self.check_sessions_for(TimeSlice::STANDARD, now);
+
+        let may_have_more = self.check_sessions_for(TimeSlice::STANDARD, now);
+        if may_have_more {
+            hooks::reached("expiry slice");
+            self.await_closes();
+        }
     }
 
-    /// Checks the sessions that are due at `now`: at least one, and more until `time` is over.
-    pub(crate) fn check_sessions_for(self, time: Duration, now: SessionTime) {
+    /// Checks the sessions that are due at `now`, and at least one. Returns true if it stops because `time` is over.
+    pub(crate) fn check_sessions_for(self, time: Duration, now: SessionTime) -> bool {
         let context = &self.0.context;
         let slice = TimeSlice::new(Instant::now(), time);
         let role_before = context.role();
@@ -152,8 +160,22 @@ impl SessionTracker<'_> {
 
             hooks::charge(|| CHECK_TIME);
             if slice.is_over() {
-                return hooks::reached("expiry slice");
+                return true;
             }
+        }
+        false
+    }
+
+    /// Waits until the closes so far are applied. The server's own writes bypass admission, so without this wait a
+    /// client's write would queue behind the closes of all sessions that are due.
+    fn await_closes(self) {
+        let Some(last) = self.0.prep.prepared() else {
+            return;
+        };
+
+        let began = Instant::now();
+        while self.0.context.tree.read().last_zxid() < last && began.elapsed() < CLOSES_WAIT_MAX {
+            std::thread::sleep(CLOSES_POLL);
         }
     }
 

@@ -19,21 +19,20 @@ const BESIDE_PATHS_BYTES: usize = TxnHeader::LEN + LENGTH_BYTES + DIGEST_BYTES;
 
 pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpCode, ErrorCode> {
     let ephemerals = ctx.pending.ephemerals(ctx.tree, ctx.session);
-    ctx.pending.reserve(ephemerals.len());
-    for siblings in ephemerals.chunk_by(are_siblings) {
+    let are_siblings = |a: &Ephemeral, b: &Ephemeral| parent_of(&a.path) == parent_of(&b.path);
+    let groups = Vec::from_iter(ephemerals.chunk_by(are_siblings));
+
+    ctx.pending.reserve(ephemerals.len() + groups.len());
+    for siblings in &groups {
         record_deletes(ctx, siblings);
     }
 
     if ctx.rules.close_session_lists_paths {
         let bytes_max = ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES);
-        let paths2_delete = listed_paths(&ephemerals, bytes_max);
+        let paths2_delete = listed_paths(&groups, bytes_max);
         put(out, &CloseSessionTxn { paths2_delete });
     }
     Ok(OpCode::CLOSE_SESSION)
-}
-
-fn are_siblings(a: &Ephemeral, b: &Ephemeral) -> bool {
-    parent_of(&a.path) == parent_of(&b.path)
 }
 
 /// Records the deletion of the siblings as outstanding changes, with one change of their parent.
@@ -56,16 +55,16 @@ fn record_deletes(ctx: &mut WriteContext<'_>, siblings: &[Ephemeral]) {
     }
 }
 
-/// As many paths as fit into `bytes_max`.
+/// As many paths as fit into `bytes_max`, from groups of siblings.
 ///
 /// Every member also deletes the ephemerals that are not listed. The list only matters to a member whose tree is ahead (a
 /// fuzzy snapshot), and no longer has the znodes. That member may have a parent from before this transaction, whose
 /// pzxid only a listed child updates. So one child of each parent comes first.
-fn listed_paths(ephemerals: &[Ephemeral], bytes_max: usize) -> Vec<Text<'_>> {
+fn listed_paths<'e>(groups: &[&'e [Ephemeral]], bytes_max: usize) -> Vec<Text<'e>> {
     let mut parents = BTreeSet::new();
     let mut firsts = Vec::new();
     let mut others = Vec::new();
-    for siblings in ephemerals.chunk_by(are_siblings) {
+    for &siblings in groups {
         let is_new_parent = parents.insert(parent_of(&siblings[0].path));
         let (first, rest) = siblings.split_at(usize::from(is_new_parent));
         firsts.extend(first);

@@ -43,7 +43,7 @@ pub(crate) struct PrepProcessor {
 
 /// Which thread should flush the queued transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wake {
+pub(crate) enum Wake {
     #[default]
     Nobody,
     /// The sync thread.
