@@ -277,7 +277,7 @@ impl SnapshotReader {
 
     fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), ItemError> {
         let is_root = path.is_empty();
-        if is_root == self.has_root && (is_root || self.tree.find(path).is_some()) {
+        if self.has_root && self.tree.find(path).is_some() {
             return Err(ItemError::Wrong(format!("{path:?} a second time")));
         }
 

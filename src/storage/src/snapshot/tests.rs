@@ -387,9 +387,11 @@ fn errors_report_the_offset() {
         stream.extend_from_slice(&whole[lists + 4..lists + root_len]);
     };
     node(&mut stream, "");
+    node(&mut stream, "/b");
     let offset = stream.len() as u64;
     for (path, found) in [
         ("", "second time"),
+        ("/b", "second time"),
         ("/a/b", "no parent"),
         ("a", "not a valid path"),
         ("/a/", "not a valid path"),
