@@ -8,7 +8,7 @@ use proto::{ErrorCode, OpCode};
 use super::large_nodes::LARGE_NODES_ROOT;
 use super::{Action, Client, History, Link, Request, RequestKind, Response, Time};
 use crate::checkers::linearizability::{self, Call};
-use crate::checkers::requests;
+use crate::checkers::requests::acknowledged;
 use crate::checkers::session_order::SessionOrder;
 use crate::checkers::watches::Kind;
 use crate::checkers::{Verdict, Violation, ephemerals, reads, violated};
@@ -74,7 +74,7 @@ impl Client {
                 let is_judged =
                     !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
-                    requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
+                    acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
                 }
 
                 if matches!(outstanding.what, RequestKind::Flags) {
