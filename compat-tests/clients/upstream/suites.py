@@ -39,6 +39,11 @@ JVMS_AT_ONCE = 4 * os.cpu_count()
 HANG = "10m"
 # The tests choose their own ports, and some connect to the machine's name.
 ISOLATED = (*UNSHARE, "--uts", "sh", "-c", 'hostname localhost && ip link set lo up && exec "$@"', "sh")
+# Java registers its x509 provider only for a secure port. Tests of a unified port rely on an earlier test in the same JVM for that.
+UNIFIED_PORT = (
+    "[[ $* = *client.portUnification=true* ]] && "
+    "provider=-Dzookeeper.authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider"
+)
 OPENED = ("java.lang", "java.math", "java.net", "java.text", "java.util", "java.util.concurrent", "sun.nio.ch")
 
 
@@ -208,9 +213,9 @@ def java_server(sandbox, jars):
     options = " ".join([*java.TEST_JVM, archive, "-XX:-UsePerfData", java.logging_flag(sandbox.path)])
     libraries = (jar for jar in jars if not jar.endswith("-tests.jar"))
     classpath = ":".join([java.classpath(KIND, admin=True), *libraries])
-    arguments = f'{options} "${{@:2:$#-2}}" -cp {classpath} {MAIN_CLASS} "${{@: -1}}"'
+    arguments = f'{options} $provider "${{@:2:$#-2}}" -cp {classpath} {MAIN_CLASS} "${{@: -1}}"'
 
     script = sandbox.path / "java-server"
-    script.write_text(f"#!/usr/bin/env bash\nexec java {arguments}\n")
+    script.write_text(f"#!/usr/bin/env bash\n{UNIFIED_PORT}\nexec java {arguments}\n")
     script.chmod(0o755)
     return script
