@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use base::injected_bug::InjectedBug;
+use base::injected_bug::{HAS_BUGS, InjectedBug, NO_BUGS};
 use clap::Parser;
 use sim::Options;
 use sim::real::seeds::{Search, run_world_if_asked};
@@ -191,6 +191,10 @@ fn main() -> ExitCode {
         None => args.seeds.unwrap_or((0, 1000)),
     };
 
+    if args.bug.is_some() && !HAS_BUGS {
+        eprintln!("{NO_BUGS}");
+        return ExitCode::FAILURE;
+    }
     if args.bug.as_deref() == Some("all") {
         return detect_all_bugs(from..to, args.real);
     }

@@ -6,7 +6,7 @@
 //! No test pins the seed that once found a bug, because a seed takes another course after any change of the server.
 //! Such a bug gets a scripted test, or becomes an injected bug.
 
-use base::injected_bug::InjectedBug;
+use base::injected_bug::{InjectedBug, inject};
 use sim::real::seeds::{Found, Search, run_world_if_asked};
 use sim::{Options, run};
 
@@ -109,6 +109,10 @@ fn no_client_notices_a_short_pause_of_the_leader() {
 #[test]
 #[ignore = "injects bugs"]
 fn injected_server_bugs_are_detected() {
+    // Panics in a build without the bugs. In a child process, that panic would count as a find.
+    inject(Some(InjectedBug::LogNotSynced));
+    inject(None);
+
     let of_protocol = [
         InjectedBug::CommitWithoutQuorum,
         InjectedBug::LeaderForgetsTail,

@@ -222,7 +222,9 @@ injected_bugs! {
 }
 
 /// Whether this build has the wrong code.
-const HAS_BUGS: bool = false;
+pub const HAS_BUGS: bool = false;
+/// What to do if it has not.
+pub const NO_BUGS: &str = "this build has no bugs to inject: run the command with `compat-tests/with-bugs` in place of `cargo`";
 
 thread_local! {
     static ENABLED: Cell<Option<InjectedBug>> = const { Cell::new(None) };
@@ -230,10 +232,7 @@ thread_local! {
 
 /// Injects this bug, or none, into the servers on this thread.
 pub fn inject(bug: Option<InjectedBug>) {
-    assert!(
-        HAS_BUGS || bug.is_none(),
-        "this build has no bugs to inject: run the command with `compat-tests/with-bugs` in place of `cargo`"
-    );
+    assert!(HAS_BUGS || bug.is_none(), "{NO_BUGS}");
     ENABLED.set(bug);
 }
 
