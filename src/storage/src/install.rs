@@ -176,7 +176,8 @@ impl Install {
                 write_mark(&layout.data, zxid);
             }
 
-            // The snapshot takes effect with its rename. From then on, Java starts only if the epoch was announced.
+            // The snapshot takes effect with its rename, before the caller stores its epoch. After a crash in between,
+            // Java starts only if `currentEpoch.tmp` announces that epoch.
             epochs::announce(&layout.data, zxid.epoch()).map_err(failed)?;
             let new = staged.publish(zxid)?;
 

@@ -99,7 +99,7 @@ impl FinalProcessor {
                 // A learner forwards the creation of an ephemeral even if the session is local and may not be upgraded.
                 // The leader rejects that write, but only the learner knows the right error code.
                 let refused_as = forwarded.and_then(|write| write.refused_as);
-                // Releases the permits.
+                // This releases a forwarded write's permits. Those of a write prepared here are in its transaction.
                 drop(submission);
 
                 // A request that uses ClickHouse Keeper's extensions is logged as an ordinary multi, so its response is

@@ -117,8 +117,9 @@ impl LearnerRequests<'_> {
             let origin = Origin {
                 link,
                 server_byte: RequestNumbers::server_byte(request.cxid),
-                // A REQUEST's zxid is what the client's server had applied when it last began to serve. A new link may
-                // write for a session only if that zxid is later than the session's last resumption (P4).
+                // A REQUEST's zxid is what the client's server had applied when it last began to serve. If the session
+                // belongs to another link of that server, the write is accepted only if that zxid is later than the
+                // session's last resumption (P4).
                 joined_at: packet.zxid,
             };
             self.prepare_one(origin, &request, &ids, &tree, prep, time);

@@ -60,8 +60,8 @@ pub(crate) fn connect(
 
     let settings = &context.settings;
     // A drained server still admits the operator's tools, and a session that returns because it has found no other
-    // server. The password is checked this early so that a stranger cannot use up that return. A wrong password gets
-    // its response later, in `Handshake::resume`.
+    // server. The password is checked this early so that a stranger cannot use up that return. Unless the server is
+    // drained, a wrong password gets its response later, in `Handshake::resume`.
     let is_password_valid = settings.session_keys.accepts(id, request.passwd.or_empty());
     let drain = &batch.stages.connections.drain;
     let Some(drain_class) = drain.admit(&request, is_password_valid, context.now()) else {

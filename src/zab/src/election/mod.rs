@@ -640,6 +640,7 @@ impl Election {
             && !self.configs.is_better(&vote, &round.proposal)
         {
             if notification.state == PeerState::Looking {
+                // This also records a vote of the current round, so the wait can end as soon as all voters agree.
                 self.correct(round, from, vote, out);
             } else if notification.state == PeerState::Leading {
                 // If the candidate already leads in this round, this entry makes `finalize_delay` end the wait.

@@ -606,6 +606,8 @@ impl Peer {
         self.successor_due =
             matches!(next, Next::HandedOver(_)).then(|| now + self.config.hand_over_limit());
         match next {
+            // A former leader pauses so that the others elect a leader without it. The pause is also an observer's
+            // election delay, and a learner's backoff from a leader that it cannot join.
             Next::LookIn(pause) => {
                 self.role = Role::Pausing(now + pause, deferred);
                 return;

@@ -50,7 +50,8 @@ impl Peer {
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
         // After a recovery, this member may lead with the support of empty voters. That must end once a quorum has its
-        // history, because the others may then commit writes without this member.
+        // history, because the others may then commit writes without this member. The evidence is the sender's own
+        // history and the positions that it reports, not `had_data`.
         let is_recovered = self.has_history_reached_quorum(from, trailer);
 
         let configs = &self.configs;
@@ -74,7 +75,8 @@ impl Peer {
             let mut record = self.disk.record().clone();
             // The files become a copy of their ensemble, so they may still lead if no voter has a better history.
             record.copy_of = record.origin();
-            // Only one member's claim supports this, so it stays in memory for now, and a restart undoes it.
+            // Only one member's claim supports this, so a restart must undo it. The record, with any later changes,
+            // stays in memory until a leader's history replaces the data.
             self.disk.assume_data_lost(record);
             format!("server {from} knows that this server has had newer data")
         } else {
