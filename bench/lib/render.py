@@ -22,6 +22,7 @@ from rows import (
     P50_MS,
     P99,
     P99_MS,
+    PAUSE_ROWS,
     ROWS,
     SERVES,
     SUSTAINED_RATE,
@@ -29,6 +30,7 @@ from rows import (
     SUSTAINED_SHARE,
     SYNC_AT_LEADER,
     THROUGHPUT,
+    WAIT,
     Metric,
 )
 
@@ -62,6 +64,8 @@ SUSTAINED_CHART = {
     "ensemble/set": ("sustained/set", THROUGHPUT, "Pipelined writes, sustained"),
     "ensemble/steady": ("sustained/steady", P99_MS, f"p99 latency at {SUSTAINED_RATE:,} requests/s, sustained"),
 }
+# The README shows these events of `--pauses`, and the one in which Ferrokeeper is least ahead.
+README_PAUSES = ("pauses/lost", "pauses/expiry")
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
 
@@ -73,6 +77,10 @@ def files(directory, root=None):
         return {directory / "README.md": Fleets(saved).page()}
     if any(row.name in saved["rows"] for row in SUSTAINED_ROWS):
         return SustainedResults(saved).files(directory)
+    if any(row.name in saved["rows"] for row in PAUSE_ROWS):
+        return {directory / "README.md": PauseResults(saved).page()}
+    saved_pauses = load(directory / "pauses/results.json")
+    pauses = saved_pauses and PauseResults(saved_pauses)
     saved_sustained = load(directory / "sustained/results.json")
     sustained = saved_sustained and SustainedResults(saved_sustained)
     results = Results(saved, sustained)
@@ -83,6 +91,8 @@ def files(directory, root=None):
         wanted[directory / "fleet/README.md"] = fleets.page()
     if sustained:
         wanted |= sustained.files(directory / "sustained")
+    if pauses:
+        wanted[directory / "pauses/README.md"] = pauses.page()
     if root:
         elections = json.loads((directory / "elections.json").read_text())
         zones = load(directory / "zones/results.json")
@@ -92,11 +102,13 @@ def files(directory, root=None):
             root / "README.md": {
                 "chart": results.chart_block("src/handbook/"),
                 "failover": paragraphs(failover_block(elections), fleets and fleets.summary()),
+                "pauses": paragraphs(pauses and pauses.summary()),
             },
             root / "src/handbook/quick-start.md": {"chart": results.chart_block("")},
             root / "src/handbook/performance.md": {
                 "results": results.handbook(),
                 "sustained": paragraphs(sustained and sustained.handbook()),
+                "pauses": paragraphs(pauses and pauses.handbook()),
                 "elections": paragraphs(elections_block(elections), stalls and stalls_block(stalls)),
                 "early": paragraphs(is_newer and Results(zones).excerpt(), freshness and freshness_block(freshness)),
             },
@@ -104,6 +116,7 @@ def files(directory, root=None):
         wanted |= {path: fill_blocks(path, blocks) for path, blocks in pages.items()}
         wanted[root / "src/handbook/pictures/comparison.svg"] = bar_chart(results.chart(), results.names)
         wanted[root / "src/handbook/pictures/sustained.svg"] = sustained and sustained.plot()
+        wanted[root / "src/handbook/pictures/pauses.svg"] = pauses and bar_chart(pauses.chart(), pauses.names)
     return wanted
 
 
@@ -323,7 +336,7 @@ class Results:
             for kind, why in self.measured[row.name].get(key, {}).items()
         )
 
-    def targets(self):
+    def target_lines(self):
         body = []
         for row in self.rows:
             measured = self.measured[row.name]
@@ -334,6 +347,10 @@ class Results:
                     verdict = "yes" if bound.is_met(measured) else "**no**"
                     title = row.title if bound.kind == FERRO else f"{row.title}, {self.names[bound.kind]}"
                     body.append([title, bound.metric.label, target, relative(bound, value), verdict])
+        return body
+
+    def targets(self):
+        body = self.target_lines()
         compared = [
             row
             for row in self.rows
@@ -461,6 +478,75 @@ class SustainedResults(Results):
         return body and table(
             ["row", "collector", "G1's pilot: writes, p99 at the fixed rate", "ZGC's"], body, labels=2
         )
+
+
+class PauseResults(Results):
+    """The results of `--pauses`."""
+
+    def __init__(self, saved):
+        super().__init__(saved)
+        self.rows = [row for row in PAUSE_ROWS if row.name in self.measured]
+
+    def method(self):
+        setup = self.setup
+        server = "a standalone server" if setup["at"] == "standalone" else f"the {setup['at']} of three members"
+        return wrap(
+            f"Measured on {self.date} by `bench/compare --pauses`, at {server}, with {self.build()}. The server and the "
+            f"clients share one machine ({setup['cpu']}, {setup['memory']}), with fsync on. A figure is the median of "
+            f"{setup['rounds']} rounds, with their range in brackets. Java ({setup['java']}) has the better of G1 and "
+            "ZGC in each row, and a heap of 4 GiB, or of 12 GiB for 10 million znodes."
+        )
+
+    def chart(self):
+        def bars(rows):
+            return {
+                row.title[0].upper() + row.title[1:]: [self.bar(row.name, WAIT, kind) for kind in (FERRO, JAVA)]
+                for row in rows
+                if self.has_both(row.name)
+            }
+
+        atomic = [row for row in self.rows if row.bounds[0].base]
+        return {
+            "Longest wait for work in steps": bars(row for row in self.rows if row not in atomic),
+            "Longest wait for atomic work": bars(atomic),
+        }
+
+    def handbook(self):
+        picture = "![The longest wait of other clients in each event. The table has the figures.](pictures/pauses.svg)"
+        return paragraphs(picture, self.figures(self.rows), self.notes(self.rows), self.method())
+
+    def summary(self):
+        """The README's table."""
+
+        def waits(row):
+            return [WAIT.of(self.rounds(row.name, kind)) for kind in (JAVA, FERRO)]
+
+        compared = [row for row in self.rows if self.has_both(row.name)]
+        worst = max(compared, key=lambda row: waits(row)[1] / waits(row)[0])
+        shown = [row for row in compared if row.name in README_PAUSES and row != worst] + [worst]
+        body = [[row.title, *(quantity(WAIT, wait) for wait in waits(row))] for row in shown]
+        return paragraphs(
+            table(["longest wait of other clients when", self.names[JAVA], self.names[FERRO]], body),
+            f"The last row is the least favourable of [{len(compared)} events](src/handbook/performance.md#large-events), "
+            f"measured at a standalone server\nwith {self.build()}.",
+        )
+
+    def page(self):
+        header = "<!-- Generated by `bench/compare --render` from results.json. -->\n# Large events"
+        link = "[The method](../../README.md#large-events) explains the rows."
+        sections = [header, self.method(), self.figures(self.rows), self.notes(self.rows), link]
+        return paragraphs(*sections, "## Targets", self.targets(), self.collectors()) + "\n"
+
+    def targets(self):
+        return table(["event", "metric", "target", "measured", "met"], self.target_lines(), labels=3)
+
+    def collectors(self):
+        body = [
+            [row.name, first["collector"], *(quantity(WAIT, first["pilots"][name]) for name in ("G1", "ZGC"))]
+            for row in self.rows
+            for first in self.rounds(row.name, JAVA)[:1]
+        ]
+        return body and table(["row", "Java's collector", "first round with G1", "with ZGC"], body, labels=2)
 
 
 class Fleets:

@@ -49,6 +49,9 @@ CPU_PER_CHANGE = Metric("CPU time per change", " ms", lambda result: result["cpu
 BACKGROUND = Metric("CPU share of checkpoints, snapshots and compactions", " %", itemgetter("background_percent"))
 PEAK_MEMORY = Metric("peak memory of a member", " MB", lambda result: result["peak_rss_bytes"] / 1e6)
 PEAK_DISK = Metric("peak disk use of a member", " MB", lambda result: result["peak_disk_bytes"] / 1e6)
+LONGEST_FSYNC = Metric("longest fsync of a log", " ms", itemgetter("max_fsync_ms"))
+WAIT = Metric("longest wait", " ms", itemgetter("wait_ms"))
+WAIT_CPU = Metric("the server's CPU time in one wait", " ms", itemgetter("wait_cpu_ms"))
 RESTART = Metric("start of a follower after a crash", " s", itemgetter("start_s"))
 
 
@@ -230,14 +233,14 @@ SUSTAINED_STEADY = Row(
     "sustained/steady",
     f"{SUSTAINED_RATE:,} requests/s, half writes",
     load("mixed-filled", 50, 1, "--reads", "50", "--rate", str(SUSTAINED_RATE)),
-    (P99_MS, P50_MS, WORST_MS, CORES),
+    (P99_MS, P50_MS, WORST_MS, LONGEST_FSYNC, CORES),
     method="steady",
 )
 SUSTAINED_WRITES = Row(
     "sustained/set",
     "set, 50 x 20",
     load("set-filled", 50, 20),
-    (THROUGHPUT, CPU, P99_MS, WORST_MS, BACKGROUND, PEAK_MEMORY, PEAK_DISK, RESTART),
+    (THROUGHPUT, CPU, P99_MS, WORST_MS, LONGEST_FSYNC, BACKGROUND, PEAK_MEMORY, PEAK_DISK, RESTART),
     (Bound(THROUGHPUT, JAVA, at_least=10), Bound(BACKGROUND, at_most=10), Bound(RESTART, JAVA, at_most=1 / 3)),
     method="writes",
 )
@@ -259,6 +262,40 @@ SUSTAINED_ROWS = [
     ),
     SUSTAINED_STEADY,
     SUSTAINED_WRITES,
+]
+
+
+@dataclass(frozen=True)
+class PauseRow:
+    """A row of `--pauses`. `event` is the method of `Events`, which gets `count` and `args`."""
+
+    name: str
+    title: str
+    event: str
+    count: int
+    args: tuple = ()
+    bounds: tuple = ()
+    kinds: tuple = (JAVA, FERRO)
+    heap_gib: int = 4
+    method: str = "pause"
+    metrics: tuple = (WAIT, WAIT_CPU)
+
+
+# The targets for work that can be done in steps, and for work that others must see whole or not at all.
+IN_STEPS = (Bound(WAIT_CPU, at_most=20),)
+ATOMIC = (Bound(WAIT_CPU, JAVA, at_most=0.5),)
+DAY_MS = 86_400_000
+PAUSE_ROWS = [
+    PauseRow("pauses/lost", "15,000 connections with 150 watches each are lost", "lose", 15_000, (150,), IN_STEPS),
+    PauseRow("pauses/expiry", "60,000 sessions with 10 ephemerals each expire", "expire", 60_000, (10,), IN_STEPS),
+    PauseRow("pauses/snapshot", "a snapshot of 500,000 distinct ACLs", "snapshot", 500_000, (), IN_STEPS),
+    PauseRow("pauses/growth", "the tree grows to 10 million znodes", "grow", 10_000_000, (), IN_STEPS, heap_gib=12),
+    PauseRow("pauses/ttl", "the tree grows to 2 million TTL znodes", "grow", 2_000_000, (DAY_MS,), IN_STEPS),
+    PauseRow("pauses/listing", "a listing of a million children", "listing", 1_000_000, (), ATOMIC),
+    # Java has no pages.
+    PauseRow("pauses/page", "a page of 1,000 of these children", "page", 1_000_000, (1000,), IN_STEPS, (FERRO,)),
+    PauseRow("pauses/close", "a session with 150,000 ephemerals closes", "close", 150_000, (), ATOMIC),
+    PauseRow("pauses/fire", "one transaction fires 5 million watches", "fire", 5000, (1000,), ATOMIC),
 ]
 
 

@@ -81,7 +81,11 @@ class Sustained(Comparison):
     def run(self, row, cluster, warmup, seconds):
         with watched_disk(cluster, must_purge=cluster is self.running.get(JAVA)) as sizes:
             result = load.zkload(self.programs, cluster, self.args(row), warmup, seconds)
-        return result | {"peak_disk_bytes": max(sizes)}
+        result["peak_disk_bytes"] = max(sizes)
+        # Java's metric covers its earlier rows too.
+        if cluster is not self.running.get(JAVA):
+            result["max_fsync_ms"] = max(map(longest_fsync_ms, cluster.members))
+        return result
 
     def args(self, row):
         return (*row.args, "--nodes", str(self.options.znodes))
@@ -145,6 +149,10 @@ def thread_shares(seconds, total):
     percents = {name: round(100 * each / total, 2) for name, each in seconds.most_common()}
     background = sum(percent for name, percent in percents.items() if name.startswith(BACKGROUND_THREADS))
     return {"thread_percents": percents, "background_percent": round(background, 2)}
+
+
+def longest_fsync_ms(member):
+    return int(re.search(r"zk_max_fsynctime\s+(\d+)", member.ask("mntr"))[1])
 
 
 def proportional_bytes(member):
