@@ -2,10 +2,13 @@
 
 import contextlib
 import multiprocessing
+import os
+import signal
 import socket
 import struct
 import time
 
+from rows import WAIT_MS_MAX
 from servers import Failed
 
 from harness import wire
@@ -79,11 +82,13 @@ class Bystander:
 
     def run(self, member, request):
         session = Session(member.port).greet()
+        session.socket.settimeout(WAIT_MS_MAX / 1000)
         clock = cpu_clock(member.process.pid)
-        while True:
+        while not self.has_given_up():
             began_at, cpu_before = time.monotonic(), time.clock_gettime(clock)
-            session.call(*request)
-            wall = time.monotonic() - began_at
+            with contextlib.suppress(TimeoutError):
+                session.call(*request)
+            wall = min(time.monotonic() - began_at, WAIT_MS_MAX / 1000)
             # Threads that run at the same time count once.
             cpu = min(wall, time.clock_gettime(clock) - cpu_before)
 
@@ -91,6 +96,12 @@ class Bystander:
             self.cpu.value = max(self.cpu.value, cpu)
             self.began_at.value = began_at
             time.sleep(INTERVAL_SECONDS)
+
+        # This interrupts whatever waits for the event.
+        os.kill(member.process.pid, signal.SIGKILL)
+
+    def has_given_up(self):
+        return self.wall.value >= WAIT_MS_MAX / 1000
 
     def await_request(self):
         """Waits until a request that begins after this call has its response."""
@@ -118,10 +129,14 @@ def longest_wait(member):
             bystander.wall.value = bystander.cpu.value = 0
 
         result = {}
-        yield result
+        try:
+            yield result
+            for bystander in bystanders:
+                bystander.await_request()
+        except (Failed, OSError):
+            if not any(bystander.has_given_up() for bystander in bystanders):
+                raise
 
-        for bystander in bystanders:
-            bystander.await_request()
         result["wait_ms"] = round(1000 * max(bystander.wall.value for bystander in bystanders), 1)
         result["wait_cpu_ms"] = round(1000 * max(bystander.cpu.value for bystander in bystanders), 1)
     finally:

@@ -31,6 +31,7 @@ from rows import (
     SYNC_AT_LEADER,
     THROUGHPUT,
     WAIT,
+    WAIT_MS_MAX,
     Metric,
 )
 
@@ -487,6 +488,13 @@ class PauseResults(Results):
         super().__init__(saved)
         self.rows = [row for row in PAUSE_ROWS if row.name in self.measured]
 
+    def cell(self, metric, rounds):
+        return at_least(metric.of(rounds)) + super().cell(metric, rounds)
+
+    def bar(self, name, metric, kind):
+        bar = super().bar(name, metric, kind)
+        return bar._replace(label=at_least(bar.value) + bar.label)
+
     def method(self):
         setup = self.setup
         server = "a standalone server" if setup["at"] == "standalone" else f"the {setup['at']} of three members"
@@ -494,7 +502,8 @@ class PauseResults(Results):
             f"Measured on {self.date} by `bench/compare --pauses`, at {server}, with {self.build()}. The server and the "
             f"clients share one machine ({setup['cpu']}, {setup['memory']}), with fsync on. A figure is the median of "
             f"{setup['rounds']} rounds, with their range in brackets. Java ({setup['java']}) has the better of G1 and "
-            "ZGC in each row, and a heap of 4 GiB, or of 12 GiB for 10 million znodes."
+            "ZGC in each row, and a heap of 4 GiB, or of 12 GiB for 10 million znodes. An event is broken off after a "
+            f"wait of {WAIT_MS_MAX:,} ms."
         )
 
     def chart(self):
@@ -524,7 +533,7 @@ class PauseResults(Results):
         compared = [row for row in self.rows if self.has_both(row.name)]
         worst = max(compared, key=lambda row: waits(row)[1] / waits(row)[0])
         shown = [row for row in compared if row.name in README_PAUSES and row != worst] + [worst]
-        body = [[row.title, *(quantity(WAIT, wait) for wait in waits(row))] for row in shown]
+        body = [[row.title, *(at_least(wait) + quantity(WAIT, wait) for wait in waits(row))] for row in shown]
         return paragraphs(
             table(["longest wait of other clients when", self.names[JAVA], self.names[FERRO]], body),
             f"The last row is the least favourable of [{len(compared)} events](src/handbook/performance.md#large-events), "
@@ -547,6 +556,11 @@ class PauseResults(Results):
             for first in self.rounds(row.name, JAVA)[:1]
         ]
         return body and table(["row", "Java's collector", "first round with G1", "with ZGC"], body, labels=2)
+
+
+def at_least(wait_ms):
+    """The word before a wait at which the event was broken off."""
+    return "over " if wait_ms == WAIT_MS_MAX else ""
 
 
 class Fleets:

@@ -284,6 +284,8 @@ class PauseRow:
 # The targets for work that can be done in steps, and for work that others must see whole or not at all.
 IN_STEPS = (Bound(WAIT_CPU, at_most=20),)
 ATOMIC = (Bound(WAIT_CPU, JAVA, at_most=0.5),)
+# A longer wait ends the event. Java can take many minutes.
+WAIT_MS_MAX = 20_000
 DAY_MS = 86_400_000
 PAUSE_ROWS = [
     PauseRow("pauses/lost", "15,000 connections with 150 watches each are lost", "lose", 15_000, (150,), IN_STEPS),
