@@ -2,9 +2,12 @@
 
 import json
 import re
+import select
 import signal
+import socket
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -204,6 +207,28 @@ def test_deleteall_in_batches(cli):
     creates = "".join(f"create /big/n{number}\n" for number in range(250))
     output, status = cli("--quiet", input=f"create /big\n{creates}deleteall /big -b 7\nls /\n")
     assert (output.splitlines()[-1], status) == ("[zookeeper]", 0)
+
+
+def relay_until(listener, port, marker):
+    """Relays one connection, and cuts it at the first request that contains `marker`."""
+    with listener.accept()[0] as client, socket.create_connection(("127.0.0.1", port)) as server:
+        while True:
+            source = select.select([client, server], [], [], PATIENCE)[0][0]
+            data = source.recv(65536)
+            if not data or (source is client and marker in data):
+                return
+            (server if source is client else client).sendall(data)
+
+
+def test_deleteall_fails_if_a_batch_loses_the_connection(sandbox):
+    server = sandbox.server(kind="ferrokeeper")
+    assert Shell(sandbox, server.connect_string)("create", "-p", "/top/child")[1] == 0
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        # One request lists the subtree, so only the batch names the child.
+        threading.Thread(target=relay_until, args=(listener, server.port, b"/top/child"), daemon=True).start()
+        cli = Shell(sandbox, f"127.0.0.1:{listener.getsockname()[1]}")
+        output, status = cli("--quiet", "deleteall", "/top", "-b", "100")
+    assert status == 1 and "KeeperErrorCode = ConnectionLoss" in output
 
 
 def with_dns(sandbox, *arguments):

@@ -16,6 +16,12 @@ const BATCH: i32 = 1000;
 const BATCHES_IN_FLIGHT_MAX: usize = 10;
 /// The limit is unsigned on the wire, so this is the maximum.
 const NO_LIMIT: i32 = -1;
+/// The errors that end the work on a subtree, because they concern all remaining znodes.
+pub(crate) const SESSION_ERRORS: [ErrorCode; 3] = [
+    ErrorCode::CONNECTION_LOSS,
+    ErrorCode::SESSION_EXPIRED,
+    ErrorCode::AUTH_FAILED,
+];
 
 impl Client {
     /// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
@@ -40,7 +46,8 @@ impl Client {
         missing.into_iter().rev().try_for_each(create)
     }
 
-    /// Deletes a subtree, with `batch` deletes per multi. Returns the number of znodes, or `None` if some multi failed.
+    /// Deletes a subtree, with `batch` deletes per multi. Returns the number of znodes, or `None` if the server
+    /// refused some multi.
     pub fn delete_all(&self, root: &str, batch: Option<i32>) -> Call<Option<usize>> {
         if batch.is_none()
             && let Some(count) = self.delete_tree(root)?
@@ -60,12 +67,15 @@ impl Client {
 
         let mut in_flight = VecDeque::new();
         let mut all_done = true;
-        let is_done = |batch: Response<Option<_>>| batch.wait() == Ok(None);
+        let is_done = |batch: Response<Option<_>>| match batch.wait() {
+            Err(code) if SESSION_ERRORS.contains(&code) => Err(CallError::at(root, code)),
+            outcome => Ok(outcome == Ok(None)),
+        };
         for paths in tree.chunks(batch as usize) {
             if in_flight.len() == BATCHES_IN_FLIGHT_MAX
                 && let Some(oldest) = in_flight.pop_front()
             {
-                all_done &= is_done(oldest);
+                all_done &= is_done(oldest)?;
             }
             if !all_done {
                 break;
@@ -76,7 +86,7 @@ impl Client {
         }
 
         for batch in in_flight {
-            all_done &= is_done(batch);
+            all_done &= is_done(batch)?;
         }
         Ok(all_done.then_some(tree.len()))
     }

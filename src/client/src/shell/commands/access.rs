@@ -1,18 +1,11 @@
 //! Commands for ACLs and credentials.
 
 use datatree::auth::perm;
-use proto::ErrorCode;
 use serde_json::{Value, json};
 
 use super::Call;
 use crate::shell::Failed;
-
-/// The errors that end `setAcl -R`, because they concern all remaining znodes.
-const SESSION_ERRORS: [ErrorCode; 3] = [
-    ErrorCode::CONNECTION_LOSS,
-    ErrorCode::SESSION_EXPIRED,
-    ErrorCode::AUTH_FAILED,
-];
+use crate::subtree::SESSION_ERRORS;
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
