@@ -93,6 +93,11 @@ def test_command_after_a_refused_login_fails(cli, login, command):
     assert "KeeperErrorCode = AuthFailed" in done.stderr
 
 
+def test_close_does_not_hide_a_refused_login(cli, login):
+    done = cli.run(login, section("Wrong"), "--output", "json", input="ls /\nclose\n")
+    assert done.returncode == 1 and done.stderr.count("KeeperErrorCode = AuthFailed") == 2
+
+
 def test_flags_from_client_jvmflags(cli, login, secret):
     assert cli("--quiet", "get", "/secret", env={"CLIENT_JVMFLAGS": login}) == ("for bob\n", 0)
 

@@ -368,8 +368,8 @@ impl Shell {
             };
         };
 
-        // These two wait for no response, which would tell them that the session has ended.
-        if matches!(name.as_str(), "addauth" | "connect")
+        // These commands see no response, which would tell them that the session has ended.
+        if matches!(name.as_str(), "addauth" | "close" | "connect")
             && let Some(code) = client.state().end_code()
         {
             return Err(Failed::of_code(code));
