@@ -1,7 +1,7 @@
 //! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
 //! to anybody.
 
-use crate::keys::Reload;
+use crate::keys::{self, Reload};
 use crate::properties;
 use crate::settings::{Setting, Settings};
 
@@ -9,25 +9,34 @@ const HIDDEN: &str = "<hidden>";
 
 /// The file's text with the values of secret keys redacted.
 ///
-/// A key may be escaped or span several lines. If parsing the redacted text still finds a secret, only the parsed
-/// entries are shown.
+/// A key may be escaped or span several lines. If parsing the redacted text still finds a secret, or a stray line,
+/// only the parsed entries are shown.
 pub(super) fn text(text: &str) -> String {
     let shown = line_by_line(text);
     let entries = |text: &str| properties::parse(text.as_bytes()).unwrap_or_default();
     let has_secret =
         |entry: &properties::PropertyEntry| is_secret(&entry.key) && !entry.value.is_empty();
     let is_hidden = |entry: &properties::PropertyEntry| !has_secret(entry) || entry.value == HIDDEN;
-    if entries(&shown).iter().all(is_hidden) {
+    let is_setting = |entry: &properties::PropertyEntry| !is_stray(&entry.key, &entry.value);
+    if entries(&shown)
+        .iter()
+        .all(|entry| is_hidden(entry) && is_setting(entry))
+    {
         return shown;
     }
 
-    properties::write(entries(text).iter().map(|entry| {
-        if has_secret(entry) {
-            (&*entry.key, HIDDEN)
-        } else {
-            (&*entry.key, &*entry.value)
-        }
-    }))
+    properties::write(
+        entries(text)
+            .iter()
+            .filter(|entry| is_setting(entry))
+            .map(|entry| {
+                if has_secret(entry) {
+                    (&*entry.key, HIDDEN)
+                } else {
+                    (&*entry.key, &*entry.value)
+                }
+            }),
+    )
 }
 
 /// Preserves comments and layout. Handles multi-line values.
@@ -68,6 +77,12 @@ pub(super) fn is_secret(key: &str) -> bool {
         && ["password", "secret", "superdigest"]
             .iter()
             .any(|word| key.contains(word))
+}
+
+/// Whether an entry is a lone word that resembles no key, such as a password or a session key on a line of its own.
+/// The padding of Base64 reads as a separator and a value.
+pub(super) fn is_stray(key: &str, value: &str) -> bool {
+    matches!(value, "" | "=") && keys::find(key).is_none() && keys::nearest(key).is_none()
 }
 
 /// Whether a key's value is a secret, or names a user.

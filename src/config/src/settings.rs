@@ -13,7 +13,7 @@ use base::time::millis;
 use crate::diagnostics::{Diagnostics, Origin};
 use crate::keys::{self, Found, Key, Verdict};
 use crate::system_properties::SystemProperties;
-use crate::{Impact, Secret, values};
+use crate::{Impact, Secret, redact, values};
 
 pub(crate) const MILLISECONDS: &str = "a number of milliseconds";
 pub(crate) const COUNT: &str = "a whole number";
@@ -114,7 +114,11 @@ impl Settings {
         }
 
         let Some(Found { key, name }) = keys::find(&spelling) else {
-            let text = format!("{spelling}: {}", unknown("key", &spelling));
+            let text = if redact::is_stray(&spelling, &value) {
+                "unknown key without a value, it has no effect. The line is not shown, because it may be a secret".to_owned()
+            } else {
+                format!("{spelling}: {}", unknown("key", &spelling))
+            };
             return diagnostics.add(Impact::UnknownKey, &origin, text);
         };
         let is_alias = name != spelling;

@@ -153,6 +153,19 @@ fn all_errors_are_reported_in_file_order() {
 }
 
 #[test]
+fn stray_line_is_named_by_its_number() {
+    for padding in ["", "=", "=="] {
+        let line = format!("q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQ{padding}");
+        let warning = only_warning(&line);
+        assert!(warning.starts_with("./zoo.cfg:3: unknown key without a value"));
+        assert!(!warning.contains("q83v"), "{warning}");
+        assert_eq!(crate::redact::text(&format!("{BASE}{line}\n")), BASE);
+    }
+
+    assert!(only_warning("maxClientCnxs=").ends_with("Did you mean maxClientCnxns?"));
+}
+
+#[test]
 fn spellings() {
     let warning = only_warning("maxClientCnxs=5");
     assert_eq!(
