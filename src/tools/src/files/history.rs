@@ -453,7 +453,10 @@ fn plain(op: &'static str, path: Option<&str>, detail: String) -> Change {
 
 fn change(op: OpCode, mut body: &[u8]) -> Result<Change, jute::Error> {
     let with_data = |op, path: Text<'_>, kind: &str, data: jute::Buffer<'_>| {
-        let detail = format!("{kind}{} bytes", data.or_empty().len());
+        let detail = format!(
+            "{kind}{}",
+            text::count(data.or_empty().len() as u64, "byte")
+        );
         plain(op, Some(path.or_empty()), detail)
     };
     let told = |op, path: Text<'_>, detail| plain(op, Some(path.or_empty()), detail);

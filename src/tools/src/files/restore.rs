@@ -20,7 +20,7 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
 use crate::common::output::print_line;
 use crate::common::progress::Progress;
-use crate::common::{arguments, time};
+use crate::common::{arguments, text, time};
 use crate::files::common::data::{self, FOREIGN_LIMITS};
 use crate::files::common::install;
 use crate::files::common::moment::MomentSearch;
@@ -338,7 +338,8 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
     let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
 
     let mut lines = vec![format!(
-        "{files} files, {bytes} bytes: all as they were written"
+        "{}, {bytes} bytes: all as they were written",
+        text::count(files as u64, "file")
     )];
     for base in &manifest.bases {
         lines.push(format!(

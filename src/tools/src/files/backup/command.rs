@@ -115,9 +115,9 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
 
     let mut text = format!("backed up: {summary}");
     if deleted.files > 0 {
-        let files = deleted.files;
+        let files = text::count(deleted.files, "file");
         let size = text::bytes(deleted.bytes);
-        text += &format!("\ndeleted: {files} files ({size}) that --keep no longer needs");
+        text += &format!("\ndeleted: {files} ({size}) that --keep no longer needs");
     }
     arguments.remote.output.print(text, json(&summary, deleted))
 }

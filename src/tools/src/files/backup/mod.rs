@@ -71,17 +71,17 @@ impl std::fmt::Display for BackupSummary {
             f.write_str("the server has not kept the log since the last backup (see autopurge.purgeInterval); ")?;
         }
         if let Some((zxid, nodes)) = self.base {
-            write!(f, "{nodes} nodes at zxid {zxid}, and ")?;
+            write!(f, "{} at zxid {zxid}, and ", count(nodes as u64, "node"))?;
         }
 
         write!(f, "{} up to {}", count(self.txns, "transaction"), self.last)?;
         if self.left_out > 0 {
             write!(
                 f,
-                "\nleft out: the last {} transactions of the log, which are not known to be committed but may have \
-                 been acknowledged. Back up again when this member serves. If the quorum is lost for good, do not \
+                "\nleft out: the last {} of the log, not known to be committed, but possibly \
+                 acknowledged. Back up again when this member serves. If the quorum is lost for good, do not \
                  replace this member's data by the backup: `ferrokeeper ensemble recover` keeps these transactions",
-                self.left_out
+                count(self.left_out, "transaction")
             )?;
         }
         Ok(())

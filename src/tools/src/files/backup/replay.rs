@@ -10,6 +10,7 @@ use storage::snapshot::Snapshot;
 
 use crate::common::error::{Result, bail};
 use crate::common::progress::Progress;
+use crate::common::text;
 
 /// Summary of a restore, for the operator.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,9 +38,9 @@ impl fmt::Display for Summary {
         if self.mismatches > 0 {
             write!(
                 f,
-                ". {} digests differ from those computed for the local data, so writes may be missing. Compare the \
+                ". The local data does not match {}, so writes may be missing. Compare the \
                  data before you rely on it",
-                self.mismatches
+                text::count(self.mismatches, "digest")
             )?;
         }
         Ok(())

@@ -21,6 +21,7 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Failure, Result, bail};
 use crate::common::progress::{Progress, note};
 use crate::common::remote::RemoteArgs;
+use crate::common::text;
 use crate::common::time;
 
 pub(super) const ROUND: Duration = Duration::from_millis(200);
@@ -178,9 +179,9 @@ impl Shedding {
         while self.counts.remaining > 0 {
             let elapsed = self.began.elapsed();
             if elapsed > self.over.saturating_add(STEP_TIMEOUT) {
-                let remaining = self.counts.remaining;
+                let remaining = text::count(self.counts.remaining as u64, "client");
                 return Err(Failure::refused(format!(
-                    "{remaining} clients are still connected: run this command again"
+                    "{remaining} still connected: run this command again"
                 )));
             }
 

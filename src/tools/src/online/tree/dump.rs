@@ -73,9 +73,10 @@ pub(super) fn run(source: Source) -> Result<()> {
     check_complete(unreadable)?;
     match masked.count {
         0 => Ok(()),
-        count => Err(incomplete(format!(
-            "incomplete: the ACLs of {count} znodes lack their digests. Add --auth with the ADMIN permission, or \
-             read a backup with --from"
+        znodes => Err(incomplete(format!(
+            "incomplete: the ACLs of {} lack their digests. Add --auth with the ADMIN permission, or \
+             read a backup with --from",
+            count(znodes, "znode")
         ))),
     }
 }

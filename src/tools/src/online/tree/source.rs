@@ -17,6 +17,7 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
 use crate::common::progress::Progress;
 use crate::common::remote::RemoteArgs;
+use crate::common::text;
 use crate::common::time;
 use crate::files::common::data::{self, QuarantineArgs};
 use crate::files::common::locate::Files;
@@ -145,7 +146,8 @@ pub(super) fn check_complete(unreadable: u64) -> Result<()> {
     match unreadable {
         0 => Ok(()),
         count => Err(incomplete(format!(
-            "incomplete: {count} znodes and their descendants could not be read. Add --auth, or read a backup with --from"
+            "incomplete: {} and all descendants could not be read. Add --auth, or read a backup with --from",
+            text::count(count, "znode")
         ))),
     }
 }

@@ -22,6 +22,7 @@ use super::{BATCH_BYTES, BATCH_ZNODES, LoadArgs, failed};
 use crate::common::error::Result;
 use crate::common::output::Output;
 use crate::common::progress::Progress;
+use crate::common::text;
 use crate::online::tree::format::{self, DumpRecord, Line, Reader};
 use crate::online::tree::input::Input;
 use crate::online::tree::live::Found;
@@ -118,7 +119,8 @@ impl<'a> Loader<'a> {
 
         if records != dumped && self.pass == Pass::Check {
             note(format_args!(
-                "warning: the dump was edited: it has {records} znodes instead of {dumped}"
+                "warning: the dump was edited: it has {} instead of {dumped}",
+                text::count(records, "znode")
             ));
         }
         Ok(())

@@ -119,8 +119,9 @@ fn report(arguments: &LoadArgs, totals: &Totals, outcome: Result<()>) -> Result<
         (0, 0) if totals.reset_versions == 0 || arguments.allow_reset => Ok(()),
         (0, _) => Err(incomplete(format!("incomplete: {}", totals.shortfall()))),
         (count, _) => Err(incomplete(format!(
-            "incomplete: the dump lacks {count} znodes and their descendants, which could not be read. Dump again \
-             with --auth"
+            "incomplete: the dump lacks {} and all descendants, which could not be read. Dump again \
+             with --auth",
+            text::count(count, "znode")
         ))),
     }
 }

@@ -64,8 +64,11 @@ impl Totals {
             ("created", "overwrote", "kept")
         };
         format!(
-            "{create} {} znodes, {overwrite} {}, {keep} {} that exist ({} of them differ from the dump)",
-            self.created, self.overwritten, self.kept, self.differing
+            "{create} {}, {overwrite} {}, {keep} {} ({} different from the dump)",
+            text::count(self.created, "znode"),
+            self.overwritten,
+            self.kept,
+            self.differing
         )
     }
 
@@ -110,5 +113,30 @@ impl Totals {
                  may repeat, and ClickHouse then loses rows",
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::implied;
+    use super::*;
+
+    fn created(path: &str, counter: i64) -> Totals {
+        let record = DumpRecord {
+            counter: Some(counter),
+            is_implied: false,
+            ..implied(path)
+        };
+        let mut totals = Totals::default();
+        totals.count(&record, Action::Create);
+        totals
+    }
+
+    #[test]
+    fn one_znode_is_singular() {
+        assert_eq!(
+            created("/hello", 0).summary(false),
+            "created 1 znode, overwrote 0, kept 0 (0 different from the dump)"
+        );
     }
 }
