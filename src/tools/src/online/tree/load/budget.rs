@@ -15,6 +15,8 @@ const STEPPED_VERSION_MAX: u32 = 1000;
 const LOG_BYTES_MAX: u64 = 256 << 20;
 /// Java's default for `snapCount`, which many configurations repeat.
 const TRANSACTIONS_MAX: u64 = 100_000;
+/// A load is worth a note from 1/`NOTED_PART` of either limit on.
+const NOTED_PART: u64 = 100;
 /// The approximate size of a write in a multi or in the log, without path and data. Also covers the stat in a response.
 pub(super) const WRITE_BYTES: usize = 80;
 
@@ -223,7 +225,9 @@ impl Budget {
             ));
         }
 
-        if self.log_bytes > 0 {
+        let hastens_purge = self.log_bytes >= LOG_BYTES_MAX / NOTED_PART
+            || self.transactions >= TRANSACTIONS_MAX / NOTED_PART;
+        if hastens_purge {
             notes.push(format!(
                 "the load adds about {} to each member's log, which brings the next purge of the oldest history closer",
                 text::bytes(self.log_bytes)
@@ -332,5 +336,15 @@ mod tests {
         assert!(budget.check_history().is_ok());
         budget.charge(1, LOG_BYTES_MAX / 2);
         assert!(budget.check_history().is_err());
+    }
+
+    #[test]
+    fn only_a_sizeable_load_mentions_the_purge() {
+        let mut budget = Budget::new(Method::Raise, None, None);
+        budget.charge(1, 100);
+        assert!(budget.notes().is_empty());
+
+        budget.charge(1, 3 << 20);
+        assert!(budget.notes().concat().contains("the next purge"));
     }
 }

@@ -24,10 +24,17 @@ pub(super) struct Totals {
     pub reset_versions: u64,
     /// The sequence counters that stay below those of the dump.
     pub stale_counters: u64,
+    /// Whether a znode of the dump has had children, and so may hand out sequence numbers.
+    has_counters: bool,
+    /// Whether the dump has the znode below which a replicated table of ClickHouse numbers its inserts.
+    has_clickhouse_table: bool,
 }
 
 impl Totals {
     pub(super) fn count(&mut self, record: &DumpRecord, action: Action) {
+        self.has_counters |= record.counter > Some(0);
+        self.has_clickhouse_table |= record.path.ends_with("/block_numbers");
+
         match action {
             Action::Create => {
                 self.created += 1;
@@ -107,12 +114,20 @@ impl Totals {
         }
 
         if self.created + self.overwritten > 0 {
-            note(
-                "note: a load cannot restore zxids, times or ephemerals, so restart the subtree's clients. If they wrote \
-                 after the moment of the dump, first read \"Restore a subtree\" in the handbook: sequence numbers \
-                 may repeat, and ClickHouse then loses rows",
-            );
+            note(self.note_about_clients());
         }
+    }
+
+    fn note_about_clients(&self) -> String {
+        let mut text = "note: a load cannot restore zxids, times or ephemerals, so restart the subtree's clients".to_owned();
+        if self.has_counters || self.has_clickhouse_table {
+            text += ". If they wrote after the moment of the dump, first read \"Restore a subtree\" in the handbook: \
+                     sequence numbers may repeat";
+        }
+        if self.has_clickhouse_table {
+            text += ", and ClickHouse then loses rows";
+        }
+        text
     }
 }
 
@@ -138,5 +153,13 @@ mod tests {
             created("/hello", 0).summary(false),
             "created 1 znode, overwrote 0, kept 0 (0 different from the dump)"
         );
+    }
+
+    #[test]
+    fn note_warns_only_of_what_the_dump_has() {
+        let note = |path, counter| created(path, counter).note_about_clients();
+        assert!(note("/hello", 0).ends_with("restart the subtree's clients"));
+        assert!(note("/queue", 3).ends_with("sequence numbers may repeat"));
+        assert!(note("/table/block_numbers", 0).ends_with("ClickHouse then loses rows"));
     }
 }
