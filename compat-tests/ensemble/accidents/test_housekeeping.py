@@ -88,6 +88,23 @@ def test_each_task_may_fail(sandbox, start_ensemble, error):
 @pytest.mark.slow
 @pytest.mark.root
 @pytest.mark.strace
+@pytest.mark.parametrize("task", ["purge", "checkpoint"])
+def test_lasting_failure_raises_an_alarm(sandbox, start_ensemble, task):
+    member = start_ensemble(THREE, settings={"snapCount": 20}).leader()
+    alarm = f"{task}s_failing"
+    tracer, failures = inject(sandbox, member, "EACCES", *TASKS[task])
+    write_until(member, "a failure", failures)
+    assert alarm not in member.alarms()
+    write_until(member, "the alarm", lambda: alarm in member.alarms())
+
+    tracer.terminate()
+    tracer.wait()
+    write_until(member, "the alarm to clear", lambda: alarm not in member.alarms())
+
+
+@pytest.mark.slow
+@pytest.mark.root
+@pytest.mark.strace
 @pytest.mark.parametrize("error", ["EMFILE", "EACCES", "ENOSPC"])
 def test_compaction_may_fail(sandbox, start_server, error):
     server = start_server({"snapCount": 20}, "ferrokeeper")

@@ -17,10 +17,12 @@
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
 //! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the log or an I/O error in a
-//! write stops the server: see [`storage::warn_or_exit`]. Snapshots that keep failing raise an alarm.
+//! write stops the server: see [`storage::warn_or_exit`]. Snapshots, checkpoints and purges that keep failing raise
+//! an alarm.
 
 #![forbid(unsafe_code)]
 
+mod failures;
 mod log_age;
 pub mod recovery;
 pub mod replace;
@@ -41,6 +43,7 @@ use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
 use datatree::tree::changes::Image;
+use failures::FailureAlarm;
 use snapshots::Snapshots;
 pub use snapshots::{AfterSnapshot, Policy};
 use storage::{
@@ -352,17 +355,15 @@ impl Checkpointer<'_> {
         raise_files_lost(&self.context.alarms, text);
     }
 
-    fn checkpoint(&self, batch: &mut CheckpointBatch, mut pace: Pace<'_>) {
+    /// Writes a checkpoint. Returns the error for which the state was given up, if any.
+    fn checkpoint(&self, batch: &mut CheckpointBatch, mut pace: Pace<'_>) -> Option<StorageError> {
         let began = Instant::now();
         if self.state.is_superseded() {
             hooks::reached("superseded state");
             self.state.start_over();
         }
 
-        let Some((mut image, installs)) = self.begin_image(&mut pace) else {
-            return;
-        };
-
+        let (mut image, installs) = self.begin_image(&mut pace)?;
         match self.write(&mut image, installs, batch, &mut pace) {
             Ok(true) => {
                 let took = began.elapsed().millis_i64();
@@ -376,8 +377,10 @@ impl Checkpointer<'_> {
             Err(error) => {
                 self.give_up_state(&error);
                 self.skip(&mut image, installs);
+                return Some(error);
             }
         }
+        None
     }
 
     /// Begins an image of all that the state lacks, and returns the number of installs too. `None` if the tree is being
@@ -500,6 +503,7 @@ pub(crate) struct Worker<'a> {
     check_at: Instant,
     /// After a failure: when an empty state may be written or deleted again.
     retry_at: Instant,
+    checkpoint_alarm: FailureAlarm<'a>,
     batch: CheckpointBatch,
 }
 
@@ -516,6 +520,12 @@ impl<'a> Worker<'a> {
             due: Due::new(checkpointer.log),
             check_at: Instant::now(),
             retry_at: Instant::now(),
+            checkpoint_alarm: FailureAlarm::new(
+                &checkpointer.context.alarms,
+                AlarmKind::CheckpointsFailing,
+                "checkpoints",
+                "No data is at risk, but a start takes longer",
+            ),
             batch: CheckpointBatch::new(Zxid::ZERO),
         }
     }
@@ -553,6 +563,8 @@ impl<'a> Worker<'a> {
         if state.is_empty() && (is_resting || !state.files().is_complete()) {
             checkpointer.skip_changes();
         } else if !state.fits() {
+            // No checkpoint is tried now, so none could clear the alarm.
+            self.checkpoint_alarm.clear();
             if let Err(error) = checkpointer.free_state_space() {
                 warn_or_exit("delete the state", &error);
                 self.retry_at = retry_time(began);
@@ -561,7 +573,10 @@ impl<'a> Worker<'a> {
         } else if is_last || checkpointer.is_due(&self.due) {
             let was_empty = state.is_empty();
             let installs = checkpointer.context.installs();
-            checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop));
+            match checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop)) {
+                Some(error) => self.checkpoint_alarm.note_failure(&error, Instant::now()),
+                None => self.checkpoint_alarm.clear(),
+            }
 
             // On a full disk the state's files must go at once.
             let should_back_off =

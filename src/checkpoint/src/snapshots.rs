@@ -7,9 +7,12 @@ use base::hooks;
 use base::ids::Zxid;
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
-use storage::{CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError};
-use telemetry::alarms::{Alarm, AlarmKind};
+use storage::{
+    CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError, warn_or_exit,
+};
+use telemetry::alarms::AlarmKind;
 
+use super::failures::FailureAlarm;
 use super::log_age::Ages;
 use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
 
@@ -26,8 +29,6 @@ const PURGE_PAUSE: Duration = Duration::from_millis(4);
 const PACED_PURGE_MAX: Duration = Duration::from_secs(5);
 /// How long transactions that were lost from the log may take to reach the tree.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Snapshots that fail for this long raise an alarm. A passing shortage does not.
-const FAILING_MAX: Duration = Duration::from_secs(20);
 const PURGE: &str = "purge old files";
 
 /// When snapshots are written, and how much history is retained while there is disk space.
@@ -68,8 +69,8 @@ pub(super) struct Snapshots<'a> {
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
     retry_at: Instant,
-    /// When the snapshot that is due first failed.
-    failing_since: Option<Instant>,
+    snapshot_alarm: FailureAlarm<'a>,
+    purge_alarm: FailureAlarm<'a>,
 }
 
 impl<'a> Snapshots<'a> {
@@ -78,6 +79,7 @@ impl<'a> Snapshots<'a> {
         stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
+        let alarms = &checkpointer.context.alarms;
         Snapshots {
             checkpointer,
             files: checkpointer.state.files(),
@@ -87,7 +89,18 @@ impl<'a> Snapshots<'a> {
             daily_at: Instant::now() + AGE_MAX,
             rests_until: Instant::now(),
             retry_at: Instant::now(),
-            failing_since: None,
+            snapshot_alarm: FailureAlarm::new(
+                alarms,
+                AlarmKind::SnapshotsFailing,
+                "snapshots",
+                "The log cannot be purged, and will fill the disk",
+            ),
+            purge_alarm: FailureAlarm::new(
+                alarms,
+                AlarmKind::PurgesFailing,
+                "purges",
+                "Old snapshots and logs will fill the disk",
+            ),
         }
     }
 
@@ -125,8 +138,8 @@ impl<'a> Snapshots<'a> {
             let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
             match &written {
-                Ok(_) => self.clear_failures(),
-                Err(error) => self.note_failure(error),
+                Ok(_) => self.snapshot_alarm.clear(),
+                Err(error) => self.snapshot_alarm.note_failure(error, Instant::now()),
             }
 
             // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a hopeless attempt.
@@ -136,7 +149,10 @@ impl<'a> Snapshots<'a> {
 
             // A few restarts must not purge the history from which an operator would undo a mistake.
             if attempt("write a snapshot", written) && due == Some(AfterSnapshot::Purge) {
-                attempt(PURGE, self.apply_retention(log_generation));
+                let purged = self.apply_retention(log_generation);
+                if self.attempt_purge(purged) {
+                    self.purge_alarm.clear();
+                }
                 self.free_space();
             }
 
@@ -144,7 +160,7 @@ impl<'a> Snapshots<'a> {
             self.checkpointer.reserve_snapshot();
             self.free_space();
         } else {
-            self.clear_failures();
+            self.snapshot_alarm.clear();
         }
 
         // A damaged file is given up only once a snapshot covers its transactions.
@@ -159,24 +175,13 @@ impl<'a> Snapshots<'a> {
         Ok(())
     }
 
-    fn note_failure(&mut self, error: &StorageError) {
-        let since = self.failing_since.get_or_insert_with(Instant::now);
-        if since.elapsed() >= FAILING_MAX {
-            let text = format!(
-                "snapshots keep failing: {}. The log cannot be purged, and will fill the disk. Remove the cause: the \
-                 server tries again by itself",
-                error.cause()
-            );
-            let alarm = Alarm::new(AlarmKind::SnapshotsFailing, text);
-            self.checkpointer.context.alarms.raise(alarm);
+    /// Logs and counts the failure of a purge. Returns whether the purge has succeeded.
+    fn attempt_purge(&self, purged: Result<(), StorageError>) -> bool {
+        if let Err(error) = &purged {
+            warn_or_exit(PURGE, error);
+            self.purge_alarm.note_failure(error, Instant::now());
         }
-    }
-
-    fn clear_failures(&mut self) {
-        if self.failing_since.take().is_some() {
-            let alarms = &self.checkpointer.context.alarms;
-            alarms.clear(AlarmKind::SnapshotsFailing);
-        }
+        purged.is_ok()
     }
 
     /// Purges the oldest snapshots with their logs, while they take more space than is spare.
@@ -196,7 +201,7 @@ impl<'a> Snapshots<'a> {
         }
 
         for oldest_kept in attempt(PURGE, self.files.snapshots()) {
-            self.purge(oldest_kept, log_generation, || false);
+            self.attempt_purge(self.purge(oldest_kept, log_generation, || false));
             if !is_too_large() {
                 break;
             }
@@ -383,13 +388,18 @@ impl<'a> Snapshots<'a> {
                     && self.files.spare_bytes() > self.files.tree_bytes()
                     && !self.stop.stops_within(PURGE_PAUSE)
             };
-            self.purge(oldest_kept, log_generation, pause);
+            self.purge(oldest_kept, log_generation, pause)?;
         }
         Ok(())
     }
 
     /// Does nothing while a learner needs that part of the log, unless the alternative is to reject writes.
-    fn purge(&self, oldest_kept: Zxid, log_generation: u64, pause: impl Fn() -> bool) {
+    fn purge(
+        &self,
+        oldest_kept: Zxid,
+        log_generation: u64,
+        pause: impl Fn() -> bool,
+    ) -> Result<(), StorageError> {
         let purge = Purge {
             up_to: oldest_kept,
             is_pressing: self.checkpointer.context.disk_space.is_low(),
@@ -397,8 +407,9 @@ impl<'a> Snapshots<'a> {
         // A later snapshot is not ours, and replaces nothing.
         let is_ours = Some(oldest_kept) <= self.files.newest_snapshot();
         if is_ours && (self.checkpointer.may_purge)(purge) {
-            attempt(PURGE, self.files.purge(oldest_kept, log_generation, pause));
+            self.files.purge(oldest_kept, log_generation, pause)?;
         }
+        Ok(())
     }
 
     fn applied(&self) -> Zxid {

@@ -66,6 +66,8 @@ kinds! {
     Repaired: "repaired", Warning;
     /// Files have vanished, were damaged, or were replaced by older ones.
     FilesLost: "files_lost", Warning;
+    PurgesFailing: "purges_failing", Warning;
+    CheckpointsFailing: "checkpoints_failing", Warning;
     DiskLow: "disk_low", Warning;
     MemoryLow: "memory_low", Warning;
     SlowDisk: "slow_disk", Warning;

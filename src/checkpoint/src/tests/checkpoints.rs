@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use base::time::WallTime;
@@ -19,6 +19,7 @@ use proto::{Acl, Buffer, Id, Text};
 use storage::{Log, LogHandle, Opened, Purge, StateStore, StorageConfig};
 use telemetry::alarms::AlarmKind;
 
+use crate::failures::FailureAlarm;
 use crate::{
     AfterSnapshot, Checkpointer, Checkpoints, Policy, StopReceiver, Worker, log_bytes_max, replace,
 };
@@ -327,4 +328,27 @@ fn stored_size_includes_acls() {
     assert!(tree.stored_bytes() > 1000);
     tree.delete(id.unwrap(), Zxid(2));
     assert_eq!(tree.stored_bytes(), empty);
+}
+
+#[test]
+fn only_lasting_failures_raise_an_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Standalone::at(dir.path());
+    let alarms = &server.pipeline.context().alarms;
+    let alarm = FailureAlarm::new(alarms, AlarmKind::PurgesFailing, "purges", "");
+    let error = storage::StorageError::LogMissing {
+        place: dir.path().into(),
+    };
+    let began = Instant::now();
+    let is_raised_by_failure_at = |second| {
+        alarm.note_failure(&error, began + Duration::from_secs(second));
+        alarms.is_raised(AlarmKind::PurgesFailing)
+    };
+
+    assert_eq!(
+        [0, 19, 20].map(is_raised_by_failure_at),
+        [false, false, true]
+    );
+    alarm.clear();
+    assert!(!is_raised_by_failure_at(60));
 }
