@@ -116,6 +116,7 @@ def test_compaction_may_fail(sandbox, start_server, error):
 
     checkpoints = int(server.mntr()["cnt_snapshottime"])
     write_until(server, "further checkpoints", lambda: int(server.mntr()["cnt_snapshottime"]) > checkpoints + 1)
+    assert "files_lost" not in server.alarms()
     children = sorted(server.session().children("/"))
     server.kill()
     assert sorted(server.start().session().children("/")) == children

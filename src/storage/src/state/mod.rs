@@ -242,8 +242,10 @@ impl StateStore {
             return Err(damaged(&self.dir, "files have vanished"));
         }
 
+        // RocksDB only counts these errors, so nothing shows that a file is damaged.
         if db::property(db, properties::BACKGROUND_ERRORS) > 0 {
-            return Err(damaged(&self.dir, "a compaction has failed"));
+            let why = "a compaction has failed".to_owned();
+            return Err(StorageError::of_state("compacting", &self.dir, false, why));
         }
         Ok(())
     }
