@@ -1,11 +1,13 @@
 """A member may stop only on evidence: what the checks cannot tell is unknown, and what can decay is tried."""
 
+import os
 import shutil
 import socket
 
 import pytest
 
 from harness.authority import Authority
+from harness.ensemble import Ensemble, Member
 from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.waiting import PATIENCE, eventually
@@ -14,6 +16,7 @@ from operations.restarts.sleeping_faults import edit, restart
 
 pytestmark = pytest.mark.extended
 
+NOBODY = 65534
 OURS = ["ferrokeeper"] * 3
 WAIT = ("--wait", f"{PATIENCE}s")
 
@@ -67,6 +70,30 @@ def test_another_directory_at_the_same_path_is_unknown(sandbox):
     member.data.unlink()
     member.data.symlink_to(other)
     assert_forbidden(sandbox, member, "unknown", "the change of dataDir")
+
+
+class MemberWithoutPrivileges(Member):
+    def command(self):
+        return ["setpriv", "--bounding-set=-all", "--inh-caps=-all", *super().command()]
+
+
+class EnsembleWithoutPrivileges(Ensemble):
+    member = MemberWithoutPrivileges
+
+
+@pytest.mark.root
+def test_files_of_another_user_count_if_the_start_needs_them(sandbox):
+    member = sandbox.ensemble(OURS, cls=EnsembleWithoutPrivileges)[1]
+    for name, mode in [("ferrokeeper/state/LOCK", 0o644), ("version-2/currentEpoch", 0o600)]:
+        (member.data / name).chmod(mode)
+        os.chown(member.data / name, NOBODY, NOBODY)
+        assert_forbidden(sandbox, member, "stays out", "")
+        os.chown(member.data / name, 0, 0)
+
+    for snapshot in member.data.glob("version-2/snapshot.*"):
+        snapshot.chmod(0o644)
+        os.chown(snapshot, NOBODY, NOBODY)
+    restart_with_permission(sandbox, member)
 
 
 def test_memory_limit_must_hold_the_tree(sandbox):

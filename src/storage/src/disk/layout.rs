@@ -18,9 +18,12 @@ use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
 use base::{atomic_file, hooks};
+use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
 use super::lock::{self, DirectoryLock};
+use super::mark::ACK_MARK;
+use crate::epochs::{ACCEPTED, CURRENT, RECORD};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
 use crate::os::{create_dir, list, memory, remove};
@@ -267,7 +270,8 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
     Ok(locks)
 }
 
-/// Fails if a server with this process's user could not create, write to or accept its directories. Changes nothing.
+/// Fails if a server with this process's user could not create, write to or accept its directories, or open the files
+/// that a start needs. Changes nothing.
 pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
     for (kind, Directory { files, own }) in
@@ -291,7 +295,39 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
         }
     }
 
+    check_file_access(config)?;
     check(config)
+}
+
+/// Fails if permissions deny a file that a start opens, as after a copy by another user. Older snapshots and logs, and
+/// files that the server replaces by renaming, may belong to anybody.
+fn check_file_access(config: &StorageConfig) -> Result<(), StorageError> {
+    let Layout { data, log } = Layout::of(config);
+    let written = [
+        data.own.join("LOCK"),
+        log.own.join("LOCK"),
+        log.own.join(ACK_MARK),
+    ];
+
+    let mut read = vec![data.db()];
+    read.extend([ACCEPTED, CURRENT, RECORD].map(|name| data.files.join(name)));
+    for files in [
+        java::snapshots(&config.data_dir),
+        java::logs(&config.data_log_dir),
+    ] {
+        read.extend(files.unwrap_or_default().pop().map(|(_, newest)| newest));
+    }
+
+    // Any other error is no evidence: a running server may just have deleted the file.
+    let is_denied = |path: &&PathBuf, mode| access(*path, mode) == Err(Errno::EACCES);
+    let unwritable = written
+        .iter()
+        .find(|path| is_denied(path, AccessFlags::W_OK));
+    let unreadable = read.iter().find(|path| is_denied(path, AccessFlags::R_OK));
+    match unwritable.or(unreadable) {
+        Some(path) => Err(StorageError::io("opening", path, Errno::EACCES.into())),
+        None => Ok(()),
+    }
 }
 
 /// Creates and writes a file in each `version-2` that exists, as an election does for an epoch and for the log. Does not

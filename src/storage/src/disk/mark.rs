@@ -18,7 +18,7 @@ use base::ids::Zxid;
 use super::layout::Directory;
 use crate::{StorageError, java, os, warn_or_exit};
 
-const ACK_MARK: &str = "ack-mark";
+pub(super) const ACK_MARK: &str = "ack-mark";
 const SNAPSHOT_MARK: &str = "snapshot-mark";
 const MAGIC: &[u8] = b"FKzx";
 

@@ -20,11 +20,11 @@ use crate::disk::layout::Directory;
 use crate::disk::mark;
 use crate::error::{StorageError, unless_damaged};
 
-const ACCEPTED: &str = "acceptedEpoch";
-const CURRENT: &str = "currentEpoch";
+pub(crate) const ACCEPTED: &str = "acceptedEpoch";
+pub(crate) const CURRENT: &str = "currentEpoch";
 /// See [`announce`].
 const ANNOUNCED: &str = "currentEpoch.tmp";
-const RECORD: &str = "ferrokeeper.identity";
+pub(crate) const RECORD: &str = "ferrokeeper.identity";
 const RESTORED: &str = "ferrokeeper.restored";
 const FUZZY: &str = "ferrokeeper.fuzzy";
 const EXACT: &str = "ferrokeeper.exact-mark";
