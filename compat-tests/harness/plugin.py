@@ -28,6 +28,7 @@ COSTLY = {"slow", "java", "root", "docker", "tcpdump", "tracepoints", "micromamb
 MARKERS = {
     **TIERS,
     "row(name)": "counts in this row of the README's table of clients",
+    "output": "compares the output of commands with the README or the handbook",
     "seeded": "draws its inputs from SEED, which `explore` varies",
     "slow": "takes a minute or more, and so starts first",
     **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
@@ -37,6 +38,7 @@ MARKERS = {
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=TIERS, action="append", help="default: all but release")
     parser.addoption("--row", choices=ROWS, help="one row of the README's table of clients, from any tier")
+    parser.addoption("--renew-output", action="store_true", help="the tests marked `output` rewrite stale pages")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
     parser.addoption("--totals", metavar="FILE", help="writes the number of cases, and what the tests have recorded")
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
@@ -85,6 +87,8 @@ def pytest_collection_modifyitems(config, items):
     tiers = config.getoption("tier") or TIERS.keys() - {"release"}
     row = config.getoption("row")
     is_selected = lambda item: row_of(item) == row if row else tier_of(item) in tiers
+    if config.getoption("renew_output"):
+        is_selected = lambda item: item.get_closest_marker("output")
     others = [item for item in items if not is_selected(item)]
     items[:] = filter(is_selected, items)
     if others and not items and not row:

@@ -3,6 +3,15 @@ import os
 import pytest
 
 from harness.project import FERROKEEPER
+from operations.handbook.output import Recorder
+
+
+@pytest.fixture
+def recorder(request, sandbox):
+    """Compares output with the pages. A test that has output to compare is marked `output`."""
+    recorder = Recorder(sandbox, renews=request.config.getoption("renew_output"))
+    yield recorder
+    assert not recorder.records or request.node.get_closest_marker("output"), "--renew-output would miss this test"
 
 
 @pytest.fixture

@@ -23,4 +23,6 @@ case $1 in
   stopped) kill "$server"; wait "$server" ;;
   *) echo "unknown state: $1"; exit 1 ;;
 esac
-exec bash -euxo pipefail example
+# The trace stays out of the recorded output.
+exec 8>&2
+BASH_XTRACEFD=8 exec bash -euxo pipefail example

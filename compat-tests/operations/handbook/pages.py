@@ -7,9 +7,18 @@ from typing import NamedTuple
 from harness.project import ROOT
 
 HANDBOOK = ROOT / "src/handbook"
-PAGES = [ROOT / "README.md", *sorted(set(HANDBOOK.glob("*.md")) - {HANDBOOK / "SUMMARY.md"})]
+README = ROOT / "README.md"
+PAGES = [README, *sorted(set(HANDBOOK.glob("*.md")) - {HANDBOOK / "SUMMARY.md"})]
 
 HEADING_OR_BLOCK = re.compile(r"^#+ (?P<heading>[^\n]*)|^ *```(?P<info>[^\n]*)\n(?P<code>.*?)^ *```", re.M | re.S)
+OUTPUT_BLOCK = re.compile(r"^(?P<indent> *)```text output\n(?P<text>.*?)^ *```", re.M | re.S)
+
+
+class Output(NamedTuple):
+    """A block that shows what the block before it prints. See output.py."""
+
+    number: int  # counts the page's output blocks from 0
+    text: str
 
 
 class Block(NamedTuple):
@@ -17,6 +26,7 @@ class Block(NamedTuple):
     info: list  # the words after the opening fence
     code: str
     line: int
+    output: Output | None = None
 
 
 def anchor(heading):
@@ -29,13 +39,22 @@ def anchors(page):
 
 
 def blocks(page):
-    text, section = page.read_text(), None
+    """The page's code blocks. An output block is not listed, but attached to the block before it."""
+    text, section, parsed, outputs = page.read_text(), None, [], 0
     for found in HEADING_OR_BLOCK.finditer(text):
         if found["heading"]:
             section = anchor(found["heading"])
+            continue
+
+        line, code = text.count("\n", 0, found.start()) + 1, textwrap.dedent(found["code"])
+        if found["info"] == "text output":
+            has_commands = parsed and parsed[-1].section == section and not parsed[-1].output
+            assert has_commands, f"{page.name}:{line}: this output follows no commands"
+            parsed[-1] = parsed[-1]._replace(output=Output(outputs, code))
+            outputs += 1
         else:
-            line = text.count("\n", 0, found.start()) + 1
-            yield Block(section, found["info"].split(), textwrap.dedent(found["code"]), line)
+            parsed.append(Block(section, found["info"].split(), code, line))
+    return parsed
 
 
 def save_programs(page, language, directory):

@@ -108,6 +108,12 @@ follow() {
   source "procedures/$*" < <(yes yes)
 }
 
+# record PAGE SECTION: follows a procedure, and saves the output that the page shows. Must begin a line of the scenario.
+record() {
+  # shellcheck disable=SC1090 # As above.
+  source "recorded/$*" < <(yes yes)
+}
+
 # cli HOST COMMAND...
 cli() { ferrokeeper cli -server "$1:2181" --quiet "${@:2}"; }
 
@@ -143,6 +149,9 @@ crash() {
   done
 }
 
+# The trace stays out of the recorded output.
+exec 8>&2
+BASH_XTRACEFD=8
 set -x
 # shellcheck disable=SC1090 # An argument.
 source "$1"

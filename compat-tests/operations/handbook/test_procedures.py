@@ -2,11 +2,10 @@
 
 A procedure is the code blocks of one section that are marked `sh procedure`. Its way back is marked
 `sh procedure undo`. A script in `scenarios` causes an accident, follows procedures, and checks the outcome. site.sh
-provides the machines.
+provides the machines. Where a scenario says `record` instead of `follow`, the output is compared with the page.
 """
 
 import re
-from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -15,25 +14,22 @@ from ensemble.java_client import curator_classpath
 from harness import java
 from harness.needs import UNSHARE
 from harness.project import TESTS
-from operations.handbook.pages import HANDBOOK, PAGES, blocks, save_programs
+from operations.handbook.pages import HANDBOOK, PAGES, save_programs
+from operations.handbook.procedures import SCENARIOS, procedures, recorded_in
 
 HERE = Path(__file__).parent
-SCENARIOS = sorted(HERE.glob("scenarios/*.sh"))
 WITH_APPLICATIONS = HERE / "scenarios/open_to_closed.sh"
 
 
-def procedures():
-    found = defaultdict(str)
-    for page in PAGES:
-        for block in blocks(page):
-            if block.info[:2] == ["sh", "procedure"]:
-                found[" ".join([page.stem, block.section, *block.info[2:]])] += block.code
-    return found
+def scenarios():
+    for scenario in SCENARIOS:
+        if scenario != WITH_APPLICATIONS:
+            yield pytest.param(scenario, id=scenario.stem, marks=[pytest.mark.output] if recorded_in(scenario) else [])
 
 
 @pytest.mark.standard
 def test_every_procedure_is_in_a_scenario():
-    scripts = "".join(scenario.read_text() for scenario in SCENARIOS)
+    scripts = "".join(scenario.read_text() for scenario in SCENARIOS).replace("\nrecord ", "\nfollow ")
     assert [name for name in procedures() if f"follow {name}\n" not in scripts.replace(" >", "\n")] == []
 
 
@@ -48,16 +44,16 @@ def test_only_new_machines_use_the_service_of_the_package():
 @pytest.mark.namespaces
 @pytest.mark.openssl
 @pytest.mark.curl
-@pytest.mark.parametrize("scenario", sorted({*SCENARIOS} - {WITH_APPLICATIONS}), ids=lambda scenario: scenario.stem)
-def test_scenario(sandbox, operator_env, scenario):
-    run_scenario(sandbox, operator_env, scenario)
+@pytest.mark.parametrize("scenario", list(scenarios()))
+def test_scenario(sandbox, operator_env, recorder, scenario):
+    run_scenario(sandbox, operator_env, recorder, scenario)
 
 
 @pytest.mark.slow
 @pytest.mark.namespaces
 @pytest.mark.openssl
 @pytest.mark.java
-def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator_env):
+def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator_env, recorder):
     libraries = f"{curator_classpath()}:{java.maven_classpath('netty', *java.NETTY)}"
     for version, pages in {"plain": ["recipes.md"], "secure": ["recipes.md", "security.md"]}.items():
         directory = sandbox.directory(version)
@@ -67,13 +63,17 @@ def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator
         sandbox.run(["javac", "-cp", f".:{libraries}", "Lock.java", "Leader.java"], cwd=directory)
     options = " ".join([*java.TEST_JVM, java.logging_flag(sandbox.path, "WARN", "System.err")])
     env = {"LIBRARIES": libraries, "CURATOR_OPTIONS": options, "PYTHONPATH": TESTS}
-    run_scenario(sandbox, operator_env | env, WITH_APPLICATIONS)
+    run_scenario(sandbox, operator_env | env, recorder, WITH_APPLICATIONS)
 
 
-def run_scenario(sandbox, env, scenario):
-    directory = sandbox.directory("procedures")
-    for name, code in procedures().items():
-        (directory / name).write_text(code)
+def run_scenario(sandbox, env, recorder, scenario):
+    plain, recorded = sandbox.directory("procedures"), sandbox.directory("recorded")
+    for name, steps in procedures().items():
+        (plain / name).write_text("".join(block.code for _, block in steps))
+        if name in recorded_in(scenario):
+            (recorded / name).write_text("".join(recorder.script(*step) for step in steps))
+
     sandbox.run([*UNSHARE, HERE / "site.sh", scenario], env=env)
     for log in sandbox.path.glob("zk*.log"):
         assert re.findall("alarm restart_unsafe: .*", log.read_text()) == [], log
+    recorder.compare()

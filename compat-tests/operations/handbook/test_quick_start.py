@@ -11,10 +11,8 @@ import pytest
 from ensemble.java_client import curator_classpath
 from harness import java
 from harness.needs import UNSHARE
-from harness.project import FERROKEEPER, ROOT
-from operations.handbook.pages import HANDBOOK, PAGES, blocks
-
-README = ROOT / "README.md"
+from harness.project import FERROKEEPER
+from operations.handbook.pages import HANDBOOK, PAGES, README, blocks
 
 WITH_SERVER = """
 ip link set lo up
@@ -40,6 +38,11 @@ def code(section, language):
     return "".join(found)
 
 
+def first_commands(page):
+    sections = ("write-and-read-a-znode", "delete-it-and-get-it-back")
+    return [block for block in blocks(page) if block.section in sections]
+
+
 def output(sandbox, *command):
     """Runs the command as if in a clone after the build, in a network namespace where the server has port 2181."""
     release = sandbox.path / "target/release"
@@ -57,17 +60,15 @@ def test_site_begins_with_the_quick_start_of_the_readme():
     assert quick_start(first_page) == quick_start(README).replace("](src/handbook/", "](")
 
 
+@pytest.mark.output
 @pytest.mark.namespaces
-def test_znode_is_written_and_read(sandbox):
-    assert output(sandbox, "bash", "-euc", code("write-and-read-a-znode", "sh")).split() == ["/hello", "world"]
-
-
-@pytest.mark.namespaces
-def test_deleted_znode_comes_back(sandbox):
-    script = code("write-and-read-a-znode", "sh") + code("delete-it-and-get-it-back", "sh")
+def test_znode_is_written_deleted_and_comes_back(sandbox, recorder):
+    copies = [HANDBOOK / "quick-start.md"]
+    script = "".join(recorder.script(README, block, copies) for block in first_commands(README))
     printed = output(sandbox, "bash", "-euc", script)
     assert re.findall(r"zxid 0x2 (\w+) /hello", printed) == ["create"]
     assert re.search(r"delete /hello.*world\s*$", printed, re.S)
+    recorder.compare()
 
 
 @pytest.mark.standard

@@ -1,12 +1,13 @@
 # shellcheck shell=bash
 follow operations set-up-an-ensemble
 cli zk1 create /app data
-follow recovery lost-member
+settle zk1 zk2 zk3
+record recovery lost-member
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3
 rm -r zk{2,3}/data/{ferrokeeper,version-2}
-follow recovery lost-quorum
+record recovery lost-quorum
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3

@@ -2,7 +2,7 @@
 follow operations set-up-an-ensemble
 cli zk1 create /solr old
 settle zk1 zk2 zk3
-follow backups back-up-an-ensemble
+record backups back-up-an-ensemble
 
 cli zk1 create -p /kafka/brokers/1 broker
 # The time has whole seconds.
@@ -12,7 +12,7 @@ sleep 1
 cli zk1 deleteall /kafka
 cli zk1 set /solr new
 settle zk1 zk2 zk3
-follow recovery restore-a-subtree
+record recovery restore-a-subtree
 expect_value /kafka/brokers/1 broker zk1
 expect_value /solr new zk1
 # Only now does the backup learn of the subtree.
@@ -31,5 +31,5 @@ grep -c /app/queue/large queue.jsonl
 
 ferrokeeper backup /var/backups/ferrokeeper
 cli zk1 set /solr ruined
-follow recovery restore-an-ensemble
+record recovery restore-an-ensemble
 expect_value /solr new zk1 zk2 zk3

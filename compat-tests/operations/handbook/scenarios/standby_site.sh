@@ -10,6 +10,6 @@ crash zk1 zk2 zk3
 for host in zk4 zk5 zk6; do
   while ferrokeeper status $host:2181; do sleep 0.05; done
 done
-follow recovery fail-over-to-the-standby-site
+record recovery fail-over-to-the-standby-site
 expect_voters 4 5 6
 expect_value /app data zk4 zk5 zk6

@@ -1,0 +1,142 @@
+"""Records what the pages' commands print, and compares that with the blocks marked `text output`.
+
+A page shows the output of one real run, so its tables are aligned, and an id is the same in every step. The comparison
+masks what differs between runs, on both sides. `compat-tests/run --renew-output` rewrites the blocks instead.
+"""
+
+import difflib
+import re
+import shlex
+import textwrap
+
+import pytest
+
+from harness.project import lock
+from operations.handbook.pages import OUTPUT_BLOCK
+
+# Lines that tell of the test's machine or its timing, and not of the commands. They never reach a page.
+NOISE = [
+    r"progress: .*",
+    # `config check` lists the flag that walk.sh sets.
+    r"  -Dzookeeper\.election\.failureTimeoutMs: .*",
+    # A capture can begin or end between a request and its response.
+    r"(responses|events) +\d not compared: .*",
+    r"warning  .*help alarms (disk_low|memory_low|slow_disk)`\)",
+    r"warning  .*: the disk is slow: .*",
+    # These alarms can outlast their cause by a moment.
+    r"warning  .*help alarms (no_spare_voter|synchronising)`\)",
+]
+
+# A server saves its clients' addresses a moment after their writes. A reader takes that long, and so a script must wait.
+HISTORY = re.compile(r"^ferrokeeper history .*", re.M)
+HISTORY_WITH_ADDRESSES = r"while \g<0> 2>&1 | grep ' zxid ' | grep -v ' by ' > /dev/null; do sleep 0.1; done; \g<0>"
+
+
+def sorted_members(found):
+    return found[1] + ", ".join(sorted(re.sub(r"server \d", "server ID", found[2]).split(", ")))
+
+
+# What differs between runs, and what the comparison sees in its place. The masks apply in this order.
+MASKS = [
+    (r" +", " "),
+    (r"^ ", ""),
+    (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d{4})?", "TIME"),
+    (r"@\[\d+\.\d+\]", "@[TIME]"),
+    # A log message names its line in the source.
+    (r"@\d+\] - ", "@LINE] - "),
+    # Session ids, and the zxids of an ensemble. Those of a standalone server are short, and the same in every run.
+    (r"\b0x([0-9a-f]{9,}|0)\b", "ID"),
+    (r"(?<=\d):[3-6]\d{4}\b", ":PORT"),
+    (r"(?<![\d.])\d+\.\d+\.\d+(-[^\s,:]+)?(?!\.?\d)", "VERSION"),
+    (r"\b\d+(\.\d+)? (B|[KMGT]iB)\b", "SIZE"),
+    (r"\b\d+(\.\d+)? ?(ms|s)\b", "DURATION"),
+    # `ensemble`: any member may lead, and the columns after STATE are measurements.
+    (r"^(\d \S+) (leader|follower) serving .*", r"\1 ROLE serving"),
+    (r"^(\d \S+ - looking) .*", r"\1"),
+    # A migration takes the leader last, so the order of the members differs too.
+    (r"^(VERSION .*?: |MAY STOP )(.*)", sorted_members),
+    (r"^(note )(server [^:]*)(?=: a restart is unchecked)", sorted_members),
+    # `trial`, `backup` and `restore`: how much an application has written meanwhile.
+    (r"^(server \S+ VERSION,) (leader|follower)", r"\1 ROLE"),
+    (r"^(client \S+|digests|responses|load connections:|fit|orders written:) [1-9]\d*", r"\1 N"),
+    (r"\b\d+ transactions? up to ID", "N transactions up to ID"),
+    (r"^backed up: \d+ nodes at zxid ID", "backed up: N nodes at zxid ID"),
+    (r"^(\d+ files?), \d+ bytes", r"\1, SIZE"),
+    # Whether a new backup spans more than a millisecond.
+    (r"^(any time from TIME to TIME|one moment, TIME, .*)", "TIMES"),
+    # `lock`: the age, and the member that the client has chosen.
+    (r"^holds (\d+m )?DURATION ID \d", "holds DURATION ID MEMBER"),
+    # How far the commits had got when the quorum was lost.
+    (r"^Included: \d+ transactions?", "Included: N transactions"),
+]
+
+
+def as_in_a_terminal(printed, directory):
+    """What a reader would see who runs the commands in a home directory, on an idle machine."""
+    text = re.sub(rf"{re.escape(str(directory))}(/tmpfs)?", "/home/alice", printed)
+    text = text.replace("Type yes to go on: ", "Type yes to go on: yes\n")
+    text = re.sub(r"^SLOW(  .*?) Writes at .*", r"HEALTHY\1", text, flags=re.M)
+    lines = [line.rstrip() for line in text.strip("\n").splitlines()]
+    return "".join(f"{line}\n" for line in lines if not any(re.fullmatch(noise, line) for noise in NOISE))
+
+
+def masked(text):
+    for pattern, replacement in MASKS:
+        text = re.sub(pattern, replacement, text, flags=re.M)
+    return text.splitlines()
+
+
+def rewrite(page, texts):
+    """Replaces the output blocks that have these numbers. Other tests read and rewrite the page meanwhile."""
+    with lock("pages"):
+        markdown = page.read_text()
+        for number, found in reversed(list(enumerate(OUTPUT_BLOCK.finditer(markdown)))):
+            if number in texts:
+                text = textwrap.indent(texts[number], found["indent"])
+                markdown = markdown[: found.start("text")] + text + markdown[found.end("text") :]
+        draft = page.with_suffix(".renewed")
+        draft.write_text(markdown)
+        draft.replace(page)
+
+
+class Recorder:
+    """Builds a test's script from the blocks of the pages, and afterwards compares what the script has printed."""
+
+    def __init__(self, sandbox, renews):
+        self.sandbox, self.renews = sandbox, renews
+        self.directory = sandbox.directory("output")
+        self.records = []
+
+    def script(self, page, block, copies=()):
+        """The block's commands. If the page shows their output, that goes to a file too.
+
+        `copies` are other pages with the same output blocks. The last word `fails` on the fence inverts the status.
+        """
+        code = block.code
+        if block.info[-1] == "fails":
+            code = f"if\n{code}then false; fi\n"
+        if not block.output:
+            return code
+
+        code = HISTORY.sub(HISTORY_WITH_ADDRESSES, code)
+        file = self.directory / f"{page.stem}-{block.line}.log"
+        self.records += [(each, block, file) for each in (page, *copies)]
+        return f"{{\n{code}}} > {shlex.quote(str(file))} 2>&1\ncat {shlex.quote(str(file))}\n"
+
+    def compare(self):
+        __tracebackhide__ = True
+        texts, differences = {}, []
+        for page, block, file in self.records:
+            text = as_in_a_terminal(file.read_text(), self.sandbox.path)
+            assert text, f"{page.name}:{block.line}: the commands print nothing"
+            texts.setdefault(page, {})[block.output.number] = text
+            sides = masked(block.output.text), masked(text)
+            differences += difflib.unified_diff(*sides, f"{page.name}:{block.line}", "the program", lineterm="")
+
+        if differences and self.renews:
+            # All blocks, so that the ids and times of one step fit those of the next.
+            for page, of_page in texts.items():
+                rewrite(page, of_page)
+        elif differences:
+            advice = "If the program is right, run `compat-tests/run --renew-output`."
+            pytest.fail("\n".join(["A page shows other output than the program prints:", *differences, advice]))
