@@ -1,6 +1,6 @@
 //! The operator's handbook, one Markdown file per page. GitHub renders the files, mdBook builds a site from them, and
 //! `ferrokeeper help` prints them on the server's machine. Diagrams are therefore plain text.
-//! `compat-tests/operations/handbook` runs the commands and checks the links.
+//! `compat-tests/operations/handbook` runs the commands, compares their output, and checks the links.
 
 macro_rules! pages {
     ($($name:literal)*) => {
@@ -16,10 +16,13 @@ pub const PAGES: &[Page] = pages!(
     "troubleshooting" "alarms" "operations" "recovery" "backups" "sizing" "failover" "monitoring" "tools" "security"
     "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog" "concepts"
     "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
+    "rehearse-migration" "first-ensemble" "undo-deleteall" "lost-majority"
 );
 
 /// The indentation of a wrapped line whose last column is too narrow.
 const HANGING_INDENT: usize = 8;
+
+const OUTPUT_FENCE: &str = "```text output";
 
 pub struct Page {
     pub name: &'static str,
@@ -27,9 +30,14 @@ pub struct Page {
 }
 
 enum Line {
-    Heading { level: usize, anchor: String },
+    Heading {
+        level: usize,
+        anchor: String,
+    },
     Prose,
     Code,
+    /// The fence that opens a block of recorded output, which would otherwise look like more commands.
+    OutputFence,
 }
 
 impl Page {
@@ -73,13 +81,14 @@ impl Page {
         anchors.collect()
     }
 
-    /// The lines that a reader sees: no code fences, comments or link definitions.
+    /// The lines that a reader sees: no fences of code, comments or link definitions.
     fn lines(&self) -> impl Iterator<Item = (Line, &'static str)> {
         let mut is_code = false;
         self.markdown.lines().filter_map(move |text| {
             if text.trim_start().starts_with("```") {
                 is_code = !is_code;
-                return None;
+                let opens_output = text.trim_start() == OUTPUT_FENCE;
+                return opens_output.then_some((Line::OutputFence, text));
             }
 
             let title = text.trim_start_matches('#');
@@ -107,6 +116,9 @@ impl Page {
             let texts = Vec::from_iter(block.iter().map(|(_, text)| self.spell_out_links(text)));
             match (&block[0], &texts[..]) {
                 ((Line::Code, text), _) => rendered.push(format!("    {text}")),
+                ((Line::OutputFence, text), _) => {
+                    rendered.push(text.replace(OUTPUT_FENCE, "Output:"));
+                }
                 (_, [header, _rule, rows @ ..]) if header.ends_with('|') => {
                     rendered.extend(table(header, rows, width));
                 }
@@ -247,6 +259,15 @@ mod tests {
         assert_eq!(PAGE.section("a comment", 120), None);
         assert_eq!(PAGE.anchors(), ["is-it-up", "details", "links"]);
         assert!(PAGE.text(120).starts_with("# Title\n"));
+    }
+
+    #[test]
+    fn output_is_set_apart_from_its_commands() {
+        let page = Page {
+            name: "sample",
+            markdown: "```sh run\nls\n```\n\n```text output\n# a\n```",
+        };
+        assert_eq!(page.text(80), "    ls\n\nOutput:\n    # a");
     }
 
     #[test]
