@@ -22,7 +22,7 @@ use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
 use super::lock::{self, DirectoryLock};
-use super::mark::ACK_MARK;
+use super::mark::{ACK_MARK, AckMark};
 use crate::epochs::{ACCEPTED, CURRENT, RECORD};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
@@ -303,11 +303,13 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
 /// files that the server replaces by renaming, may belong to anybody.
 fn check_file_access(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
-    let written = [
-        data.own.join("LOCK"),
-        log.own.join("LOCK"),
-        log.own.join(ACK_MARK),
-    ];
+
+    // A start replaces an ack mark that it cannot read, and any of these files that has another link.
+    let mut written = vec![data.own.join("LOCK"), log.own.join("LOCK")];
+    if AckMark::read(&log).is_some() {
+        written.push(log.own.join(ACK_MARK));
+    }
+    written.retain(|path| !atomic_file::is_linked(path));
 
     let mut read = vec![data.db()];
     read.extend([ACCEPTED, CURRENT, RECORD].map(|name| data.files.join(name)));
