@@ -19,7 +19,7 @@ from operations.handbook.pages import PAGES, blocks, save_programs
 MARKS = {
     "rehearse-migration": [pytest.mark.slow, pytest.mark.zkserver_script, pytest.mark.tcpdump],
     "first-ensemble": [pytest.mark.extended, pytest.mark.openssl, pytest.mark.prometheus],
-    "undo-deleteall": [],
+    "undo-deleteall": [pytest.mark.extended],
     "lost-majority": [pytest.mark.extended],
 }
 
