@@ -67,6 +67,7 @@ SUSTAINED_CHART = {
 }
 # The README shows these events of `--pauses`, and the one in which Ferrokeeper is least ahead.
 README_PAUSES = ("pauses/lost", "pauses/expiry")
+BROKEN_OFF_RANGE = f" ({WAIT_MS_MAX:,} to {WAIT_MS_MAX:,})"
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
 
@@ -489,7 +490,7 @@ class PauseResults(Results):
         self.rows = [row for row in PAUSE_ROWS if row.name in self.measured]
 
     def cell(self, metric, rounds):
-        return at_least(metric.of(rounds)) + super().cell(metric, rounds)
+        return at_least(metric.of(rounds)) + super().cell(metric, rounds).removesuffix(BROKEN_OFF_RANGE)
 
     def bar(self, name, metric, kind):
         bar = super().bar(name, metric, kind)
