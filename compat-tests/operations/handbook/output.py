@@ -20,7 +20,7 @@ NOISE = [
     # `config check` lists the flag that walk.sh sets.
     r"  -Dzookeeper\.election\.failureTimeoutMs: .*",
     # A capture can begin or end between a request and its response.
-    r"(responses|events) +\d not compared: .*",
+    r"(responses|events) +\d+ not compared: .*",
     r"warning  .*help alarms (disk_low|memory_low|slow_disk)`\)",
     r"warning  .*: the disk is slow: .*",
     # These alarms can outlast their cause by a moment.
@@ -65,7 +65,7 @@ MASKS = [
     # Whether a new backup spans more than a millisecond.
     (r"^(any time from TIME to TIME|one moment, TIME, .*)", "TIMES"),
     # `lock`: the age, and the member that the client has chosen.
-    (r"^holds (\d+m )?DURATION ID \d", "holds DURATION ID MEMBER"),
+    (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
     # How far the commits had got when the quorum was lost.
     (r"^Included: \d+ transactions?", "Included: N transactions"),
 ]
