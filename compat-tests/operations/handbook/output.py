@@ -30,6 +30,9 @@ NOISE = [
 # A server saves its clients' addresses a moment after their writes. A reader takes that long, and so a script must wait.
 HISTORY = re.compile(r"^ferrokeeper history .*", re.M)
 HISTORY_WITH_ADDRESSES = r"while \g<0> 2>&1 | grep ' zxid ' | grep -v ' by ' > /dev/null; do sleep 0.1; done; \g<0>"
+# A login is an entry of its own, and can be saved later than the address.
+LOGIN = re.compile(r"digest:\w+")
+HISTORY_WITH_LOGIN = r"until \g<0> 2>&1 | grep {} > /dev/null; do sleep 0.1; done\n\g<0>"
 
 
 def sorted_members(found):
@@ -118,6 +121,8 @@ class Recorder:
         if not block.output:
             return code
 
+        if login := LOGIN.search(block.output.text):
+            code = HISTORY.sub(HISTORY_WITH_LOGIN.format(login[0]), code)
         code = HISTORY.sub(HISTORY_WITH_ADDRESSES, code)
         file = self.directory / f"{page.stem}-{block.line}.log"
         self.records += [(each, block, file) for each in (page, *copies)]
