@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use base::ids::Zxid;
 use config::{Config, SystemProperties};
@@ -15,9 +17,13 @@ use storage::{Storage, group};
 pub(crate) type Txns = [(Zxid, Vec<u8>)];
 
 pub(crate) fn config(dir: &Path) -> Config {
+    // `recover` binds the client port to see that it is free, so tests that run at the same time need their own addresses.
+    static SERVERS: AtomicU32 = AtomicU32::new(0);
+    let address = Ipv4Addr::from(0x7f01_0001 + SERVERS.fetch_add(1, Ordering::Relaxed));
+
     let file = dir.join("zoo.cfg");
     let text = format!(
-        "dataDir={}\nclientPort=1\nextendedTypesEnabled=true\n",
+        "dataDir={}\nclientPortAddress={address}\nclientPort=1\nextendedTypesEnabled=true\n",
         dir.display()
     );
     fs::write(&file, text).unwrap();
