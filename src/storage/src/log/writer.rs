@@ -164,7 +164,8 @@ impl LogAppender {
         }
 
         Self::publish(&staged, path)?;
-        self.mark.restore(&self.layout.log)?;
+        // The log is complete again, and the caller must learn that. The next check retries the mark, and reports an error.
+        let _ = self.mark.restore(&self.layout.log);
         Ok(file)
     }
 }

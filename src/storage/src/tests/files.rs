@@ -137,6 +137,29 @@ fn replaced_log_is_rewritten_although_the_quarantine_fails() {
 }
 
 #[test]
+fn log_is_rewritten_once_although_the_ack_mark_fails() {
+    let server = Server::with_logs(&[&[1, 2]]);
+    let storage = server.open();
+    let mark = server.own("log/ack-mark");
+    let staged = server.own("log/ack-mark.tmp");
+    // The first obstacle makes the server give the mark up, and the second makes each new attempt fail.
+    delete(&mark);
+    fs::create_dir(&staged).unwrap();
+    storage.files.restore().unwrap();
+    fs::create_dir(&mark).unwrap();
+
+    delete(&server.file("log.1"));
+    assert_eq!(storage.files.restore().unwrap(), ["the newest log"]);
+    assert!(storage.files.restore().is_err(), "the mark is tried again");
+
+    delete(&staged);
+    delete(&mark);
+    assert!(storage.files.restore().unwrap().is_empty());
+    assert!(mark.is_file());
+    assert!(!server.own("quarantine").exists());
+}
+
+#[test]
 fn corrupt_snapshot_is_found_after_a_start_from_the_state() {
     let server = Server::with_logs(&[&[1, 2]]);
     server.open().checkpoint(2);
