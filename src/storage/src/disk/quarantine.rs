@@ -91,7 +91,12 @@ pub(crate) fn keep(
     why: &str,
 ) -> Result<PathBuf, StorageError> {
     let data_copy = make_copy(config, reason, why)?;
+    announce(reason, &data_copy);
+    Ok(data_copy)
+}
 
+/// Logs where a copy is, and how long it stays.
+pub(crate) fn announce(reason: Reason, data_copy: &Path) {
     let end = match reason {
         Reason::Diverged | Reason::WithoutLog => "the next such copy replaces it",
         _ => "you delete it",
@@ -100,7 +105,6 @@ pub(crate) fn keep(
         "the previous data stays in {} until {end}. See `ferrokeeper help recovery quarantine`",
         data_copy.display()
     );
-    Ok(data_copy)
 }
 
 /// Makes a copy of the server's files, and returns the copy's dataDir. An error leaves no partial copy.
@@ -122,7 +126,9 @@ pub fn make_copy(
                 data_dir: data_copy.clone(),
                 ..config.clone()
             };
-            newest_tree(&previous)? <= newest_tree(config)?
+            // A state that is not damaged, and cannot be read now, may have later writes.
+            let is_unknown = StateView::open(&previous).is_err_and(|e| e.damage().is_none());
+            !is_unknown && newest_tree(&previous)? <= newest_tree(config)?
         }
         _ => false,
     };
@@ -181,7 +187,7 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     })?;
 
     // The copy is durable before anything is removed, so a crash loses no data.
-    let copy = keep(config, Reason::Reset, why)?;
+    let copy = make_copy(config, Reason::Reset, why)?;
     let Layout { data, log } = Layout::of(config);
 
     // Until the marks are gone, a start sees that files are missing.

@@ -70,10 +70,9 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let has_old_data =
         || is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO);
     if is_declared_new(config) && has_old_data() {
-        quarantine::move_all(
-            config,
-            "version-2 was empty, and the file `initialize` declared the server new",
-        )?;
+        let why = "version-2 was empty, and the file `initialize` declared the server new";
+        let copy = quarantine::move_all(config, why)?;
+        quarantine::announce(Reason::Reset, &copy);
     }
 
     let mut view = View::attempt(config)?;

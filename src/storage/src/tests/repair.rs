@@ -215,6 +215,20 @@ fn copy_without_a_log_displaces_only_an_older_one() {
 }
 
 #[test]
+fn copy_without_a_log_stays_if_its_state_cannot_be_read() {
+    let server = member();
+    server.open().checkpoint(2);
+    let copy = quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
+    // A link to itself is an I/O error, and no sign of damage.
+    let current = copy.join("ferrokeeper/state/db/CURRENT");
+    std::fs::remove_file(&current).unwrap();
+    std::os::unix::fs::symlink(&current, &current).unwrap();
+
+    quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
+    assert_eq!(os::list(&server.own("quarantine")).unwrap().len(), 2);
+}
+
+#[test]
 fn reset_leaves_an_empty_server_and_a_copy() {
     let server = member();
     server.open().checkpoint(2);

@@ -108,9 +108,7 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     };
     drop(progress);
 
-    if !arguments.accepts(&format!(
-        "{found}\nFerrokeeper or Java will start here without data."
-    ))? {
+    if !arguments.accepts(&format!("{found}\nThe server will start without data."))? {
         return Ok(());
     }
 
