@@ -189,6 +189,12 @@ def test_roots_leftovers_are_named_before_any_change(sandbox, run, member):
     assert_serves_as_user(sandbox, member)
 
 
+def test_config_check_does_not_vouch_for_the_access_of_the_user(run, member):
+    assert f"access to the files for user {USER}" in run("config", "check", member.config).stdout
+    give(member.directory, 0)
+    assert run("config", "check", member.config).stdout.endswith("The configuration is valid.\n")
+
+
 def test_root_without_capabilities_reads_all_but_changes_only_its_own_data(run, member):
     assert "/precious" in run("history", member.config, wrapper=WITHOUT_CAPABILITIES).stdout
     empty = ["recover", member.config, "--empty", "--yes"]

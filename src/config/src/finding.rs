@@ -15,7 +15,9 @@ pub struct Finding {
 /// What a finding means for a server that starts now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Impact {
-    /// Nothing is wrong.
+    /// Nothing is wrong, and the text only repeats the configuration, in the words of Java's log.
+    Echo,
+    /// Nothing is wrong, but the operator may not expect this.
     Hint,
     /// Logged as a warning, but asks nothing of an operator who comes from Java with the same file.
     Harmless,
@@ -45,7 +47,7 @@ impl Finding {
 
     /// Whether this warns of one line, such as a misspelled key.
     pub fn warns_of_line(&self) -> bool {
-        self.impact != Impact::Hint && self.line.is_some()
+        self.impact.is_warning() && self.line.is_some()
     }
 }
 
@@ -56,10 +58,16 @@ impl fmt::Display for Finding {
 }
 
 impl Impact {
+    /// Whether the log has the finding as a warning or worse.
+    pub fn is_warning(self) -> bool {
+        !matches!(self, Impact::Echo | Impact::Hint)
+    }
+
     /// Whether a server that starts as this user on this machine would not serve.
     pub fn keeps_server_out(self) -> bool {
         match self {
-            Impact::Hint
+            Impact::Echo
+            | Impact::Hint
             | Impact::Harmless
             | Impact::Warning
             | Impact::UnknownKey

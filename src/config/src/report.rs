@@ -44,11 +44,16 @@ pub fn check(
         as_a_member(sources, &settings, properties, &mut missing)
     });
 
+    // Whether a server has run here, and this process is its user or root. What this process cannot reach, the server
+    // then cannot reach either. Anywhere else, the file may be meant for another machine or another user.
     let mut is_in_servers_place = false;
     let mut findings = match loaded {
         Ok((config, findings)) => {
-            is_in_servers_place = owns_data(&config);
-            [findings, look(&config)].concat()
+            let user = Uid::effective();
+            let owners = data_owners(&config);
+            is_in_servers_place = owners.iter().any(|owner| user.is_root() || *owner == user);
+            let unchecked = unchecked_access(user, &owners);
+            [findings, look(&config), Vec::from_iter(unchecked)].concat()
         }
         Err(Invalid {
             errors,
@@ -69,14 +74,23 @@ pub fn check(
     judge(findings, is_in_servers_place, text)
 }
 
-/// Whether a server has run here, and this process is its user or root. What this process cannot reach, the server then
-/// cannot reach either. Anywhere else, the file may be meant for another machine or another user.
-fn owns_data(config: &Config) -> bool {
-    let user = Uid::effective();
+/// The owners of the directories `version-2`. Empty if no server has run here.
+fn data_owners(config: &Config) -> Vec<Uid> {
     [&config.data_dir, &config.data_log_dir]
         .into_iter()
         .filter_map(|dir| dir.join("version-2").metadata().ok())
-        .any(|files| user.is_root() || files.uid() == user.as_raw())
+        .map(|files| Uid::from_raw(files.uid()))
+        .collect()
+}
+
+/// Root can open every file, and so cannot tell whether a server that runs as another user could.
+fn unchecked_access(user: Uid, owners: &[Uid]) -> Option<Finding> {
+    let owner = owners.iter().find(|owner| !owner.is_root())?;
+    let text = format!(
+        "access to the files for user {owner}, who owns the data: run this command as that user"
+    );
+    user.is_root()
+        .then(|| Finding::new(Impact::Unchecked, text))
 }
 
 /// Appends the findings and the verdict to `text`.
@@ -87,12 +101,11 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
     let mut errors = Vec::new();
     for finding in findings {
         let list = match finding.impact {
-            Impact::Hint => &mut hints,
-            Impact::Harmless
-            | Impact::Warning
-            | Impact::UnknownKey
-            | Impact::RefusesLogins
-            | Impact::CannotJoin => &mut warnings,
+            Impact::Echo => continue,
+            Impact::Hint | Impact::Harmless => &mut hints,
+            Impact::Warning | Impact::UnknownKey | Impact::RefusesLogins | Impact::CannotJoin => {
+                &mut warnings
+            }
             Impact::Unavailable if is_in_servers_place => &mut errors,
             Impact::Unavailable | Impact::Unchecked => &mut unchecked,
             Impact::CannotStart => &mut errors,

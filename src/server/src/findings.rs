@@ -93,10 +93,10 @@ pub(crate) fn logged<T>(part: impl FnOnce(&mut Vec<Finding>) -> T) -> T {
 }
 
 pub fn log(Finding { impact, text, .. }: &Finding) {
-    if *impact == Impact::Hint {
-        tracing::info!("{text}");
-    } else {
+    if impact.is_warning() {
         tracing::warn!("{text}");
+    } else {
+        tracing::info!("{text}");
     }
 }
 

@@ -55,9 +55,9 @@ impl Config {
     ) -> Result<Loaded, Invalid> {
         let mut diagnostics = Diagnostics::default();
         let SourceFile { name, bytes } = &sources.zoo_cfg;
-        diagnostics.general(Impact::Hint, format!("Reading configuration from: {name}"));
+        diagnostics.general(Impact::Echo, format!("Reading configuration from: {name}"));
         if let Some(text) = addresses::warning_if_relative(name) {
-            diagnostics.general(Impact::Hint, text);
+            diagnostics.general(Impact::Echo, text);
         }
 
         let settings = settings(sources, properties, &mut diagnostics);

@@ -49,7 +49,7 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
         r.warn(key, format!("Invalid {key}: {count}. Defaulting to 3"));
     } else {
         r.diagnostics
-            .general(Impact::Hint, format!("{key} set to {count}"));
+            .general(Impact::Echo, format!("{key} set to {count}"));
     }
 
     let enabled = |limit: i64| u64::try_from(limit).ok().filter(|limit| *limit > 0);
@@ -70,22 +70,19 @@ pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     let parse = values::hours_or_duration_ms;
     let count = r.parsed(key, 0, expected, parse);
 
-    let (retention, text) = match r.setting(key) {
-        Some(setting) => (
-            (count > 0).then(|| millis(count)),
-            format!("{key} set to {}", setting.value),
-        ),
-        // In Java purging is off by default, which is the most common cause of full disks.
-        None => (
-            Some(Duration::ZERO),
-            format!(
-                "{key} is not set: only the newest snapshots and their logs are kept; 0 keeps all files while \
-                 there is disk space"
-            ),
-        ),
+    // In Java purging is off by default, which is the most common cause of full disks.
+    let Some(setting) = r.setting(key) else {
+        let text = format!(
+            "{key} is not set: only the newest snapshots and their logs are kept; 0 keeps all files while there is \
+             disk space"
+        );
+        r.diagnostics.general(Impact::Hint, text);
+        return Some(Duration::ZERO);
     };
-    r.diagnostics.general(Impact::Hint, text);
-    retention
+
+    let text = format!("{key} set to {}", setting.value);
+    r.diagnostics.general(Impact::Echo, text);
+    (count > 0).then(|| millis(count))
 }
 
 /// Java's AdminServer listens on every address by default, which many people have reported as a problem.

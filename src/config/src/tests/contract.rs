@@ -76,7 +76,7 @@ fn said(key: &str, value: &str, members: bool) -> (Vec<String>, Vec<String>, usi
             line,
         ),
         Err(invalid) => {
-            let warned = invalid.findings.iter().filter(|n| n.impact != Impact::Hint);
+            let warned = invalid.findings.iter().filter(|n| n.impact.is_warning());
             let errors = invalid.errors.iter().map(ConfigError::to_string);
             let warned = warned.map(Finding::to_string).filter(mine);
             (warned.collect(), errors.collect(), line)

@@ -72,7 +72,7 @@ fn warnings(loaded: &Loaded) -> Vec<String> {
     let warnings = loaded
         .1
         .iter()
-        .filter(|finding| finding.impact != Impact::Hint);
+        .filter(|finding| finding.impact.is_warning());
     warnings
         .map(Finding::to_string)
         .filter(|text| !text.contains("running in standalone mode"))

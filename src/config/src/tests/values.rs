@@ -119,7 +119,7 @@ fn values_reach_their_fields() {
         autopurge.purgeInterval=90m\nautopurge.snapRetainCount=5\ncommitLogCount=1000\nnio.numSelectorThreads=6";
     let (c, findings) = read(text);
     assert!(
-        findings.iter().all(|finding| finding.impact == Impact::Hint
+        findings.iter().all(|finding| !finding.impact.is_warning()
             || finding.line.is_none()
             || finding.text.contains(" no effect: ")),
         "{findings:?}"

@@ -118,7 +118,7 @@ impl Installation {
 fn classify(finding: Finding, file: &Path, has_jvm: bool, findings: &mut Findings) {
     let Finding { impact, text, line } = finding;
     match impact {
-        Impact::Hint | Impact::Harmless => {}
+        Impact::Echo | Impact::Hint | Impact::Harmless => {}
         Impact::Warning => findings.step(text),
         Impact::UnknownKey => {
             let line = line.map_or(String::new(), |line| format!("line {line} of "));
