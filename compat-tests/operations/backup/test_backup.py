@@ -175,7 +175,7 @@ def test_restore_to_a_time(sandbox, backup):
 
 
 def test_later_backups_are_incremental(sandbox, backup):
-    wrote_snapshot = ["nodes at zxid" in output for output in backup.outputs]
+    wrote_snapshot = ["a snapshot of" in output for output in backup.outputs]
     assert (wrote_snapshot[0], wrote_snapshot[1], wrote_snapshot[4]) == (True, False, True)
     succeeds(sandbox, "backup", backup.server.config, backup.directory)
     assert "backed up: 0 transactions" in succeeds(sandbox, "backup", backup.server.config, backup.directory)
@@ -189,7 +189,7 @@ def test_java_starts_from_a_backup(start_server, backup):
 
 
 def test_verify(sandbox, backup):
-    assert "all as they were written" in succeeds(sandbox, "restore", backup.directory, "--verify")
+    assert "verified: the checksums" in succeeds(sandbox, "restore", backup.directory, "--verify")
 
 
 @pytest.mark.parametrize("pattern", ["version-2/snapshot.*", "version-2/log.*", "MANIFEST"])

@@ -219,7 +219,7 @@ def test_java_server_is_explained_and_passed_over(sandbox, server, start_server)
     java = start_server(SETTINGS, "java")
     assert "ferrokeeper tree dump" in refusal(sandbox, java)
     both = f"{java.connect_string},{server.connect_string}"
-    assert "nodes at zxid" in ferrokeeper("backup", "--server", both, sandbox.path / "backup", *AS_SUPER_USER)
+    assert "a snapshot of" in ferrokeeper("backup", "--server", both, sandbox.path / "backup", *AS_SUPER_USER)
 
 
 def test_keep_deletes_only_what_is_older_than_the_period(sandbox, server):
@@ -237,7 +237,7 @@ def test_keep_deletes_only_what_is_older_than_the_period(sandbox, server):
 
     eventually("a new snapshot to replace the oldest", expired)
     assert not oldest.exists()
-    assert "all as they were written" in ferrokeeper("restore", directory, "--verify")
+    assert "verified: the checksums" in ferrokeeper("restore", directory, "--verify")
     assert restored_tree(sandbox, directory) == {"/a": b"new"}
 
 

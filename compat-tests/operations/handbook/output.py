@@ -58,19 +58,16 @@ MASKS = [
     (r"^(\d \S+ - looking) .*", r"\1"),
     # A migration takes the leader last, so the order of the members differs too.
     (r"^(VERSION .*?: |MAY STOP )(.*)", sorted_members),
-    (r"^(note )(server [^:]*)(?=: a restart is unchecked)", sorted_members),
+    (r"^(note )(server [^:]*)(?=: a restart cannot be checked)", sorted_members),
     # `trial`, `backup` and `restore`: how much an application has written meanwhile.
     (r"^(server \S+ VERSION,) (leader|follower)", r"\1 ROLE"),
     (r"^(client \S+|digests|responses|load connections:|fit|orders written:) [1-9]\d*", r"\1 N"),
-    (r"\b\d+ transactions? up to ID", "N transactions up to ID"),
-    (r"^backed up: \d+ nodes at zxid ID", "backed up: N nodes at zxid ID"),
-    (r"^(\d+ files?), \d+ bytes", r"\1, SIZE"),
+    (r"\d+ znodes and \d+ transactions?, up to zxid ID", "N znodes and N transactions, up to zxid ID"),
+    (r"\b\d+ transactions?, up to zxid ID", "N transactions, up to zxid ID"),
     # Whether a new backup spans more than a millisecond.
-    (r"^(any time from TIME to TIME|one moment, TIME, .*)", "TIMES"),
+    (r"(any time from TIME to TIME|only the state at TIME, without --time)$", "TIMES"),
     # `lock`: the age, and the member that the client has chosen.
     (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
-    # How far the commits had got when the quorum was lost.
-    (r"^Included: \d+ transactions?", "Included: N transactions"),
 ]
 
 

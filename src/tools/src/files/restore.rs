@@ -127,7 +127,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 fn outside(manifest: &Manifest, target: Target) -> String {
     if let Target::Time(time) = target {
         let times = times(manifest);
-        return format!("{time} is not in the backup: it has {times}");
+        return format!("{time} is not in the backup: you can restore {times}");
     }
 
     let first = manifest.bases.iter().map(|base| base.zxid).min();
@@ -173,11 +173,8 @@ fn times(manifest: &Manifest) -> String {
     if !told.is_empty() {
         format!("any time {}", told.join(", and "))
     } else {
-        format!(
-            "one moment, {}, which is restored without --time; the next backup into its directory adds what \
-         follows",
-            spans.last().map_or(WallTime::ZERO, |span| *span.start())
-        )
+        let time = spans.last().map_or(WallTime::ZERO, |span| *span.start());
+        format!("only the state at {time}, without --time")
     }
 }
 
@@ -338,18 +335,19 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
     let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
 
     let mut lines = vec![format!(
-        "{}, {bytes} bytes: all as they were written",
-        text::count(files as u64, "file")
+        "verified: the checksums of {} ({}) match",
+        text::count(files as u64, "file"),
+        text::bytes(bytes)
     )];
     for base in &manifest.bases {
         lines.push(format!(
-            "any zxid from {} to {} (snapshot taken {})",
+            "you can restore any zxid from {} to {} (snapshot taken {})",
             base.zxid,
             manifest.reached(base.zxid).0,
             base.taken_at,
         ));
     }
-    lines.push(times(&manifest));
+    lines.push(format!("you can restore {}", times(&manifest)));
     Ok(lines)
 }
 
@@ -400,8 +398,7 @@ mod tests {
         for (ms, base) in [(100, 5), (299, 5), (300, 20), (400, 20)] {
             assert_eq!(from(ms), Ok(Zxid(base)), "{ms}");
         }
-        let range =
-            "it has any time from 1970-01-01T00:00:00.100+0000 to 1970-01-01T00:00:00.400+0000";
+        let range = "you can restore any time from 1970-01-01T00:00:00.100+0000 to 1970-01-01T00:00:00.400+0000";
         for ms in [99, 401] {
             assert!(from(ms).unwrap_err().ends_with(range), "{ms}");
         }

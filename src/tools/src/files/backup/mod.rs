@@ -70,11 +70,12 @@ impl std::fmt::Display for BackupSummary {
         if self.gap {
             f.write_str("the server has not kept the log since the last backup (see autopurge.purgeInterval); ")?;
         }
-        if let Some((zxid, nodes)) = self.base {
-            write!(f, "{} at zxid {zxid}, and ", count(nodes as u64, "node"))?;
+        if let Some((_, nodes)) = self.base {
+            write!(f, "a snapshot of {} and ", count(nodes as u64, "znode"))?;
         }
 
-        write!(f, "{} up to {}", count(self.txns, "transaction"), self.last)?;
+        let txns = count(self.txns, "transaction");
+        write!(f, "{txns}, up to zxid {}", self.last)?;
         if self.left_out > 0 {
             write!(
                 f,
@@ -356,7 +357,7 @@ impl Run<'_> {
 }
 
 /// The number of transactions in the log after `zxid`.
-pub(crate) fn count_after(log: &LogHandle, zxid: Zxid) -> Result<u64> {
+fn count_after(log: &LogHandle, zxid: Zxid) -> Result<u64> {
     let mut reader = log.read_from(zxid.next());
     let mut count = 0;
     while reader.next()?.is_some() {

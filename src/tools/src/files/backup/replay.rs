@@ -28,10 +28,10 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} nodes of a snapshot at zxid {}, and {} up to {}",
-            self.nodes,
+            "a snapshot of {} at zxid {} and {}, up to zxid {}",
+            text::count(self.nodes as u64, "znode"),
             self.snapshot,
-            crate::common::text::count(self.txns, "transaction"),
+            text::count(self.txns, "transaction"),
             self.last
         )?;
 

@@ -30,7 +30,7 @@ use zab::quorum::Quorum;
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
-use crate::files::backup::{count_after, logged_at};
+use crate::files::backup::logged_at;
 use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs, no_data};
 use crate::files::common::install::{self, unseen_epoch};
@@ -105,7 +105,6 @@ struct Proposal {
     kept: Option<Membership>,
     /// When the last transaction was made.
     last_time: Option<WallTime>,
-    uncommitted: u64,
     is_fuzzy: bool,
 }
 
@@ -252,7 +251,6 @@ fn propose(config: &Config, id: ServerId, options: &Options, view: &View) -> Res
         joins: successor.map(|(id, identity, _)| (id, identity)),
         kept,
         last_time: logged_at(log, last)?,
-        uncommitted: count_after(log, view.committed())?,
         is_fuzzy: epochs.is_fuzzy(),
         survey,
     })
@@ -323,9 +321,8 @@ impl fmt::Display for Proposal {
             writeln!(
                 f,
                 ". All sessions end.\n\
-                 Included: {} at the end of the log, not known to be committed.\n\
-                 Lost: every write after zxid {last}, even if acknowledged, that only other members have.",
-                crate::common::text::count(self.uncommitted, "transaction")
+                 Kept: every write up to that zxid, even if its client got no response.\n\
+                 Lost: every write after that zxid, even if acknowledged, that only other members have."
             )?;
             if self.is_fuzzy {
                 writeln!(

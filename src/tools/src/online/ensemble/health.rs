@@ -447,7 +447,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         ),
         (
             Outlook::Unchecked,
-            "a restart is unchecked, as with Java, versions up to 0.2.0 and some observers (`ferrokeeper help monitoring who-may-stop`)",
+            "a restart cannot be checked in advance, which is normal for Java (`ferrokeeper help monitoring who-may-stop`)",
         ),
     ] {
         for id in restarts.with(outlook) {

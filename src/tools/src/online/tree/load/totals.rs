@@ -70,13 +70,18 @@ impl Totals {
         } else {
             ("created", "overwrote", "kept")
         };
-        format!(
-            "{create} {}, {overwrite} {}, {keep} {} ({} different from the dump)",
-            text::count(self.created, "znode"),
-            self.overwritten,
-            self.kept,
-            self.differing
-        )
+
+        let mut summary = format!("{create} {}", text::count(self.created, "znode"));
+        if self.overwritten > 0 {
+            summary += &format!(", {overwrite} {}", self.overwritten);
+        }
+        if self.kept > 0 {
+            summary += &format!(
+                ", {keep} {} ({} different from the dump)",
+                self.kept, self.differing
+            );
+        }
+        summary
     }
 
     pub(super) fn json(&self, is_dry_run: bool, is_finished: bool) -> Value {
@@ -148,10 +153,15 @@ mod tests {
     }
 
     #[test]
-    fn one_znode_is_singular() {
+    fn summary_names_only_what_has_happened() {
+        let mut totals = created("/hello", 0);
+        assert_eq!(totals.summary(false), "created 1 znode");
+
+        totals.count(&implied("/a"), Action::Overwrite);
+        totals.count(&implied("/b"), Action::KeepDiffering);
         assert_eq!(
-            created("/hello", 0).summary(false),
-            "created 1 znode, overwrote 0, kept 0 (0 different from the dump)"
+            totals.summary(true),
+            "would create 1 znode, overwrite 1, keep 1 (1 different from the dump)"
         );
     }
 
