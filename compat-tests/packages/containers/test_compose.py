@@ -157,14 +157,15 @@ def test_build_from_the_sources(machine, record_property):
 @pytest.mark.debootstrap
 @pytest.mark.timeout(HANGS_AFTER_S)
 def test_packages_from_one_command(machine, record_property):
-    """The stand-ins have the names of the official images, so the README's command runs as it is."""
+    """The stand-ins have the names of the official images, so the handbook's command runs as it is."""
     images = dict(re.findall(r"^ARG (\w+)=(.*)", (ROOT / "docker/Dockerfile").read_text(), re.M))
     machine.run([TESTS / "packages/containers/rust-image", images["BUILDER"], debian(), preload_library("cores")])
     root = machine.sandbox.directory("micromamba")
     machine.shell(f'install -D "$(command -v micromamba)" {root}/bin/micromamba')
     machine.shell(f"tar --create --directory {root} bin | docker import - {images['MICROMAMBA']}")
 
-    [command] = [block.code for block in blocks(ROOT / "README.md") if "--target packages" in block.code]
+    install = [block.code for block in blocks(HANDBOOK / "operations.md") if block.section == "install"]
+    [command] = [code for code in install if "--target packages" in code]
     _, peak_mib = with_peak_memory(machine, command)
     record_property("packages_build_mib", peak_mib)
 
