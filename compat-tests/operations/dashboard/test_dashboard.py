@@ -19,6 +19,7 @@ import pytest
 from harness import cases, jaas
 from harness.ensemble import Ensemble, Member
 from harness.node import node_modules
+from harness.preload import preload_library
 from harness.session import EPHEMERAL, SEQUENTIAL, multi_body
 from harness.waiting import eventually
 from harness.wire import CREATE2, MULTI, create_body
@@ -54,10 +55,12 @@ def browse(sandbox, subtests):
     (sandbox.path / "node_modules").symlink_to(node_modules(HERE))
     screenshots = Path(os.environ.get("SCREENSHOTS") or sandbox.path / "screenshots").absolute()
     screenshots.mkdir(parents=True, exist_ok=True)
+    # Chromium aborts its requests whenever an interface changes, as when another test starts a container.
+    env = {"LD_PRELOAD": str(preload_library("no_netlink"))}
 
     def run(scenario, server, **parameters):
         arguments = [scenario, server.admin_port, screenshots, json.dumps(parameters)]
-        done = sandbox.run(["node", script, *arguments], check=False)
+        done = sandbox.run(["node", script, *arguments], env=env, check=False)
         results = [cases.Case(**json.loads(line)) for line in done.stdout.splitlines()]
         prefix = f"{scenario}, {server.directory.name}: " if isinstance(server, Member) else ""
         cases.report(subtests, (case._replace(name=prefix + case.name) for case in results), done)
