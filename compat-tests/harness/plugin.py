@@ -40,7 +40,7 @@ def pytest_addoption(parser):
     parser.addoption("--row", choices=ROWS, help="one row of the README's table of clients, from any tier")
     parser.addoption("--renew-output", action="store_true", help="the tests marked `output` rewrite stale pages")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
-    parser.addoption("--totals", metavar="FILE", help="writes the number of cases, and what the tests have recorded")
+    parser.addoption("--totals", metavar="FILE", help="writes the number of cases, the failed ones, and the records")
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
 
 
@@ -191,6 +191,7 @@ class Tally:
         self.counts = collections.Counter()
         self.parents = set()
         self.skips = []
+        self.failed = []
         # From `record_property`: the sum of each count, and the last of each text.
         self.recorded = {}
         self.rows = collections.defaultdict(lambda: {"passed": 0})
@@ -218,6 +219,8 @@ class Tally:
                     self.recorded[name] = value
                 elif name == "row" and report.row:
                     self.rows[report.row] |= value
+        if report.failed:
+            self.failed.append(report.nodeid)
         if report.skipped:
             self.skips.append(f"SKIPPED {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}")
         try:
@@ -231,8 +234,9 @@ class Tally:
     def pytest_sessionfinish(self, session):
         if file := self.config.getoption("totals"):
             rows = {"rows": dict(sorted(self.rows.items()))} if self.rows else {}
+            failed = {"failed": self.failed} if self.failed else {}
             with open(file, "w") as output:
-                json.dump({"cases": self.counts["passed"], **self.recorded, **rows}, output)
+                json.dump({"cases": self.counts["passed"], **self.recorded, **rows, **failed}, output)
         if session.exitstatus == pytest.ExitCode.OK and not self.config.option.collectonly:
             if self.counts["failed"] or not self.counts["passed"]:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED

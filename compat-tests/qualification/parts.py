@@ -106,18 +106,32 @@ class Qualification:
         program = Program(self.candidate, self.directory / part)
         result = self.new_result(part, program)
         # Written first as failed, so that an interrupted part has not passed.
+        result.failures.append("interrupted")
         self.save(part, result)
-        if part == "reproduce":
-            self.reproduce(program)
-        elif part == "soak":
-            result.details = self.soak(program, hours)
-        else:
-            result.details = self.suite(program, SUITES[part])
-        if part == "clients":
-            # Tells a row that did not run from a row that is newer than the result.
-            result.details["rows"] = dict.fromkeys(ROWS) | result.details.get("rows", {})
+
+        try:
+            result.details = self.test(part, program, hours)
+        except Refusal as refusal:
+            result.failures[-1] = str(refusal).replace(f"{ROOT}/", "")
+            self.save(part, result)
+            raise
+        result.failures.pop()
         result.passed = True
         self.save(part, result)
+
+    def test(self, part, program, hours):
+        """Returns what the part has counted or measured."""
+        if part == "reproduce":
+            self.reproduce(program)
+            return {}
+        if part == "soak":
+            return self.soak(program, hours)
+
+        details = self.suite(program, SUITES[part])
+        if part == "clients":
+            # Tells a row that did not run from a row that is newer than the result.
+            details["rows"] = dict.fromkeys(ROWS) | details.get("rows", {})
+        return details
 
     def save(self, part, result):
         result.write(self.results, part)
@@ -141,12 +155,18 @@ class Qualification:
             print(f"the sources have changed since {program.commit}, so this result will not count for the candidate")
         if (last := read_results(self.results).get(part)) and last.sha256 == result.sha256:
             result.failed_attempts = last.failed_attempts + (not last.passed)
+            result.failures = last.failures
         return result
 
     def suite(self, program, arguments):
         totals = program.path.with_name("totals.json")
         options = [*(f"--tier={tier}" for tier in TIERS), "--no-skips", f"--totals={totals}"]
-        run(TESTS / "run", *options, *arguments, FERROKEEPER=program.path, RELEASE=self.candidate)
+        try:
+            run(TESTS / "run", *options, *arguments, FERROKEEPER=program.path, RELEASE=self.candidate)
+        except Refusal:
+            if totals.exists() and (failed := json.loads(totals.read_text()).get("failed")):
+                raise Refusal(f"these tests have failed: {', '.join(failed)}") from None
+            raise
         return json.loads(totals.read_text())
 
     def reproduce(self, program):

@@ -36,6 +36,8 @@ class Result:
     passed: bool = False
     # The runs of this part on this program that failed, or were interrupted, before this run.
     failed_attempts: int = 0
+    # Why each of those runs has not passed, and this one, if it has not.
+    failures: list = dataclasses.field(default_factory=list)
     # What the part has counted or measured.
     details: dict = dataclasses.field(default_factory=dict)
 

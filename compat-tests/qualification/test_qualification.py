@@ -97,14 +97,15 @@ def project(tmp_path, monkeypatch):
 @pytest.mark.parametrize("part", ["clients", "reproduce", "soak"])
 def test_failed_or_interrupted_part_has_not_passed(project, part):
     project.assert_qualified()
-    for error in (KeyboardInterrupt, Refusal):
+    for error in (KeyboardInterrupt(), Refusal("test_lock has failed")):
         project.error = error
-        with pytest.raises(error):
+        with pytest.raises(type(error)):
             project.run_parts(part)
         project.assert_not_qualified([part])
     project.error = None
     project.run_parts(part)
     assert f"| {part} | passed at attempt 3 |" in project.assert_qualified()
+    assert read_results(project.results)[part].failures == ["interrupted", "test_lock has failed"]
 
 
 def test_release_needs_every_part(project):
