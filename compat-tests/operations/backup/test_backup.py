@@ -178,7 +178,7 @@ def test_later_backups_are_incremental(sandbox, backup):
     wrote_snapshot = ["a snapshot of" in output for output in backup.outputs]
     assert (wrote_snapshot[0], wrote_snapshot[1], wrote_snapshot[4]) == (True, False, True)
     succeeds(sandbox, "backup", backup.server.config, backup.directory)
-    assert "backed up: 0 transactions" in succeeds(sandbox, "backup", backup.server.config, backup.directory)
+    assert "backed up: a log of 0 transactions" in succeeds(sandbox, "backup", backup.server.config, backup.directory)
 
 
 @pytest.mark.java

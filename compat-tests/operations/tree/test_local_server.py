@@ -55,6 +55,11 @@ def test_zoo_cfg_in_the_working_directory_counts_only_if_named(sandbox, server):
     assert "--below" in run(sandbox, "history", server.data, cwd=server.directory).stderr
 
 
+def test_empty_history_says_so(sandbox, server):
+    done = run(sandbox, "history", server.config, "--below", "/never")
+    assert (done.returncode, done.stdout) == (0, "") and "no matching change" in done.stderr
+
+
 def test_data_of_a_stopped_default_server_counts_only_if_named(sandbox):
     server = sandbox.server(kind="ferrokeeper")
     server.session().create("/a")

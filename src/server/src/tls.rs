@@ -268,10 +268,14 @@ fn quorum_mode(tls: &QuorumTls) -> [Finding; 2] {
     } else {
         "insecure (non-TLS)"
     };
-    let unification = if tls.unified { "enabled" } else { "disabled" };
+    let unification = if tls.unified {
+        Finding::new(Impact::Hint, "Port unification enabled")
+    } else {
+        Finding::new(Impact::Echo, "Port unification disabled")
+    };
     [
         Finding::new(Impact::Hint, format!("Using {kind} quorum communication")),
-        Finding::new(Impact::Hint, format!("Port unification {unification}")),
+        unification,
     ]
 }
 

@@ -387,7 +387,8 @@ impl Remote {
         } else {
             ""
         };
-        bail!("cannot connect to {names}: {}{hint}", escaped(&why))
+        let why = why.strip_prefix(&format!("{names}: ")).unwrap_or(&why);
+        bail!("cannot connect to {names}: {}{hint}", escaped(why))
     }
 
     /// Sends a four-letter command, and returns the response.

@@ -83,7 +83,10 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
     let find = |named| Files::find(named, server.as_deref(), environment);
     let Some(znode) = arguments.znode() else {
         let files = find(arguments.source.as_deref())?;
-        return print_changes(files, &arguments.filter, json).map(drop);
+        if print_changes(files, &arguments.filter, json)? == 0 && !json {
+            note("the log has no matching change");
+        }
+        return Ok(());
     };
 
     // The argument may be a mistyped file name, which must not pass for an empty history.

@@ -127,7 +127,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 fn outside(manifest: &Manifest, target: Target) -> String {
     if let Target::Time(time) = target {
         let times = times(manifest);
-        return format!("{time} is not in the backup: you can restore {times}");
+        return format!("{time} is not in the backup: {times}");
     }
 
     let first = manifest.bases.iter().map(|base| base.zxid).min();
@@ -171,10 +171,9 @@ fn times(manifest: &Manifest) -> String {
     let told: Vec<String> = told.collect();
 
     if !told.is_empty() {
-        format!("any time {}", told.join(", and "))
+        format!("you can restore any time {}", told.join(", and "))
     } else {
-        let time = spans.last().map_or(WallTime::ZERO, |span| *span.start());
-        format!("only the state at {time}, without --time")
+        "--time needs a second backup into this directory".to_owned()
     }
 }
 
@@ -340,14 +339,18 @@ pub fn verify(dir: &Path) -> Result<Vec<String>> {
         text::bytes(bytes)
     )];
     for base in &manifest.bases {
+        let (last, _) = manifest.reached(base.zxid);
+        let zxids = if last == base.zxid {
+            format!("zxid {last}")
+        } else {
+            format!("any zxid from {} to {last}", base.zxid)
+        };
         lines.push(format!(
-            "you can restore any zxid from {} to {} (snapshot taken {})",
-            base.zxid,
-            manifest.reached(base.zxid).0,
-            base.taken_at,
+            "you can restore {zxids} (snapshot taken {})",
+            base.taken_at
         ));
     }
-    lines.push(format!("you can restore {}", times(&manifest)));
+    lines.push(times(&manifest));
     Ok(lines)
 }
 
@@ -417,7 +420,10 @@ mod tests {
         let refused = plan(&first, Target::Time(WallTime::from_millis(99)))
             .map(drop)
             .unwrap_err();
-        assert!(refused.contains("without --time"), "{refused}");
+        assert!(
+            refused.contains("--time needs a second backup"),
+            "{refused}"
+        );
     }
 
     /// The server had purged its log by the time of the second snapshot.

@@ -101,7 +101,9 @@ impl Installation {
         } else if self.runs_3_4() {
             vec![format!("stop all members, {change}, and start them"), wait]
         } else {
-            let repeat = "repeat with each other member, and with the leader last. Then remove snapshotSizeFactor".to_owned();
+            let repeat = "repeat with each other member, and with the leader last. Remove snapshotSizeFactor once you \
+                          will not go back"
+                .to_owned();
             vec![
                 format!("run `ferrokeeper backup {file} DIR`"),
                 "set snapshotSizeFactor=-1 on all members, and restart them one at a time"

@@ -71,11 +71,11 @@ impl std::fmt::Display for BackupSummary {
             f.write_str("the server has not kept the log since the last backup (see autopurge.purgeInterval); ")?;
         }
         if let Some((_, nodes)) = self.base {
-            write!(f, "a snapshot of {} and ", count(nodes as u64, "znode"))?;
+            write!(f, "a snapshot of {}, and ", count(nodes as u64, "znode"))?;
         }
 
         let txns = count(self.txns, "transaction");
-        write!(f, "{txns}, up to zxid {}", self.last)?;
+        write!(f, "a log of {txns} up to zxid {}", self.last)?;
         if self.left_out > 0 {
             write!(
                 f,

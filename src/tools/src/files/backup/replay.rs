@@ -28,7 +28,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "a snapshot of {} at zxid {} and {}, up to zxid {}",
+            "a snapshot of {} at zxid {}, and a log of {} up to zxid {}",
             text::count(self.nodes as u64, "znode"),
             self.snapshot,
             text::count(self.txns, "transaction"),
