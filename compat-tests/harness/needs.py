@@ -50,6 +50,7 @@ NEEDS = {
     "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],
     "curl": [program("curl", "curl")],
+    "procps": [program("pkill", "procps")],
     "strace": [program("strace", "strace")],
     "tcpdump": [program("tcpdump", "tcpdump"), ROOT],
     "shellcheck": [program("shellcheck", "shellcheck")],

@@ -62,10 +62,11 @@ MASKS = [
     # `trial`, `backup` and `restore`: how much an application has written meanwhile.
     (r"^(server \S+ VERSION,) (leader|follower)", r"\1 ROLE"),
     (r"^(client \S+|digests|responses|load connections:|fit|orders written:) [1-9]\d*", r"\1 N"),
-    (r"\d+ znodes and \d+ transactions?, up to zxid ID", "N znodes and N transactions, up to zxid ID"),
-    (r"\b\d+ transactions?, up to zxid ID", "N transactions, up to zxid ID"),
+    (r"\d+ znodes(?=, and a log of .* zxid ID)", "N znodes"),
+    (r"\d+ transactions?(?= up to zxid ID)", "N transactions"),
+    (r"restore (zxid ID|any zxid from ID to ID)", "restore ZXIDS"),
     # Whether a new backup spans more than a millisecond.
-    (r"(any time from TIME to TIME|only the state at TIME, without --time)$", "TIMES"),
+    (r"^(you can restore any time from TIME to TIME|--time needs a second backup .*)", "TIMES"),
     # `lock`: the age, and the member that the client has chosen.
     (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
 ]

@@ -9,12 +9,12 @@ from operations.handbook.pages import PAGES, blocks
 SCENARIOS = sorted(Path(__file__).parent.glob("scenarios/*.sh"))
 
 
-def procedures():
+def procedures(kind="procedure"):
     """The page and the block of each step, by the name that a scenario passes to `follow` or `record`."""
     found = defaultdict(list)
     for page in PAGES:
         for block in blocks(page):
-            if block.info[:2] == ["sh", "procedure"]:
+            if block.info[:2] == ["sh", kind]:
                 found[" ".join([page.stem, block.section, *block.info[2:]])].append((page, block))
     return found
 

@@ -68,7 +68,7 @@ def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator
 
 def run_scenario(sandbox, env, recorder, scenario):
     plain, recorded = sandbox.directory("procedures"), sandbox.directory("recorded")
-    for name, steps in procedures().items():
+    for name, steps in (procedures() | procedures("walk")).items():
         (plain / name).write_text("".join(block.code for _, block in steps))
         if name in recorded_in(scenario):
             (recorded / name).write_text("".join(recorder.script(*step) for step in steps))

@@ -32,6 +32,7 @@ def walks():
 
 @pytest.mark.output
 @pytest.mark.namespaces
+@pytest.mark.procps
 @pytest.mark.parametrize("page", list(walks()))
 def test_walk(sandbox, operator_env, recorder, page):
     save_programs(page, "python", sandbox.directory("programs"))

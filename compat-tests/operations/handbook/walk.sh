@@ -11,6 +11,7 @@ mount -t overlay overlay -o "lowerdir=$1:/usr/share" /usr/share
 mkdir tmpfs
 mount -t tmpfs -o size=100g none tmpfs
 cd tmpfs
+export HOME=$PWD
 
 save_logs() {
   cd "$sandbox/tmpfs"
