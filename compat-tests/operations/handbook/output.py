@@ -25,6 +25,11 @@ NOISE = [
     r"warning  .*: the disk is slow: .*",
     # These alarms can outlast their cause by a moment.
     r"warning  .*help alarms (no_spare_voter|synchronising)`\)",
+    # `events` and `session`: what a starved machine adds to the one pause that a scenario stages, that of server 2.
+    r"\S+  (pause +server [^2]|disk_stall|warning|resolved) .*",
+    r"\S+  server \d (was paused|had a stalled disk) for .*",
+    # `top` can sample the reads with which the tools find the members.
+    r" *[\d.]+ +[\d.]+  /zookeeper/config",
 ]
 
 # A server saves its clients' addresses a moment after their writes. A reader takes that long, and so a script must wait.
@@ -55,6 +60,7 @@ MASKS = [
     (r"\b\d+(\.\d+)? ?(ms|s)\b", "DURATION"),
     # `ensemble`: any member may lead, and the columns after STATE are measurements.
     (r"^(\d \S+) (leader|follower) serving .*", r"\1 ROLE serving"),
+    (r"^(\d \S+ observer serving) .*", r"\1"),
     (r"^(\d \S+ - looking) .*", r"\1"),
     # A migration takes the leader last, so the order of the members differs too.
     (r"^(VERSION .*?: |MAY STOP )(.*)", sorted_members),
@@ -69,6 +75,23 @@ MASKS = [
     (r"^(you can restore any time from TIME to TIME|--time needs a second backup .*)", "TIMES"),
     # `lock`: the age, and the member that the client has chosen.
     (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
+    (r"^waits (\w+ ){1,2}ID", "waits DURATION ID"),
+    # `top`: the rates, and the requests in flight.
+    (r"^Requests/s: [\d.]+", "Requests/s: RATE"),
+    (r"^[\d.]+ (\S+:PORT \d ID) \d+", r"RATE \1 N"),
+    (r"^[\d.]+ (\d+(\.\d+){3} )", r"RATE \1"),
+    (r"^[\d.]+ (0 /)", r"RATE \1"),
+    # `session`: the leader and the client's member record an expiry in either order.
+    (r"^(TIME at server .*)\n(TIME the session expired)", r"\2\n\1"),
+    # A repeated `drain` counts only the clients that are left.
+    (r"is drained: \d+ (client was|clients were)", "is drained: N clients were"),
+    # `dev`: any member may lead.
+    (r"^leader \d killed; \d leads", "leader ID killed; ID leads"),
+    (r"ferrokeeper-dev-\w+", "ferrokeeper-dev-RANDOM"),
+    # Generated secrets, and the prefix of a Kazoo contender.
+    (r"(superDigest=super:)\S{28}", r"\1RANDOM"),
+    (r"(also accepts )[0-9a-f]{8}\b", r"\1RANDOM"),
+    (r"\b[0-9a-f]{32}(?![0-9a-f])", "RANDOM"),
 ]
 
 

@@ -5,6 +5,7 @@
 # Each machine has an address, an /etc/default, an /etc/ferrokeeper and a /var/lib/ferrokeeper. All share /var/backups.
 # The servers are real, while ssh, sudo, systemctl and apt-get are stand-ins: packages/ tests the unit and the package.
 set -euo pipefail
+HERE=$(dirname "$0")
 export SITE=$PWD service=ferrokeeper config=/etc/ferrokeeper/zoo.cfg user=root
 
 # shadow DIRECTORY NAME...: covers the directory with a tmpfs that has links to all entries but these.
@@ -86,14 +87,16 @@ systemctl() {
 apt-get() { systemctl restart; }
 export -f sudo listens systemctl apt-get
 
-# On a starved machine a member may miss the timeout of these commands, which are safe to repeat.
+# On a starved machine a member may miss the timeout of these commands, which are safe to repeat. Only the trace
+# shows the failed attempts.
 ferrokeeper() {
   local output
   case "$1 ${2-}" in
     "ensemble drain" | "ensemble rebalance" | "ensemble move-leader" | "ensemble add" | "ensemble remove" | "log-level "*)
       for _ in 1 2 3 4; do
-        output=$(command ferrokeeper "$@") && echo "$output" && return
-        command ferrokeeper ensemble --wait 10s >&2 || true
+        output=$(command ferrokeeper "$@" 2> warnings) && echo "$output" && cat warnings >&2 && return
+        cat warnings >&8
+        command ferrokeeper ensemble --wait 10s >&8 2>&8 || true
       done
       ;;
   esac
@@ -116,6 +119,24 @@ record() {
 
 # cli HOST COMMAND...
 cli() { ferrokeeper cli -server "$1:2181" --quiet "${@:2}"; }
+
+# application MACHINE HOST,... USER JOB: starts a client of these members on that machine, and waits until it has begun its job.
+# application.py describes the jobs. The client holds the lock of USER.pid, which has its PID.
+application() {
+  local ready
+  # shellcheck disable=SC2029 # The arguments are meant to expand here.
+  exec {ready}< <(ssh "$1" "exec 9> $3.pid; flock 9; echo \$\$ >&9; exec '$PYTHON' '$HERE/application.py' ${*:2}")
+  read -r -u "$ready"
+}
+
+# end_applications USER...: waits until these clients have closed their sessions.
+end_applications() {
+  local name
+  for name; do
+    kill "$(cat "$name.pid")"
+    flock "$name.pid" true
+  done
+}
 
 # expect_value PATH VALUE HOST...
 expect_value() {

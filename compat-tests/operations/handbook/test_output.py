@@ -26,6 +26,9 @@ HEALTH = """HEALTHY  3 of 3 voters serve.
 1   zk1:2181  follower  serving    0  212  1.2 ms  68 GiB
 VERSION  0.3.0: server 1
 session 0x1a29fd430cf0001 zxid 0x4 by 10.0.0.7:41816
+4   zk4:2181  observer  serving    0    7  0.9 ms  68 GiB
+ 5464  10.0.0.9:59936  2  0x2a2e1f369ff0008  0  17  0  bob
+0x2a2e1f77424000a  2027-01-04T18:31:08  10.0.0.9:47274 (digest:bob)  1  client_frozen
 """
 
 
@@ -48,6 +51,7 @@ def test_every_output_block_is_compared_by_one_test():
         ("0.3.0", "0.4.0", False),
         ("0x1a29fd430cf0001", "0x2b0000000000007", False),
         (":41816", ":50312", False),
+        ("5464", " 0.5", False),
         ("HEALTHY", "DEGRADED", True),
         ("3 of 3", "2 of 3", True),
         ("serving", "lagging", True),
@@ -56,6 +60,9 @@ def test_every_output_block_is_compared_by_one_test():
         ("0x4", "0x5", True),
         ("10.0.0.7", "10.0.0.8", True),
         (":2181", ":2182", True),
+        ("observer", "follower", True),
+        ("  17  ", "  18  ", True),
+        ("client_frozen", "client_gone", True),
     ],
 )
 def test_masks_hide_only_what_differs_between_runs(old, new, matters):

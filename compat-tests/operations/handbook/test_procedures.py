@@ -14,6 +14,7 @@ from ensemble.java_client import curator_classpath
 from harness import java
 from harness.needs import UNSHARE
 from harness.project import TESTS
+from harness.server import disk_library
 from operations.handbook.pages import HANDBOOK, PAGES, save_programs
 from operations.handbook.procedures import SCENARIOS, procedures, recorded_in
 
@@ -73,7 +74,7 @@ def run_scenario(sandbox, env, recorder, scenario):
         if name in recorded_in(scenario):
             (recorded / name).write_text("".join(recorder.script(*step) for step in steps))
 
-    sandbox.run([*UNSHARE, HERE / "site.sh", scenario], env=env)
+    sandbox.run([*UNSHARE, HERE / "site.sh", scenario], env=env | {"DISK_LIBRARY": disk_library()})
     for log in sandbox.path.glob("zk*.log"):
         assert re.findall("alarm restart_unsafe: .*", log.read_text()) == [], log
     recorder.compare()
