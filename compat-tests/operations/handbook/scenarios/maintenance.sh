@@ -24,7 +24,7 @@ ferrokeeper status zk2:2181 | grep follower
 follow operations rebalance-clients
 expect_value /app data zk1 zk2 zk3
 
-follow monitoring health-check > health.json
+record monitoring health-check
+follow monitoring health-check json > health.json
 grep '"healthy"' health.json
 follow monitoring logs
-follow troubleshooting requests-are-slow

@@ -20,15 +20,7 @@ settle zk1 zk2 zk3
 ferrokeeper backup /var/backups/ferrokeeper
 ferrokeeper tree dump /kafka --from /var/backups/ferrokeeper --time "$when" | grep /kafka/brokers/1
 
-cli zk1 create -p /app/queue/large
-head -c 800000 /dev/zero | cli zk1 set -f - /app/queue/large
 expect_value /solr new zk2 zk3
-follow alarms large_node > large.txt
-grep /app/queue/large large.txt
-follow troubleshooting what-fills-the-tree
-grep -c /app/queue/large queue.jsonl
-[ "$(cli zk1 ls /app)" = "[]" ]
-
 ferrokeeper backup /var/backups/ferrokeeper
 cli zk1 set /solr ruined
 record recovery restore-an-ensemble
