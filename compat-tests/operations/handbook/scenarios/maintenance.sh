@@ -8,6 +8,7 @@ cat zk{1,2,3}/pid > pids
 truncate --size=-1 zk1/etc/zoo.cfg
 follow operations reload-settings
 until [ "$(ferrokeeper events | grep -c 'maxClientCnxns is now 200')" = 3 ]; do sleep 0.05; done
+record operations reload-settings events
 follow operations rolling-restart
 cat zk{1,2,3}/pid >> pids
 # These two only check the commands, and restart the same binary. ensemble/upgrade changes the version.
@@ -21,6 +22,10 @@ ferrokeeper ensemble --wait 5m
 ferrokeeper status zk2:2181 | grep leader
 follow operations drain-a-member
 ferrokeeper status zk2:2181 | grep follower
+# The page shows the drain of a follower that has clients.
+for name in alice bob; do application zk4 zk2,zk1 $name watch; done
+record operations drain-a-member
+end_applications alice bob
 follow operations rebalance-clients
 expect_value /app data zk1 zk2 zk3
 

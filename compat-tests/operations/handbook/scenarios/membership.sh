@@ -6,10 +6,10 @@ cli zk1 create /app data
 follow operations enable-reconfiguration
 follow operations rolling-restart
 
-follow operations add-a-member
+record operations add-a-member
 expect_voters 1 2 3 4
 expect_value /app data zk4
-follow operations remove-a-member
+record operations remove-a-member
 expect_voters 1 2 3
 
 crash zk3

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 follow operations set-up-an-ensemble
-follow operations standby-site
+record operations standby-site
 expect_voters 1 2 3
 cli zk1 create /app data
 settle zk{1..6}
