@@ -4,7 +4,10 @@ export no_proxy='*'
 follow operations set-up-an-ensemble
 follow security secure-a-running-ensemble
 ids="1 2 3 4 5" follow security issue-certificates-and-passwords
-follow security offer-tls-and-logins
+record security offer-tls-and-logins
+application zk5 zk1 alice watch
+record security move-the-clients
+end_applications alice
 cp zk1/etc/session.key zk4/etc
 follow operations add-a-member
 ferrokeeper ensemble --wait 5m | grep 'server 4: a plaintext port is open'
