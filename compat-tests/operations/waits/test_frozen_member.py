@@ -49,7 +49,7 @@ def test_frozen_follower_and_frozen_leader(start_ensemble, ask, tool):
     assert not re.search("nothing heard|lost the leader|connection to the leader", logged)
 
     paused = f"server {victim.sid} was paused for"
-    tool(lambda done: f"Longest freeze: {paused}" in done.stdout, other, "events")
+    tool(lambda done: f"Longest pause: {paused}" in done.stdout, other, "events")
     slow = ask(other, "slow")
     assert long_pauses(slow["pauses"]) == [victim.sid] and paused in slow["summary"]
     assert paused in str(ask(other, "session", hex(client.session.id))["sessions"][0]["history"])

@@ -70,7 +70,7 @@ pub fn longest_pause(lines: &[Line]) -> Option<String> {
     let pauses = lines.iter().filter(|line| line.kind == EventKind::Pause);
     let longest = pauses.max_by_key(|line| line.record.event.pause())?;
     Some(format!(
-        "Longest freeze: {}, until {}. Check that machine for SIGSTOP, swapping and CPU limits.",
+        "Longest pause: {}, until {}. Check that machine for SIGSTOP, swapping and CPU limits.",
         longest.text,
         longest.record.time.local("%FT%T")
     ))

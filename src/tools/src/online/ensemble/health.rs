@@ -100,10 +100,12 @@ pub(super) fn run(
         Health::Healthy | Health::Slow | Health::Degraded => FAILED,
         Health::Unavailable => UNAVAILABLE,
     };
-    let text = match wait {
-        Some(limit) => format!("gave up after {limit:?}: {}", obstacle(&survey, stopping)),
-        None if is_gate => obstacle(&survey, stopping),
-        None => String::new(),
+    let obstacle = obstacle(&survey, stopping);
+    let text = match (wait, stopping) {
+        (Some(limit), _) => format!("gave up after {limit:?}: {obstacle}"),
+        (None, Some(id)) => objection(&survey, stopping)
+            .unwrap_or_else(|| format!("server {id} may not stop yet: {obstacle}")),
+        (None, None) => String::new(),
     };
     Err(Error::exit(exit_code, text::escaped(&text)))
 }

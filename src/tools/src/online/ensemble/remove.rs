@@ -70,7 +70,7 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
     drop(progress);
 
     let advice = if was_running {
-        "stop it, because it still serves clients"
+        "stop it now, because it still serves clients"
     } else {
         "do not start it again"
     };
