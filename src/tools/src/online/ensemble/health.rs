@@ -100,12 +100,10 @@ pub(super) fn run(
         Health::Healthy | Health::Slow | Health::Degraded => FAILED,
         Health::Unavailable => UNAVAILABLE,
     };
-    let obstacle = obstacle(&survey, stopping);
-    let text = match (wait, stopping) {
-        (Some(limit), _) => format!("gave up after {limit:?}: {obstacle}"),
-        (None, Some(id)) => objection(&survey, stopping)
-            .unwrap_or_else(|| format!("server {id} may not stop yet: {obstacle}")),
-        (None, None) => String::new(),
+    let text = match wait {
+        Some(limit) => format!("gave up after {limit:?}: {}", obstacle(&survey, stopping)),
+        None if is_gate => obstacle(&survey, stopping),
+        None => String::new(),
     };
     Err(Error::exit(exit_code, text::escaped(&text)))
 }
@@ -147,7 +145,11 @@ fn obstacle(survey: &Survey, stopping: Option<ServerId>) -> String {
 
     let verdict = survey.verdict();
     if !states.is_empty() {
-        states.join(", ")
+        let states = states.join(", ");
+        match stopping {
+            Some(id) => format!("server {id} may not stop yet ({states})"),
+            None => states,
+        }
     } else if let Some(objection) = objection(survey, stopping) {
         objection
     } else if verdict.health <= Health::Slow {
