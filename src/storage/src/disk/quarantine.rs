@@ -120,16 +120,7 @@ pub fn make_copy(
 
     let replaces = match reason {
         Reason::Diverged => true,
-        // An install that a crash has interrupted leaves less in dataDir than its copy has.
-        Reason::WithoutLog => {
-            let previous = StorageConfig {
-                data_dir: data_copy.clone(),
-                ..config.clone()
-            };
-            // A state that is not damaged, and cannot be read now, may have later writes.
-            let is_unknown = StateView::open(&previous).is_err_and(|e| e.damage().is_none());
-            !is_unknown && newest_tree(&previous)? <= newest_tree(config)?
-        }
+        Reason::WithoutLog => supersedes(config, &data_copy)?,
         _ => false,
     };
     make_way(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
@@ -172,9 +163,34 @@ pub fn make_copy(
     Ok(data_copy)
 }
 
+/// Whether dataDir is known to hold a tree that is at least as new as the copy's. An install that a crash has
+/// interrupted leaves less in dataDir than its copy has.
+fn supersedes(config: &StorageConfig, data_copy: &Path) -> Result<bool, StorageError> {
+    let copy = StorageConfig {
+        data_dir: data_copy.to_path_buf(),
+        ..config.clone()
+    };
+
+    // A state that an I/O error hides, and that is neither missing nor damaged, may have later writes.
+    let state = match StateView::open(&copy) {
+        Ok(state) => Some(state),
+        Err(e) if e.damage().is_none() => return Ok(false),
+        Err(_) if Directory::for_data(data_copy).db().try_exists().is_err() => return Ok(false),
+        Err(_) => None,
+    };
+    Ok(newest_of(&copy, state)? <= newest_tree(config)?)
+}
+
 /// The zxid of the newest tree that dataDir holds without a log: that of the state or of a snapshot.
 pub(crate) fn newest_tree(config: &StorageConfig) -> Result<Option<Zxid>, StorageError> {
-    let of_state = StateView::open(config).ok().map(|state| state.marker.zxid);
+    newest_of(config, StateView::open(config).ok())
+}
+
+fn newest_of(
+    config: &StorageConfig,
+    state: Option<StateView>,
+) -> Result<Option<Zxid>, StorageError> {
+    let of_state = state.map(|state| state.marker.zxid);
     let of_snapshot = java::snapshots(&config.data_dir)?.pop();
     Ok(of_state.max(of_snapshot.map(|(zxid, _)| zxid)))
 }

@@ -216,16 +216,19 @@ fn copy_without_a_log_displaces_only_an_older_one() {
 
 #[test]
 fn copy_without_a_log_stays_if_its_state_cannot_be_read() {
-    let server = member();
-    server.open().checkpoint(2);
-    let copy = quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
-    // A link to itself is an I/O error, and no sign of damage.
-    let current = copy.join("ferrokeeper/state/db/CURRENT");
-    std::fs::remove_file(&current).unwrap();
-    std::os::unix::fs::symlink(&current, &current).unwrap();
+    for name in ["ferrokeeper/state/db/CURRENT", "ferrokeeper/state/db"] {
+        let server = member();
+        server.open().checkpoint(2);
+        let copy = quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
+        // A link to itself is an I/O error, and no sign of damage.
+        let unreadable = copy.join(name);
+        os::remove(&unreadable).unwrap();
+        std::os::unix::fs::symlink(&unreadable, &unreadable).unwrap();
 
-    quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
-    assert_eq!(os::list(&server.own("quarantine")).unwrap().len(), 2);
+        quarantine::make_copy(&server.config, Reason::WithoutLog, "a test").unwrap();
+        let copies = os::list(&server.own("quarantine")).unwrap();
+        assert_eq!(copies.len(), 2, "{name}");
+    }
 }
 
 #[test]
