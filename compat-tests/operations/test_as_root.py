@@ -190,7 +190,7 @@ def test_roots_leftovers_are_named_before_any_change(sandbox, run, member):
 
 
 def test_config_check_does_not_vouch_for_the_access_of_the_user(run, member):
-    assert f"access to the files for user {USER}" in run("config", "check", member.config).stdout
+    assert f"access to the files for uid {USER}" in run("config", "check", member.config).stdout
     give(member.directory, 0)
     assert run("config", "check", member.config).stdout.endswith("The configuration is valid.\n")
 

@@ -87,7 +87,7 @@ fn data_owners(config: &Config) -> Vec<Uid> {
 fn unchecked_access(user: Uid, owners: &[Uid]) -> Option<Finding> {
     let owner = owners.iter().find(|owner| !owner.is_root())?;
     let text = format!(
-        "access to the files for user {owner}, who owns the data: run this command as that user"
+        "access to the files for uid {owner}, which owns the data: run this command as that user"
     );
     user.is_root()
         .then(|| Finding::new(Impact::Unchecked, text))
@@ -102,10 +102,12 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
     for finding in findings {
         let list = match finding.impact {
             Impact::Echo => continue,
-            Impact::Hint | Impact::Harmless => &mut hints,
-            Impact::Warning | Impact::UnknownKey | Impact::RefusesLogins | Impact::CannotJoin => {
-                &mut warnings
-            }
+            Impact::Hint => &mut hints,
+            Impact::Harmless
+            | Impact::Warning
+            | Impact::UnknownKey
+            | Impact::RefusesLogins
+            | Impact::CannotJoin => &mut warnings,
             Impact::Unavailable if is_in_servers_place => &mut errors,
             Impact::Unavailable | Impact::Unchecked => &mut unchecked,
             Impact::CannotStart => &mut errors,
