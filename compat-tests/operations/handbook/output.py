@@ -72,7 +72,7 @@ MASKS = [
     (r"\d+ transactions?(?= up to zxid ID)", "N transactions"),
     (r"restore (zxid ID|any zxid from ID to ID)", "restore ZXIDS"),
     # Whether a new backup spans more than a millisecond.
-    (r"^(you can restore any time from TIME to TIME|--time needs a second backup .*)", "TIMES"),
+    (r"^(you can restore any time from TIME to TIME|this backup covers no span of time yet: .*)", "TIMES"),
     # `lock`: the age, and the member that the client has chosen.
     (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
     (r"^waits (\w+ ){1,2}ID", "waits DURATION ID"),
@@ -81,6 +81,9 @@ MASKS = [
     (r"^[\d.]+ (\S+:PORT \d ID) \d+", r"RATE \1 N"),
     (r"^[\d.]+ (\d+(\.\d+){3} )", r"RATE \1"),
     (r"^[\d.]+ (0 /)", r"RATE \1"),
+    # `events`: a stall of the whole machine pauses every member.
+    (r"^(TIME pause server 2 .*\n)\1+", r"\1"),
+    (r"^Longest pause: server \d", "Longest pause: server ID"),
     # `session`: the leader and the client's member record an expiry in either order.
     (r"^(TIME at server .*)\n(TIME the session expired)", r"\2\n\1"),
     # A repeated `drain` counts only the clients that are left.

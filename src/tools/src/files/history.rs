@@ -84,7 +84,7 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
     let Some(znode) = arguments.znode() else {
         let files = find(arguments.source.as_deref())?;
         if print_changes(files, &arguments.filter, json)? == 0 && !json {
-            note("the log has no matching change");
+            note("no matching change was found in the log files that exist");
         }
         return Ok(());
     };

@@ -173,7 +173,7 @@ fn times(manifest: &Manifest) -> String {
     if !told.is_empty() {
         format!("you can restore any time {}", told.join(", and "))
     } else {
-        "--time needs a second backup into this directory".to_owned()
+        "this backup covers no span of time yet: leave out --time, or use --zxid".to_owned()
     }
 }
 
@@ -420,10 +420,7 @@ mod tests {
         let refused = plan(&first, Target::Time(WallTime::from_millis(99)))
             .map(drop)
             .unwrap_err();
-        assert!(
-            refused.contains("--time needs a second backup"),
-            "{refused}"
-        );
+        assert!(refused.contains("leave out --time"), "{refused}");
     }
 
     /// The server had purged its log by the time of the second snapshot.

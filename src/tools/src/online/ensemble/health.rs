@@ -147,7 +147,7 @@ fn obstacle(survey: &Survey, stopping: Option<ServerId>) -> String {
     if !states.is_empty() {
         let states = states.join(", ");
         match stopping {
-            Some(id) => format!("server {id} may not stop yet ({states})"),
+            Some(id) => format!("server {id} may not stop ({states})"),
             None => states,
         }
     } else if let Some(objection) = objection(survey, stopping) {
@@ -451,7 +451,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         ),
         (
             Outlook::Unchecked,
-            "a restart cannot be checked in advance, which is normal for Java (`ferrokeeper help monitoring who-may-stop`)",
+            "a restart cannot be checked in advance, which is normal beside Java and for some observers (`ferrokeeper help monitoring who-may-stop`)",
         ),
     ] {
         for id in restarts.with(outlook) {
