@@ -115,7 +115,7 @@ def fails(sandbox, *arguments):
 
 def back_up(sandbox, server, directory):
     """Returns the last zxid in the backup."""
-    return int(re.search(r"up to (0x[0-9a-f]+)", succeeds(sandbox, "backup", server.config, directory))[1], 16)
+    return int(re.search(r"up to zxid (0x[0-9a-f]+)", succeeds(sandbox, "backup", server.config, directory))[1], 16)
 
 
 def empty_server(sandbox):
