@@ -8,7 +8,6 @@ import signal
 import socket
 import struct
 import time
-import zlib
 
 from bystanders import FORK, PATH, PATIENCE_SECONDS, TIMEOUT_MS, Session, longest_wait
 from comparison import Comparison, brief, heap
@@ -17,6 +16,7 @@ from servers import Cluster, Failed
 from sustained import COLLECTORS, PRETOUCH
 
 from harness import wire
+from harness.java_files import checksum, znode
 from harness.wire import blob, text
 
 GET_CHILDREN, CREATE_TTL, SET_WATCHES, GET_CHILDREN_PAGE = 8, 21, 101, 9001
@@ -280,7 +280,7 @@ def registries(sessions, ephemerals):
     """A snapshot file in which each session has registered in several of the registries below /services."""
 
     def node(path, owner=0):
-        return text(path) + blob(b"10.0.0.1:8080") + struct.pack(">qqqqqiiiqq", -1, 0, 0, 0, 0, 0, 0, 0, owner, 0)
+        return znode(path, b"10.0.0.1:8080", owner=owner)
 
     ids = range(7 << 56, (7 << 56) + sessions)
     parts = [b"ZKSN", struct.pack(">iqi", 2, -1, sessions)]
@@ -292,4 +292,4 @@ def registries(sessions, ephemerals):
         parts.append(node(f"/services/{(session + number) % REGISTRIES}/instance-{session:x}-{number}", session))
 
     content = b"".join(parts) + text("/")
-    return content + struct.pack(">q", zlib.adler32(content)) + text("/")
+    return content + checksum(content) + text("/")
