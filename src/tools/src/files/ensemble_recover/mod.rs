@@ -321,7 +321,7 @@ impl fmt::Display for Proposal {
             writeln!(
                 f,
                 ". All sessions end.\n\
-                 Kept: every write up to that zxid, even if its client got no response.\n\
+                 Included: every write up to that zxid, even if its client got no response.\n\
                  Lost: every write after that zxid, even if acknowledged, that only other members have."
             )?;
             if self.is_fuzzy {
