@@ -1,13 +1,16 @@
 """The handbook builds as a site, with the mdBook that the workflow installs."""
 
+import json
 import re
+import shutil
 import subprocess
 from html.parser import HTMLParser
 from urllib.parse import urlsplit
 
 import pytest
 
-from harness.project import ROOT, cached
+from harness.node import node_modules
+from harness.project import ROOT, TESTS, cached
 from operations.handbook.pages import HANDBOOK, PAGES
 
 pytestmark = pytest.mark.micromamba
@@ -53,3 +56,20 @@ def test_site_has_every_page_in_its_search_and_no_broken_link(sandbox):
     for source, target, section in links:
         assert (site / target).is_file(), f"{source}: {target}"
         assert not section or section in pages[target].ids, f"{source}: {target}#{section}"
+
+
+@pytest.mark.extended
+@pytest.mark.node
+@pytest.mark.chromium
+def test_tables_of_sentences_fit_a_phone(sandbox):
+    site = sandbox.path / "site"
+    sandbox.run([mdbook(), "build", HANDBOOK, "--dest-dir", site])
+    # Node looks for packages next to the script.
+    script = shutil.copy(TESTS / "operations/handbook/phone.mjs", sandbox.path)
+    (sandbox.path / "node_modules").symlink_to(node_modules(TESTS / "operations/dashboard"))
+
+    tables = json.loads(sandbox.run(["node", script, (site / "known-issues.html").as_uri()]).stdout)
+
+    assert len(tables) > 5
+    assert [table for table in tables if table["overflow"] > 0] == []
+    assert {table["label"] for table in tables} == {'"Issue"'}
