@@ -35,7 +35,7 @@ ferrokeeper create /app/queue
 # A member is frozen until the health check misses it. The earlier events count as older than the page's ten minutes.
 sed -i "s/--since 10m/--since $(date +%FT%T.%3N)/" "recorded/tools see-what-happened"
 kill -STOP "$(cat zk2/pid)"
-until { ferrokeeper ensemble || true; } | grep unreachable; do :; done
+until { ferrokeeper ensemble || true; } | grep unreachable; do sleep 0.05; done
 kill -CONT "$(cat zk2/pid)"
 ferrokeeper ensemble --wait 5m
 until ferrokeeper events | grep 'server 2 was paused'; do sleep 0.1; done

@@ -8,5 +8,6 @@ sed -i 's/-o ferrokeeper/-o root/' "procedures/first-ensemble set-up-three-hosts
 follow first-ensemble set-up-three-hosts
 ferrokeeper create /shop 8
 [ "$(ferrokeeper get /shop --server zk3:2182)" = 8 ]
-fails env -u FERROKEEPER_CERT ferrokeeper get /shop
+fails env -u FERROKEEPER_CERT ferrokeeper get /shop 2> refusal
+grep 'the server requires a client certificate' refusal
 fails listens zk1 2181
