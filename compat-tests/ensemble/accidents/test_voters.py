@@ -10,6 +10,7 @@ import pytest
 from harness.ports import free_port
 from harness.relay import MemberRelays
 from harness.server import ferrokeeper
+from harness.session import EPHEMERAL
 from harness.waiting import eventually
 from operations.java_files.files import put_back
 
@@ -74,7 +75,9 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     ensemble = sandbox.ensemble(THREE)
     survivor, *wiped = ensemble
     wait_until_all_know_each_other(ensemble)
-    survivor.session().create("/precious")
+    old_session = survivor.session()
+    old_session.create("/precious")
+    old_session.create("/lock", flags=EPHEMERAL)
     survivor.wait_logged()
     ensemble.kill()
     survivor.spawn()
@@ -91,6 +94,9 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     assert ensemble.leader() is survivor
     assert_all_have(ensemble, "/precious")
     assert "best history" in survivor.wait_alarm("data_may_be_lost")
+
+    # Unlike `ensemble recover`, this ends no sessions, so the handbook says to restart all clients.
+    assert old_session.exists("/lock")
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["newest is whole", "newest is set back"])
