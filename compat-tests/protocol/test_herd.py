@@ -71,10 +71,15 @@ def test_herd_gets_a_large_znode_that_changes_meanwhile(start_server, sandbox, t
     # The writer is silent during all the handshakes.
     writer, data = server.session(600_000), os.urandom(VALUE_BYTES)
     writer.create("/config", data)
-    before_kib = server.memory_kib()
 
-    transport = ethernet_with_tls if tls else ethernet
-    herd = [start_read(sandbox, port or server.port, GET, "/config", transport) for _ in range(READERS)]
+    def start_readers(count):
+        transport = ethernet_with_tls if tls else ethernet
+        return [start_read(sandbox, port or server.port, GET, "/config", transport) for _ in range(count)]
+
+    # The first readers also load the code for TLS, which takes 20 MB in an emulator.
+    herd = start_readers(10)
+    before_kib = server.memory_kib()
+    herd += start_readers(READERS)
     writer.set("/config", bytes(VALUE_BYTES))
 
     assert (server.memory_kib() - before_kib) * 1024 < READERS * VALUE_BYTES / 4
