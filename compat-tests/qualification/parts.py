@@ -182,9 +182,19 @@ class Qualification:
 
     def soak(self, program, hours):
         directory = program.path.parent
-        run(TESTS / "soak", str(hours), directory, FERROKEEPER=program.path, CORES="32")
-        shutil.copy(directory / self.chart.name, self.chart)
-        report = json.loads((directory / "soak.json").read_text())
+        report_file = directory / "soak.json"
+        chart = directory / self.chart.name
+        try:
+            run(TESTS / "soak", str(hours), directory, FERROKEEPER=program.path, CORES="32")
+        except Refusal:
+            if report_file.exists() and (failures := json.loads(report_file.read_text())["failures"]):
+                raise Refusal(f"the soak has failed: {', '.join(failures)}") from None
+            raise
+        finally:
+            if chart.exists():
+                shutil.copy(chart, self.chart)
+
+        report = json.loads(report_file.read_text())
         keys = ("hours", "cores", "client_threads", "operations_checked", "faults", "measures")
         return {key: report[key] for key in keys}
 

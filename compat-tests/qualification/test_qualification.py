@@ -108,6 +108,21 @@ def test_failed_or_interrupted_part_has_not_passed(project, part):
     assert read_results(project.results)[part].failures == ["interrupted", "test_lock has failed"]
 
 
+def test_failed_soak_leaves_its_reasons_and_its_chart(project, monkeypatch):
+    monkeypatch.setattr(parts, "TESTS", parts.ROOT)
+    monkeypatch.setattr(Project, "soak", Qualification.soak)
+    report = json.dumps({"failures": ["drift in the memory of member 2"]})
+    script = parts.TESTS / "soak"
+    script.write_text(f"#!/bin/sh\necho '{report}' > $2/soak.json\necho rising > $2/soak.svg\nexit 1\n")
+    script.chmod(0o755)
+
+    with pytest.raises(Refusal):
+        project.run_parts("soak")
+
+    assert read_results(project.results)["soak"].failures == ["the soak has failed: drift in the memory of member 2"]
+    assert project.chart.read_text() == "rising\n"
+
+
 def test_release_needs_every_part(project):
     (project.results / "security.json").unlink()
     project.assert_not_qualified(["security"])
