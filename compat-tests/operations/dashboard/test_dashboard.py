@@ -3,7 +3,8 @@
 SCREENSHOTS names a directory that keeps the screenshots. BUSY_S is how many seconds the ensemble is under load before
 the browser opens. To renew the README's pictures, from the top of the repository:
 
-    SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run operations/dashboard -k test_ensemble
+    SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run release operations/dashboard -k test_ensemble
+    SCREENSHOTS=/tmp/shots compat-tests/run operations/dashboard -k test_any_member
     pngquant - < /tmp/shots/busy-overview.png > src/handbook/pictures/desktop.png
     pngquant - < /tmp/shots/whole-lock.png > src/handbook/pictures/lock.png
 """
