@@ -14,6 +14,30 @@ use proto::membership::{Membership, ServerLine};
 
 use crate::properties::{self, PropertyEntry};
 
+/// The suffix of a membership file in dataDir that belongs to a discarded history.
+const DISCARDED: &str = ".discarded";
+
+/// The dynamic membership files that a start finds. Without any, the lines of zoo.cfg are in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FoundFiles {
+    /// The file that zoo.cfg names.
+    pub named: Option<PathBuf>,
+    /// The newest file in dataDir, unless zoo.cfg names a newer one.
+    pub in_data_dir: Option<PathBuf>,
+}
+
+impl FoundFiles {
+    pub fn in_force(&self) -> Option<&Path> {
+        self.in_data_dir.as_deref().or(self.named.as_deref())
+    }
+
+    /// The version of the file that zoo.cfg names. A file in dataDir needs at least this version to be in force.
+    pub fn named_version(&self) -> Zxid {
+        let named = self.named.as_ref();
+        named.map_or(Zxid::ZERO, |file| version_of(&file.to_string_lossy()))
+    }
+}
+
 /// The contents of the committed membership file. The version goes in the file name instead:
 /// `zoo.cfg.dynamic.100000000`.
 pub fn committed_text(members: &Membership) -> String {
@@ -80,13 +104,45 @@ pub fn newest_in_data_dir(data_dir: &Path) -> Option<(PathBuf, Zxid)> {
 }
 
 /// All committed membership files in `data_dir`, with their versions.
-pub(super) fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, Zxid)> {
+fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, Zxid)> {
+    files_in_data_dir(data_dir, "")
+}
+
+/// The membership files in `data_dir` that have been in force at some time, in this history or in a discarded one.
+pub(super) fn ever_in_data_dir(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let all = all_in_data_dir(data_dir).chain(files_in_data_dir(data_dir, DISCARDED));
+    all.map(|(file, _)| file)
+}
+
+fn files_in_data_dir(
+    data_dir: &Path,
+    suffix: &'static str,
+) -> impl Iterator<Item = (PathBuf, Zxid)> {
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
-    entries.filter_map(|entry| {
+    entries.filter_map(move |entry| {
         let name = entry.file_name();
         let version = name.to_str()?.strip_prefix("members.dynamic.")?;
-        Some((entry.path(), Zxid::from_hex(version)?))
+        Some((entry.path(), Zxid::from_hex(version.strip_suffix(suffix)?)?))
     })
+}
+
+/// Takes the membership files in `data_dir` out of force, except that of version `kept`.
+///
+/// The files are only renamed, because they show which client ports a reconfiguration has closed. The newest goes last,
+/// so that a crash puts no older list in force.
+pub fn discard_in_data_dir(data_dir: &Path, kept: Option<Zxid>) -> io::Result<()> {
+    atomic_file::remove(&proposed_file(&in_data_dir(data_dir)))?;
+
+    let mut files = Vec::from_iter(all_in_data_dir(data_dir));
+    files.retain(|(_, version)| Some(*version) != kept);
+    files.sort_by_key(|(_, version)| *version);
+    for (file, _) in files {
+        let mut discarded = file.clone().into_os_string();
+        discarded.push(DISCARDED);
+        fs::rename(&file, discarded)?;
+        atomic_file::sync_parent(&file)?;
+    }
+    Ok(())
 }
 
 /// Locates and writes the files of a dynamic configuration.

@@ -156,6 +156,7 @@ pub struct ConfigSource {
     /// The settings that would be system properties in Java, for the admin command `system_properties`. Passwords are
     /// hidden.
     pub properties: Vec<(String, String)>,
+    pub dynamic_files: dynamic::FoundFiles,
     settings: settings::Settings,
 }
 

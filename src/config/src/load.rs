@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use base::ids::Zxid;
 
 use crate::diagnostics::ConfigError;
+use crate::dynamic::FoundFiles;
 use crate::{dynamic, properties};
 
 /// A file's name and raw contents.
@@ -24,10 +25,11 @@ pub struct SourceFile {
 pub struct Sources {
     pub zoo_cfg: SourceFile,
     pub dynamic: Option<SourceFile>,
-    /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg is stale.
+    /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg may be stale.
     pub is_dynamic_in_data_dir: bool,
-    /// If `is_dynamic_in_data_dir`, the other dynamic files: the one that zoo.cfg names, and the rest of those in
-    /// dataDir.
+    /// If `is_dynamic_in_data_dir`, the dynamic file that zoo.cfg names.
+    pub overruled: Option<SourceFile>,
+    /// If `is_dynamic_in_data_dir`, the other dynamic files in dataDir.
     pub earlier: Vec<SourceFile>,
     /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
     pub next: Option<SourceFile>,
@@ -35,6 +37,23 @@ pub struct Sources {
     pub own: Option<SourceFile>,
     /// `<dataDir>/myid`, if there is one.
     pub my_id: Option<SourceFile>,
+}
+
+impl Sources {
+    pub(crate) fn found_files(&self) -> FoundFiles {
+        let path = |file: &Option<SourceFile>| Some(PathBuf::from(&file.as_ref()?.name));
+        if self.is_dynamic_in_data_dir {
+            FoundFiles {
+                named: path(&self.overruled),
+                in_data_dir: path(&self.dynamic),
+            }
+        } else {
+            FoundFiles {
+                named: path(&self.dynamic),
+                in_data_dir: None,
+            }
+        }
+    }
 }
 
 /// `missing` decides whether a missing dynamic file is an error.
@@ -66,12 +85,13 @@ pub(crate) fn read(
         .filter(|(_, version)| *version >= named);
     let is_dynamic_in_data_dir = kept.is_some();
 
+    let mut overruled = None;
     let mut earlier = Vec::new();
     let (dynamic_file, base) = match (kept, data_dir) {
         (Some((file, _)), Some(dir)) => {
-            let others = dynamic::all_in_data_dir(dir).filter(|(other, _)| *other != file);
-            earlier.extend(dynamic_file);
-            earlier.extend(others.filter_map(|(other, _)| read_file(&other).ok()));
+            let others = dynamic::ever_in_data_dir(dir).filter(|other| *other != file);
+            overruled = dynamic_file;
+            earlier.extend(others.filter_map(|other| read_file(&other).ok()));
             (Some(read_file(&file)?), dynamic::in_data_dir(dir))
         }
         _ => (dynamic_file, path.to_owned()),
@@ -86,6 +106,7 @@ pub(crate) fn read(
         zoo_cfg,
         dynamic: dynamic_file,
         is_dynamic_in_data_dir,
+        overruled,
         earlier,
         next: if_present(base.map(dynamic::proposed_file))?,
         own: if_present(base.map(dynamic::own_file))?,

@@ -143,6 +143,7 @@ impl ConfigSource {
 
         let settings = Settings::from_iter(settings);
         ConfigSource {
+            dynamic_files: self.dynamic_files.clone(),
             path: self.path.clone(),
             text: on_disk.text.clone(),
             properties: redact::properties(&settings),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base::ids::ServerId;
 use config::Config;
+use net::election::ElectionNetConfig;
 use tokio::runtime::Builder;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -19,28 +20,52 @@ pub fn ask_all(
     config: &Config,
     own: ServerId,
 ) -> Result<Vec<(ServerId, io::Result<String>)>, ServerError> {
-    sasl::select_krb5_conf(&config.sasl.kerberos);
-    let auth = findings::logged(|found| sasl::accounts(&config.sasl, found))?.members;
-    let security = findings::logged(|found| TlsContexts::new(config, found))?.peers;
-
-    let net = Arc::new(quorum::election_config(config, own, security, auth));
-    let limit = net.connect_timeout + net.handshake_timeout;
     let configs = std::iter::once(&config.membership).chain(&config.last_seen);
     let others: BTreeSet<ServerId> = configs
         .flat_map(|members| members.servers.keys().copied())
         .filter(|id| *id != own)
         .collect();
 
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    let ask = |&id: &ServerId| {
+    let net = Arc::new(dialler(config, own)?);
+    let queries = others.iter().map(|&id| {
         let net = net.clone();
-        runtime.spawn(async move { timeout(limit, net.ask(id)).await? })
-    };
+        async move { net.ask(id).await }
+    });
+    let responses = run_all(&net, queries)?;
+    Ok(others.into_iter().zip(responses).collect())
+}
 
-    let queries: Vec<_> = others.iter().map(ask).collect();
-    let wait = |query: JoinHandle<io::Result<String>>| runtime.block_on(query)?;
-    let responses = others.into_iter().zip(queries.into_iter().map(wait));
-    let responses = responses.collect();
+/// The response to the status query at one election port, which the configuration need not list. Blocks.
+pub fn ask_at(
+    config: &Config,
+    own: ServerId,
+    address: String,
+) -> Result<io::Result<String>, ServerError> {
+    let net = Arc::new(dialler(config, own)?);
+    let asker = net.clone();
+    let query = async move { asker.ask_at(address).await };
+    Ok(run_all(&net, [query])?.remove(0))
+}
+
+fn dialler(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
+    sasl::select_krb5_conf(&config.sasl.kerberos);
+    let auth = findings::logged(|found| sasl::accounts(&config.sasl, found))?.members;
+    let security = findings::logged(|found| TlsContexts::new(config, found))?.peers;
+    Ok(quorum::election_config(config, own, security, auth))
+}
+
+/// Runs the queries concurrently, each within the timeouts of an election connection.
+fn run_all(
+    net: &ElectionNetConfig,
+    queries: impl IntoIterator<Item: Future<Output = io::Result<String>> + Send + 'static>,
+) -> io::Result<Vec<io::Result<String>>> {
+    let limit = net.connect_timeout + net.handshake_timeout;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+
+    let spawn = |query| runtime.spawn(async move { timeout(limit, query).await? });
+    let tasks = Vec::from_iter(queries.into_iter().map(spawn));
+    let wait = |task: JoinHandle<io::Result<String>>| runtime.block_on(task)?;
+    let responses = tasks.into_iter().map(wait).collect();
 
     // A DNS lookup cannot be cancelled.
     runtime.shutdown_background();

@@ -51,11 +51,19 @@ pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid)
     }
 }
 
-/// The record of a member that gives up its history for that of a recovered ensemble. The member's log stays until a
-/// snapshot replaces the log, but counts as lost. Otherwise such members could elect each other.
-pub fn joined(recovered: Identity) -> MemberRecord {
+/// The record of a member that the operator has emptied, so that it takes the history of server `source`.
+pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
     MemberRecord {
-        identity: Some(recovered),
+        awaits: Some(source),
+        ..without_history(ensemble)
+    }
+}
+
+/// The record of a member that has given up its history for that of another ensemble. The member counts as lost, so
+/// such members elect neither each other nor an empty leader.
+fn without_history(ensemble: Identity) -> MemberRecord {
+    MemberRecord {
+        identity: Some(ensemble),
         has_lost_data: true,
         ..MemberRecord::default()
     }
@@ -71,7 +79,7 @@ pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) ->
         return Ok(());
     }
 
-    disk.assume_data_lost(joined(recovered));
+    disk.assume_data_lost(without_history(recovered));
     End::look(format!(
         "ensemble {} replaces this one, in which no client has changed a znode",
         recovered.id

@@ -70,6 +70,7 @@ impl Config {
             source: ConfigSource {
                 path: Some(PathBuf::from(name)),
                 text: String::from_utf8_lossy(bytes).into_owned(),
+                dynamic_files: sources.found_files(),
                 ..ConfigSource::default()
             },
             server_id,
@@ -209,11 +210,7 @@ fn drop_superseded(
     sources: &Sources,
     diagnostics: &mut Diagnostics,
 ) {
-    let text = format!(
-        "using the members in {}, written by the last reconfiguration, not those in {}, which could not be replaced",
-        dynamic.name, sources.zoo_cfg.name
-    );
-    diagnostics.general(Impact::Warning, text);
+    report_precedence(given, dynamic, sources, diagnostics);
 
     let id = my_id(sources, &mut Diagnostics::default());
     let own_line = |text: &str| Membership::part(text).ok()?.servers.remove(&id?);
@@ -224,10 +221,47 @@ fn drop_superseded(
     if own.iter().any(ServerLine::has_client_ports) {
         let first = given.iter().filter(|line| line.key.starts_with("server."));
         own.extend(first.filter_map(|line| own_line(&format!("{}={}", line.key, line.value))));
-        own.extend(sources.earlier.iter().filter_map(in_file));
+        let earlier = sources.overruled.iter().chain(&sources.earlier);
+        own.extend(earlier.filter_map(in_file));
     }
 
     given.retain(|line| !dynamic::is_moved(&line.key, &own));
+}
+
+/// Says that the list in dataDir is in force, and warns if zoo.cfg has another.
+fn report_precedence(
+    given: &[RawSetting],
+    dynamic: &SourceFile,
+    sources: &Sources,
+    diagnostics: &mut Diagnostics,
+) {
+    let in_file = |file: &SourceFile| Membership::part(&String::from_utf8_lossy(&file.bytes)).ok();
+    let of_zoo_cfg = match &sources.overruled {
+        Some(named) => in_file(named),
+        None => {
+            let lines = given.iter().filter(|line| is_membership_key(&line.key));
+            let lines = lines.map(|line| format!("{}={}\n", line.key, line.value));
+            Membership::part(&String::from_iter(lines)).ok()
+        }
+    };
+
+    let in_force = &dynamic.name;
+    let zoo_cfg = &sources.zoo_cfg.name;
+    let both = of_zoo_cfg.zip(in_file(dynamic));
+    if both.is_some_and(|(one, other)| one.has_same_members(&other)) {
+        let text = format!(
+            "using the members in {in_force}, which overrule any change of those in {zoo_cfg}"
+        );
+        diagnostics.general(Impact::Hint, text);
+    } else {
+        let text = format!(
+            "using the members in {in_force}, and not the other list in {zoo_cfg}. Put the present list there too, \
+             because a new disk or Java would start from that file. To put the list of zoo.cfg in force instead, stop \
+             this server, and delete members.dynamic.* in dataDir. See `ferrokeeper help operations \
+             which-list-of-members-is-in-force`"
+        );
+        diagnostics.general(Impact::Warning, text);
+    }
 }
 
 fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {

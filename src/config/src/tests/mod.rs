@@ -30,6 +30,7 @@ fn sources(text: &str) -> Sources {
         bytes: text.as_bytes().to_vec(),
     };
     Sources {
+        overruled: None,
         zoo_cfg,
         dynamic: None,
         is_dynamic_in_data_dir: false,

@@ -74,6 +74,11 @@ impl ElectionNetConfig {
         let mut addresses = self.adopt(&self.committed, self.last_seen.as_ref());
         exchange(self, addresses.entry(member).or_default(), QUESTION, "").await
     }
+
+    /// Like [`ElectionNetConfig::ask`], for an election port that the operator has named.
+    pub async fn ask_at(&self, address: String) -> io::Result<String> {
+        exchange(self, &[address], QUESTION, "").await
+    }
 }
 
 /// Asks at the first of the addresses that works.

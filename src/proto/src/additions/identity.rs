@@ -80,6 +80,8 @@ pub struct MemberRecord {
     pub copy_of: Option<EnsembleId>,
     /// The ensemble starts from this member's data, after a recovery or a standalone run, and has not served yet.
     pub is_recovering: bool,
+    /// The member whose ensemble the operator has let this one join. Set until this member has that history.
+    pub awaits: Option<ServerId>,
 }
 
 /// What a member appends to notifications and to some quorum packets.
@@ -133,6 +135,7 @@ impl MemberRecord {
         self.has_lost_data = false;
         self.is_imported = false;
         self.copy_of = None;
+        self.awaits = None;
     }
 
     pub fn confirmed_identity(&self) -> Option<EnsembleId> {
@@ -172,6 +175,7 @@ impl MemberRecord {
         lines.flag("imported", self.is_imported);
         lines.value("copy-of", self.copy_of);
         lines.flag("recovering", self.is_recovering);
+        lines.value("awaits", self.awaits);
     }
 
     fn read(&mut self, key: &str, value: &str) -> Option<()> {
@@ -199,6 +203,7 @@ impl MemberRecord {
             "imported" => self.is_imported = value.parse().ok()?,
             "copy-of" => self.copy_of = Some(value.parse().ok()?),
             "recovering" => self.is_recovering = value.parse().ok()?,
+            "awaits" => self.awaits = Some(server(value)?),
             _ => {}
         }
         Some(())

@@ -62,6 +62,11 @@ impl fmt::Display for ServerLine {
 }
 
 impl PeerAddress {
+    /// Whether the host stands for all local addresses, as in the own line of many containers. Nobody can dial that.
+    pub fn is_wildcard(&self) -> bool {
+        ListenAddress::new(Some(&self.host), self.election_port).is_wildcard()
+    }
+
     /// `host:port` of the quorum port.
     pub fn quorum(&self) -> String {
         format!("{}:{}", HostText(&self.host), self.quorum_port)

@@ -8,7 +8,7 @@ mod start;
 use std::sync::Arc;
 
 use base::hooks::reached;
-use base::ids::{SessionId, Zxid};
+use base::ids::{ServerId, SessionId, Zxid};
 use base::locks::Mutex;
 use config_files::ConfigFiles;
 use context::Context;
@@ -21,9 +21,8 @@ use telemetry::alarms::AlarmKind;
 use zab::{Peer, Write};
 
 const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
-    brought it up to date. If there is no leader, start all other voters. If one is gone for good, or they still elect \
-    none, stop the member with the newest data, and run `ferrokeeper ensemble recover zoo.cfg` there. See `ferrokeeper \
-    help recovery`";
+    brought it up to date. If there is no leader, start the other voters that have data. If they elect none, or a \
+    majority is gone for good, see `ferrokeeper help recovery lost-quorum`";
 
 /// The stores on disk, which a leader's snapshot may replace.
 pub struct Stores {
@@ -145,8 +144,15 @@ impl Records {
         if has_lost_data {
             reached("lost data");
         }
-        let text = has_lost_data.then(|| self.damage_advice().unwrap_or(LOST_DATA.to_owned()));
-        self.context.alarms.set(AlarmKind::LostData, text);
+
+        let advice = || {
+            let specific = peer.record().awaits.map(advice_after_join);
+            let specific = specific.or_else(|| self.damage_advice());
+            specific.unwrap_or(LOST_DATA.to_owned())
+        };
+        self.context
+            .alarms
+            .set(AlarmKind::LostData, has_lost_data.then(advice));
     }
 
     /// The text of the alarm `lost_data`, if the cause is damage or a missing log.
@@ -161,8 +167,18 @@ impl Records {
              If a volume is not mounted, mount it and restart this member. Otherwise start all other voters. If no \
              voter has intact data, stop all members, run `ferrokeeper recover zoo.cfg` on each, and start them. If \
              the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
-             data instead. To start over without data, add --empty to `recover` on all members. \
+             data instead, and let the others join it. To start over without data, add --empty to `recover` on all members. \
              See `ferrokeeper help recovery corrupted-data`"
         ))
     }
+}
+
+/// The text of the alarm `lost_data`, if the operator has let this member join server `source`.
+fn advice_after_join(source: ServerId) -> String {
+    format!(
+        "this member waits for the data of server {source}, whose ensemble it has joined. Start server {source}, and \
+         let the other members join it too. To wait for another server, stop this one, and run `ferrokeeper ensemble \
+         recover zoo.cfg --join HOST`. To stop waiting and start without data, run `ferrokeeper recover zoo.cfg \
+         --empty` instead. See `ferrokeeper help recovery lost-quorum`"
+    )
 }

@@ -9,6 +9,7 @@ use datatree::tree::quota::QUOTA_ROOT;
 use proto::OpCode;
 use proto::additions::identity::{Identity, MemberRecord};
 use proto::election::Notification;
+use proto::membership::{PeerAddress, ServerLine};
 use proto::txn::{MultiTxn, TxnHeader};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -52,6 +53,16 @@ fn encode<S: Serializer>(record: &MemberRecord, out: S) -> Result<S::Ok, S::Erro
 fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<MemberRecord, D::Error> {
     MemberRecord::decode(&String::deserialize(input)?)
         .ok_or_else(|| D::Error::custom("invalid member record"))
+}
+
+/// The command that lets a stopped member join `source`, as advice quotes it.
+pub fn join_command(source: Option<&ServerLine>) -> String {
+    let addresses = source.into_iter().flat_map(|line| &line.addresses);
+    let mut dialable = addresses.filter(|address| !address.is_wildcard());
+    let address = dialable
+        .next()
+        .map_or("HOST".to_owned(), PeerAddress::election);
+    format!("`ferrokeeper ensemble recover zoo.cfg --join {address}`")
 }
 
 /// The sender's identity, if an unused ensemble has to yield to the sender.

@@ -5,13 +5,14 @@ use std::time::Duration;
 use base::hooks::reached;
 use base::ids::{ServerId, Zxid};
 use proto::additions::identity::EnsembleId;
+use proto::membership::Membership;
 use telemetry::alarms::{Alarm, AlarmKind};
 use zab::Peer;
 use zab::identity::{Exclusion, Foreign};
-use zab::quorum::Quorum;
 use zab::timeline::Fork;
 
 use super::Monitor;
+use crate::recovery::join_command;
 
 /// How long the alarm about a foreign member lasts unless it is raised again. By default a LOOKING server repeats its
 /// notification at least once a minute.
@@ -66,11 +67,7 @@ impl Monitor {
         };
 
         alarms.clear(AlarmKind::ForeignMember);
-        let voters = Quorum::new(peer.committed_config());
-        let can_lead = peer
-            .own_line()
-            .is_some_and(|line| voters.is_voter(line.id) && voters.has_weight(line.id));
-        let text = advice(own, &exclusion, can_lead);
+        let text = advice(own, &exclusion, peer.committed_config());
         alarms.raise(Alarm::new(AlarmKind::ForeignData, text));
         true
     }
@@ -98,39 +95,31 @@ fn parting(fork: Fork) -> String {
     }
 }
 
-fn advice(own: EnsembleId, exclusion: &Exclusion, can_lead: bool) -> String {
+fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> String {
+    let join = |id: Option<&ServerId>| join_command(id.and_then(|id| members.servers.get(id)));
     match exclusion {
-        Exclusion::Outnumbered(servers) => {
-            format!(
-                "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays \
-                 out and keeps its data. Check the addresses and the data directories. If the other voters have the \
-                 right data, stop this server, run `ferrokeeper recover zoo.cfg --empty`, and \
-                 start the server again. If this server has the right data, keep that data: see `ferrokeeper help \
-                 recovery`",
-                ServerId::list(servers.iter().copied())
-            )
-        }
-        Exclusion::Forked(servers, fork) => {
-            let keep_own = if can_lead {
-                "stop all members, run `ferrokeeper recover zoo.cfg --empty` on each of the others and `ferrokeeper \
-                 ensemble recover zoo.cfg` here, and start all, this one first"
-            } else {
-                "copy it to a voter, because this server cannot lead"
-            };
-            format!(
-                "these voters are on another branch of the history than this server, as after a restore of only some \
-                 members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run \
-                 `ferrokeeper recover zoo.cfg --empty`, and start it. To keep this server's data, {keep_own}. See \
-                 `ferrokeeper help recovery two-histories`",
-                ServerId::list(servers.iter().copied()),
-                parting(*fork)
-            )
-        }
+        Exclusion::Outnumbered(servers) => format!(
+            "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays out \
+             and keeps its data. Check the addresses and the data directories. If the other voters have the right \
+             data, stop this server, run {}, and start the server again. If this server has the right data, stop the \
+             others, and follow `ferrokeeper help recovery lost-quorum` from here",
+            ServerId::list(servers.iter().copied()),
+            join(servers.first())
+        ),
+        Exclusion::Forked(servers, fork) => format!(
+            "these voters are on another branch of the history than this server, as after a restore of only some \
+             members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run {}, \
+             and start it. To keep this server's data, follow `ferrokeeper help recovery two-histories`",
+            ServerId::list(servers.iter().copied()),
+            parting(*fork),
+            join(servers.first())
+        ),
         Exclusion::Superseded(server) => format!(
             "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \
              that server is a clone or was started by mistake, stop it. To replace this server's data by that \
-             server's instead, stop this server and run `ferrokeeper ensemble recover zoo.cfg` here"
+             server's instead, stop this server and run {}",
+            join(Some(server))
         ),
     }
 }

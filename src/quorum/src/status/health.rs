@@ -9,11 +9,11 @@ use std::time::Duration;
 use base::ids::ServerId;
 use proto::additions::identity::ClientAddresses;
 use telemetry::alarms::AlarmKind;
-use zab::Status;
 use zab::quorum::Quorum;
+use zab::{Peer, Status};
 
 use crate::QuorumPeer;
-use crate::recovery::HistoryReport;
+use crate::recovery::{HistoryReport, join_command};
 
 /// Why a member is not serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +53,8 @@ impl QuorumPeer {
             (Some(AlarmKind::Synchronising), text)
         } else if is_raised(AlarmKind::LostData) {
             (Some(AlarmKind::NoQuorum), NO_VOTE.to_owned())
+        } else if let Some(advice) = advice_after_recovery(&self.core.lock().peer) {
+            (Some(AlarmKind::NoQuorum), advice)
         } else if let Some(voter) = voter_with_data {
             (Some(AlarmKind::NoQuorum), advice_for_newcomer(voter))
         } else {
@@ -155,6 +157,18 @@ impl QuorumPeer {
         let absent = core.monitor.recorder.absent.iter();
         absent.map(|(id, since)| (*id, since.elapsed())).collect()
     }
+}
+
+/// What a member waits for whose history the ensemble is to continue.
+fn advice_after_recovery(peer: &Peer) -> Option<String> {
+    peer.record().is_recovering.then(|| {
+        format!(
+            "the ensemble continues from this server's data, and waits for a quorum of the voters {}. On each other \
+             member run {}, and start it. See `ferrokeeper help recovery lost-quorum`",
+            ServerId::list(peer.committed_config().voter_ids()),
+            join_command(peer.own_line())
+        )
+    })
 }
 
 fn advice_for_newcomer(voter: ServerId) -> String {

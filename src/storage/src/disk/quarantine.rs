@@ -16,9 +16,10 @@ use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 use base::ids::Zxid;
+use proto::additions::identity::MemberRecord;
 
 use super::layout::{self, Directory, Layout};
-use crate::{StateView, StorageConfig, StorageError, java, os};
+use crate::{INITIALIZE, StateView, StorageConfig, StorageError, epochs, java, os};
 
 const QUARANTINE: &str = "ferrokeeper/quarantine";
 const REASON: &str = "reason";
@@ -26,7 +27,7 @@ const REASON: &str = "reason";
 base::named_enum! {
     /// Why files are kept.
     pub enum Reason {
-        /// The operator has let the member join a recovered ensemble, whose leader will replace the files.
+        /// The operator has let the member join an ensemble, whose leader will send another history.
         BeforeJoin = "before-join",
         /// The operator has replaced the tree through the AdminServer.
         BeforeRestore = "before-restore",
@@ -204,6 +205,33 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
 
     // The copy is durable before anything is removed, so a crash loses no data.
     let copy = make_copy(config, Reason::Reset, why)?;
+    remove_all(config, None)?;
+    Ok(copy)
+}
+
+/// Replaces all files of a stopped server by a member record. The caller holds the locks, and has made a copy of any
+/// data.
+pub fn replace_by_record(
+    config: &StorageConfig,
+    record: &MemberRecord,
+) -> Result<(), StorageError> {
+    let Layout { data, log } = Layout::of(config);
+    let failed = |e| StorageError::io("writing the member record", &data.files, e);
+
+    // That file would make the next start discard the record.
+    atomic_file::remove(&config.data_log_dir.join(INITIALIZE)).map_err(failed)?;
+    for dir in [&log, &data] {
+        dir.create()
+            .and_then(|()| dir.sync_names())
+            .map_err(failed)?;
+    }
+
+    // The record comes first, so that no crash leaves an empty member that may found an ensemble.
+    epochs::write_record(&data, record).map_err(failed)?;
+    remove_all(config, Some(&data.files.join(epochs::RECORD)))
+}
+
+fn remove_all(config: &StorageConfig, spared: Option<&Path>) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
 
     // Until the marks are gone, a start sees that files are missing.
@@ -211,14 +239,14 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
         let failed = |e| StorageError::io("emptying", dir, e);
         for path in os::list(dir).map_err(failed)? {
             let is_removable = path.is_file() || path.starts_with(&data.own);
-            if is_removable && !path.ends_with("LOCK") {
+            if is_removable && !path.ends_with("LOCK") && Some(path.as_path()) != spared {
                 os::remove(&path)
                     .and_then(|()| atomic_file::sync_parent(&path))
                     .map_err(failed)?;
             }
         }
     }
-    Ok(copy)
+    Ok(())
 }
 
 /// Keeps one damaged file of the log, which the caller then removes.

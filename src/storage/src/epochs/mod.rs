@@ -310,6 +310,11 @@ impl Epochs {
     }
 }
 
+/// Durably replaces the member record, whatever the other files hold.
+pub(crate) fn write_record(dir: &Directory, record: &MemberRecord) -> io::Result<()> {
+    dir.replace(RECORD, identity::encode(record).as_bytes())
+}
+
 /// Whether the server has been a member of an ensemble. False if dataDir is not mounted.
 pub(crate) fn was_member(dir: &Directory) -> bool {
     let traces = [

@@ -1,25 +1,23 @@
 //! `ferrokeeper recover`: says what a stopped server's files hold, and offers the step that lets the server start.
 //! Deletes nothing: replaced files go into the quarantine.
 
-use std::io::ErrorKind;
-use std::net::TcpListener;
 use std::path::PathBuf;
 
 use clap::Args;
 use config::Config;
-use net::resolve::resolve;
 use server::storage_config;
 use storage::view::View;
 use storage::{java, quarantine};
 
 use crate::common::arguments::Environment;
-use crate::common::error::{Error, Result, bail};
+use crate::common::error::{Error, Result};
 use crate::common::output::print_line;
 use crate::common::progress::Progress;
 use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs};
 use crate::files::common::install;
-use crate::files::common::owner::{as_root, become_writer};
+use crate::files::common::members::replace_history;
+use crate::files::common::owner::become_writer;
 
 #[derive(Debug, PartialEq, Args)]
 #[command(
@@ -86,15 +84,22 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     }
 
     drop(locks);
-    let mut store = install::salvaged(config, &view)?;
-    install::accept_unseen_epoch(config, &mut store.epochs, last)?;
+    let install = || {
+        let mut store = install::salvaged(config, &view)?;
+        install::accept_unseen_epoch(config, &mut store.epochs, last)
+    };
+    // Salvaged files are a part of the same history, while a copy may be of any.
+    if arguments.quarantine.name.is_some() {
+        replace_history(config, None, install)?;
+    } else {
+        install()?;
+    }
     print_line(format!("recovered: the server can start from zxid {last}"))
 }
 
 fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let storage = storage_config(config);
-    let _locks = data::lock(config)?;
-    as_root(|| check_ports_are_free(config))?;
+    let _locks = data::lock_to_empty(config)?;
 
     let progress = Progress::new("checking the files", 0);
     let found = match View::salvage(&storage) {
@@ -112,26 +117,13 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
         return Ok(());
     }
 
-    let copy = quarantine::move_all(&storage, "the operator has reset the server")
-        .map_err(Error::failed)?;
+    let copy = replace_history(config, None, || {
+        quarantine::move_all(&storage, "the operator has reset the server").map_err(Error::failed)
+    })?;
     let copy = copy.display();
     print_line(format!(
         "emptied: any previous data stays in {copy} until you delete it"
     ))
-}
-
-/// A Java server has no open log until its first write.
-fn check_ports_are_free(config: &Config) -> Result<()> {
-    for listener in config.client_listeners() {
-        let port = listener.address.port;
-        if let Ok(addresses) = resolve(&listener.address, config.preferred_family)
-            && let Err(e) = TcpListener::bind(addresses.preferred)
-            && e.kind() == ErrorKind::AddrInUse
-        {
-            bail!("port {port} is in use. Stop the server, and try again");
-        }
-    }
-    Ok(())
 }
 
 impl RecoverArgs {

@@ -23,6 +23,7 @@ use crate::common::progress::Progress;
 use crate::common::{arguments, text, time};
 use crate::files::common::data::{self, FOREIGN_LIMITS};
 use crate::files::common::install;
+use crate::files::common::members::replace_history;
 use crate::files::common::moment::MomentSearch;
 use crate::files::common::owner::{as_root, become_writer};
 
@@ -189,7 +190,9 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     }
     let (tree, summary) = as_root(|| plan.load(dir, target, storage_config(config).limits, bare))?;
 
-    install::restored(config, store, tree, manifest.last_zxid())?;
+    replace_history(config, None, || {
+        install::restored(config, store, tree, manifest.last_zxid())
+    })?;
     Ok(summary)
 }
 

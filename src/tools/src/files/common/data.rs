@@ -1,12 +1,14 @@
 //! Opens and reads a server's files, which may be in use, damaged or quarantined.
 
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
+use std::net::TcpListener;
 use std::path::Path;
 
 use base::ids::Zxid;
 use clap::Args;
 use config::Config;
 use datatree::tree::Tree;
+use net::resolve::resolve;
 use server::storage_config;
 use storage::snapshot::Limits;
 use storage::view::View;
@@ -74,6 +76,26 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
         }
     }
     Ok(locks)
+}
+
+/// Like [`lock`], and also fails if a client port is in use. A Java server has no open log until its first write.
+pub(crate) fn lock_to_empty(config: &Config) -> Result<Locks> {
+    let locks = lock(config)?;
+    as_root(|| check_ports_are_free(config))?;
+    Ok(locks)
+}
+
+fn check_ports_are_free(config: &Config) -> Result<()> {
+    for listener in config.client_listeners() {
+        let port = listener.address.port;
+        if let Ok(addresses) = resolve(&listener.address, config.preferred_family)
+            && let Err(e) = TcpListener::bind(addresses.preferred)
+            && e.kind() == ErrorKind::AddrInUse
+        {
+            bail!("port {port} is in use. Stop the server, and try again");
+        }
+    }
+    Ok(())
 }
 
 /// Warns what the data may lack. Fails if the stores are empty because the data was lost.

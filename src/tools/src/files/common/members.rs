@@ -1,0 +1,432 @@
+//! The list of members of a stopped server, which belongs to the server's history.
+//!
+//! The list's version is a zxid, and members adopt any list with a higher one. A version that outlives its history would
+//! therefore overrule the right list. So each command that discards or replaces a history calls [`replace_history`].
+//! Only commands do: a server that has lost its disk keeps its list, which may be the only news of a reconfiguration for
+//! a member that lags.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::{fs, io};
+
+use base::atomic_file;
+use base::ids::{ServerId, Zxid};
+use config::dynamic::{self, DynamicFiles};
+use config::{Config, properties};
+use nix::unistd::{AccessFlags, access, geteuid};
+use proto::membership::Membership;
+
+use crate::common::error::{Result, bail};
+use crate::common::progress::note;
+use crate::files::common::owner::as_root;
+
+const NEVER_STANDALONE: &str = "standaloneEnabled=false";
+
+/// Gives a stopped server another history, or none. `replace_data` changes `version-2` and the state, and this function
+/// changes what lies outside: the list in force, the proposed list, and the earlier lists in dataDir.
+///
+/// A `decided` list that cannot be stored is a refusal, before anything has changed. Without a decision the server keeps
+/// its members as addresses to dial, under version 0, and so adopts the list of any ensemble that it finds.
+pub(crate) fn replace_history<T>(
+    config: &Config,
+    decided: Option<&Membership>,
+    replace_data: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let Some(members) = decided else {
+        let replaced = replace_data()?;
+        drop_version(config);
+        return Ok(replaced);
+    };
+
+    let change = Change::prepare(config, members)?;
+    let replaced = replace_data()?;
+    if let Some(change) = change {
+        change.write().map_err(|e| {
+            format!(
+                "the list of members cannot be written: {e}. Remove the cause, and repeat this command before you \
+                 start the server"
+            )
+        })?;
+    }
+    Ok(replaced)
+}
+
+/// The file that has the list in force.
+pub(crate) fn file_in_force(config: &Config) -> &Path {
+    let dynamic = config.source.dynamic_files.in_force();
+    let file = dynamic.or(config.source.path.as_deref());
+    file.unwrap_or(Path::new("zoo.cfg"))
+}
+
+/// The lines of a list, each indented and with a line break.
+pub(crate) fn quoted(members: &Membership) -> String {
+    let lines = members.file_lines().into_iter();
+    lines.map(|line| format!("  {line}\n")).collect()
+}
+
+/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
+fn drop_version(config: &Config) {
+    let members = Membership {
+        version: Zxid::ZERO,
+        ..config.membership.clone()
+    };
+    let written = Change::prepare(config, &members)
+        .and_then(|change| change.as_ref().map_or(Ok(()), Change::write));
+
+    if written.is_err() {
+        note(format!(
+            "warning: {} cannot be changed, and keeps the members of the old history. That does no harm if the \
+             ensemble still has this history. Otherwise put the right `server.N` lines into zoo.cfg before you start \
+             this server, in place of dynamicConfigFile, and delete any members.dynamic.* in dataDir",
+            file_in_force(config).display()
+        ));
+    } else if let Some((file, _)) = dynamic::newest_in_data_dir(&config.data_dir) {
+        note(format!(
+            "note: this server will dial the members in {}, whatever zoo.cfg lists. To put the list of zoo.cfg in \
+             force, delete members.dynamic.* there",
+            file.display()
+        ));
+    }
+}
+
+/// Where a list is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Location {
+    /// As `server.N` lines, which have version 0.
+    InZooCfg,
+    /// In a dynamic file that zoo.cfg names.
+    BesideZooCfg,
+    InDataDir,
+}
+
+/// What decides where a list can be stored.
+#[derive(Clone, Copy, Debug)]
+struct Site {
+    /// The location of the list in force.
+    present: Location,
+    is_zoo_cfg_writable: bool,
+    /// The version of the dynamic file that zoo.cfg names.
+    named_version: Zxid,
+    is_reconfig_enabled: bool,
+}
+
+impl Site {
+    /// Where a list with this version would be in force at the next start. `None` if the operator has to edit zoo.cfg.
+    ///
+    /// A list that the operator maintains never moves to dataDir, where it would overrule each later edit.
+    fn location_for(self, version: Zxid) -> Option<Location> {
+        let is_static = self.present == Location::InZooCfg && version == Zxid::ZERO;
+        let may_use_data_dir = match self.present {
+            Location::InDataDir => true,
+            _ => !self.is_zoo_cfg_writable && self.is_reconfig_enabled && !is_static,
+        };
+
+        if may_use_data_dir && version >= self.named_version {
+            Some(Location::InDataDir)
+        } else if !self.is_zoo_cfg_writable {
+            None
+        } else if is_static {
+            Some(Location::InZooCfg)
+        } else {
+            Some(Location::BesideZooCfg)
+        }
+    }
+}
+
+/// A list that differs from the one in force, and has a location.
+struct Change<'a> {
+    config: &'a Config,
+    id: ServerId,
+    zoo_cfg: &'a Path,
+    members: &'a Membership,
+    location: Location,
+    /// The list has one voter, which would otherwise start standalone, refuse the data, and be unable to grow.
+    disables_standalone: bool,
+}
+
+impl<'a> Change<'a> {
+    /// `None` if the list is in force already, or the server is standalone. Changes no content.
+    fn prepare(config: &'a Config, members: &'a Membership) -> Result<Option<Change<'a>>> {
+        let Some((id, zoo_cfg)) = config.member_id().zip(config.source.path.as_deref()) else {
+            return Ok(None);
+        };
+
+        let is_listed = members.servers.contains_key(&id);
+        let disables_standalone = is_listed && !members.is_distributed(config.standalone_enabled);
+        let is_in_force = config.membership.has_same_members(members)
+            && config.membership.version == members.version
+            && config.last_seen.is_none();
+        if is_in_force {
+            return Ok(None);
+        }
+
+        let files = &config.source.dynamic_files;
+        let probe = || Ok(DynamicFiles::new(zoo_cfg, id).try_to_replace()?);
+        let replaced = with_rights_for(zoo_cfg, probe);
+        let site = Site {
+            present: match (&files.in_data_dir, &files.named) {
+                (Some(_), _) => Location::InDataDir,
+                (None, Some(_)) => Location::BesideZooCfg,
+                (None, None) => Location::InZooCfg,
+            },
+            is_zoo_cfg_writable: replaced.is_ok(),
+            named_version: files.named_version(),
+            is_reconfig_enabled: config.reconfig_enabled,
+        };
+
+        match (site.location_for(members.version), replaced) {
+            (Some(location), replaced) if replaced.is_ok() || !disables_standalone => {
+                Ok(Some(Change {
+                    config,
+                    id,
+                    zoo_cfg,
+                    members,
+                    location,
+                    disables_standalone,
+                }))
+            }
+            (location, replaced) => {
+                let why = replaced.err().map(|e| e.to_string()).unwrap_or_default();
+                let edit =
+                    describe_edit(location.is_none().then_some(members), disables_standalone);
+                bail!(
+                    "refused: {} cannot be changed ({why}). {edit}Then repeat this command",
+                    zoo_cfg.display()
+                )
+            }
+        }
+    }
+
+    /// Each step can be repeated after a crash, and leaves the old list or the new one in force.
+    fn write(&self) -> Result<()> {
+        let data_dir = &self.config.data_dir;
+        let is_in_data_dir = self.location == Location::InDataDir;
+
+        if self.disables_standalone || !is_in_data_dir {
+            with_rights_for(self.zoo_cfg, || Ok(self.edit_zoo_cfg()?))?;
+        }
+        if is_in_data_dir {
+            self.write_dynamic(&DynamicFiles::in_data_dir(data_dir, self.id))?;
+        }
+
+        let kept = is_in_data_dir.then_some(self.members.version);
+        Ok(dynamic::discard_in_data_dir(data_dir, kept)?)
+    }
+
+    fn edit_zoo_cfg(&self) -> io::Result<()> {
+        let path = self.zoo_cfg;
+        let mut text = fs::read(path)?;
+        atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
+
+        if self.disables_standalone {
+            text.extend(format!("\n{NEVER_STANDALONE}\n").bytes());
+            atomic_file::replace_as(path, &text, path)?;
+        }
+
+        match self.location {
+            Location::InZooCfg => {
+                let entries = properties::parse(&text).map_err(io::Error::other)?;
+                let text = dynamic::with_members(&entries, self.members);
+                atomic_file::replace_as(path, text.as_bytes(), path)
+            }
+            Location::BesideZooCfg => self.write_dynamic(&DynamicFiles::new(path, self.id)),
+            Location::InDataDir => Ok(()),
+        }
+    }
+
+    fn write_dynamic(&self, files: &DynamicFiles) -> io::Result<()> {
+        let own = self.config.own_line();
+        if let Some(own) = own.filter(|own| !self.members.servers.contains_key(&own.id)) {
+            files.write_own(own)?;
+        }
+        files.write_committed(self.members, self.members.version, own.cloned())
+    }
+}
+
+/// Tells the operator how to change a zoo.cfg by hand.
+fn describe_edit(members: Option<&Membership>, disables_standalone: bool) -> String {
+    let mut text = String::new();
+    if let Some(members) = members {
+        text += "Replace its list of members, or its dynamicConfigFile, by these lines:\n";
+        text += &quoted(members);
+    }
+    if disables_standalone {
+        text += &format!("Add this line:\n  {NEVER_STANDALONE}\n");
+    }
+    text
+}
+
+/// Runs `edit` as the server's user if that user could put links beside zoo.cfg, and otherwise as root.
+fn with_rights_for<T>(zoo_cfg: &Path, edit: impl FnOnce() -> Result<T>) -> Result<T> {
+    let dir = zoo_cfg.with_file_name(".");
+    let owner = as_root(|| Ok(dir.metadata()?.uid()))?;
+    if owner == geteuid().as_raw() || access(&dir, AccessFlags::W_OK).is_ok() {
+        edit()
+    } else {
+        as_root(edit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use config::SystemProperties;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::voters;
+
+    /// The files of server 1, after some reconfigurations.
+    #[derive(Clone, Debug)]
+    struct Files {
+        is_reconfig_enabled: bool,
+        is_standalone_enabled: bool,
+        is_read_only: bool,
+        /// The versions of the lists that were written beside zoo.cfg, and in dataDir.
+        beside: Option<i64>,
+        in_data_dir: Vec<i64>,
+        has_proposal: bool,
+    }
+
+    prop_compose! {
+        fn any_files()(
+            flags in any::<[bool; 4]>(),
+            beside in prop::option::of(0..9_i64),
+            in_data_dir in prop::collection::vec(0..9_i64, 0..3),
+        ) -> Files {
+            let [is_reconfig_enabled, is_standalone_enabled, is_read_only, has_proposal] = flags;
+            Files { is_reconfig_enabled, is_standalone_enabled, is_read_only, beside, in_data_dir, has_proposal }
+        }
+    }
+
+    fn list(count: i64, version: i64) -> Membership {
+        Membership {
+            version: Zxid(version),
+            ..voters(count)
+        }
+    }
+
+    impl Files {
+        fn write(&self, dir: &Path) {
+            let zoo_cfg = dir.join("zoo.cfg");
+            let text = format!(
+                "dataDir={}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\nreconfigEnabled={}\nstandaloneEnabled={}\n{}\n",
+                dir.display(),
+                self.is_reconfig_enabled,
+                self.is_standalone_enabled,
+                dynamic::committed_text(&voters(3))
+            );
+            fs::write(&zoo_cfg, text).unwrap();
+            fs::write(dir.join("myid"), "1").unwrap();
+
+            let beside = DynamicFiles::new(&zoo_cfg, ServerId(1));
+            let in_data_dir = DynamicFiles::in_data_dir(dir, ServerId(1));
+            let written = self.beside.iter().map(|version| (&beside, *version));
+            for (files, version) in written.chain(
+                self.in_data_dir
+                    .iter()
+                    .map(|version| (&in_data_dir, *version)),
+            ) {
+                let members = list(4 + version, version);
+                files.write_committed(&members, Zxid::ZERO, None).unwrap();
+                if self.has_proposal {
+                    files.write_proposed(&list(7, 20)).unwrap();
+                }
+            }
+            if self.is_read_only {
+                // Unlike a permission, this also stops root.
+                fs::create_dir(dir.join("zoo.cfg.tmp")).unwrap();
+            }
+        }
+    }
+
+    fn load(dir: &Path) -> Config {
+        let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
+        loaded.unwrap().0
+    }
+
+    /// Edits zoo.cfg as a refusal says.
+    fn follow(dir: &Path, refusal: &str) {
+        let lines = Vec::from_iter(refusal.lines().filter_map(|line| line.strip_prefix("  ")));
+        let has_list = lines.iter().any(|line| line.starts_with("server."));
+        let is_of_list = |line: &str| line.starts_with("server.") || line.starts_with("dynamic");
+
+        let before = fs::read_to_string(dir.join("zoo.cfg")).unwrap();
+        let kept = before
+            .lines()
+            .filter(|line| !(has_list && is_of_list(line)));
+        let after = Vec::from_iter(kept.chain(lines)).join("\n");
+        fs::write(dir.join("zoo.cfg"), after).unwrap();
+    }
+
+    proptest! {
+        #[test]
+        fn decided_list_is_in_force_after_at_most_one_edit(
+            files in any_files(),
+            count in 1..4_i64,
+            version in 0..12_i64,
+        ) {
+            let dir = tempfile::tempdir().unwrap();
+            let dir = dir.path();
+            files.write(dir);
+            // Only a site with reconfiguration gets a version.
+            let decided = list(count, if files.is_reconfig_enabled { version } else { 0 });
+
+            let before = load(dir);
+            let mut has_replaced_data = false;
+            let outcome = replace_history(&before, Some(&decided), || {
+                has_replaced_data = true;
+                Ok(())
+            });
+            if let Err(refusal) = outcome {
+                prop_assert!(files.is_read_only && !has_replaced_data, "{refusal}");
+                prop_assert_eq!(load(dir).membership, before.membership);
+                follow(dir, &refusal.to_string());
+                replace_history(&load(dir), Some(&decided), || Ok(())).unwrap();
+            }
+
+            let after = load(dir);
+            prop_assert!(after.is_distributed());
+            prop_assert_eq!((after.membership, after.last_seen), (decided, None));
+        }
+
+        #[test]
+        fn discarded_history_leaves_addresses_without_a_version(files in any_files()) {
+            let dir = tempfile::tempdir().unwrap();
+            let dir = dir.path();
+            files.write(dir);
+
+            let before = load(dir);
+            replace_history(&before, None, || Ok(())).unwrap();
+            let after = load(dir);
+
+            prop_assert!(after.membership.has_same_members(&before.membership));
+            let is_pinned = files.is_read_only && files.beside.is_some();
+            if !is_pinned {
+                prop_assert_eq!((after.membership.version, after.last_seen), (Zxid::ZERO, None));
+            }
+        }
+    }
+
+    #[test]
+    fn port_that_a_discarded_list_has_closed_stays_closed() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let zoo_cfg = format!(
+            "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=6\nserver.1=a:1:2\nserver.2=b:1:2\n\
+             ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem",
+            dir.display()
+        );
+        fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+        fs::write(dir.join("myid"), "1").unwrap();
+        for (version, ports) in [(5, ";6;7"), (6, ";;7")] {
+            let lines = format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
+            fs::write(dir.join(format!("members.dynamic.{version}")), lines).unwrap();
+        }
+
+        replace_history(&load(dir), None, || Ok(())).unwrap();
+        let after = load(dir);
+        assert_eq!(after.membership.version, Zxid::ZERO);
+        assert_eq!(after.client_address, None);
+    }
+}
