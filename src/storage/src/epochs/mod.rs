@@ -2,9 +2,10 @@
 //! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
 //!
 //! The epochs are Java's two files. Java reads only the first line, so a second line of tabs serves as a check digit, and
-//! shows which server wrote last. The member record and the flags are beside the epochs in `version-2`, so that they are
+//! shows which server wrote last. A third line of `currentEpoch` ties that file to the timeline ([`Fingerprint`]). The member record and the flags are beside the epochs in `version-2`, so that they are
 //! copied and deleted together with the data. Corresponds to the epoch files of Java's `QuorumPeer`.
 
+mod fingerprint;
 mod identity;
 pub(crate) mod small_files;
 
@@ -13,7 +14,9 @@ use std::path::Path;
 
 use base::atomic_file;
 use base::ids::{Epoch, Zxid};
+use fingerprint::Fingerprint;
 use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::timeline::Timeline;
 use small_files::SmallFiles;
 
 use crate::disk::layout::Directory;
@@ -37,6 +40,8 @@ pub struct Epochs {
     pub(crate) files: SmallFiles,
     accepted: Option<Epoch>,
     current: Option<Epoch>,
+    /// What `currentEpoch` said about its epoch's tag when the files were opened.
+    fingerprint: Option<Fingerprint>,
     committed: Option<Zxid>,
     exact_from: Option<Zxid>,
     is_restored: bool,
@@ -51,9 +56,13 @@ impl Epochs {
     pub fn open(data_dir: &Path) -> Result<Self, StorageError> {
         let files = SmallFiles::new(Directory::for_data(data_dir));
         let flag = |name| files.read(name, |_| Some(())).map(|found| found.is_some());
+        let with_fingerprint =
+            |content: &[u8]| Some((decode(content)?, Fingerprint::decode(content)));
+        // A running server writes `accepted` before `current`, and the exact mark before it removes the fuzzy flag.
+        let (current, fingerprint) = files.read(CURRENT, with_fingerprint)?.unzip();
         let epochs = Self {
-            // A running server writes `accepted` before `current`, and the exact mark before it removes the fuzzy flag.
-            current: files.read(CURRENT, decode)?,
+            current,
+            fingerprint: fingerprint.flatten(),
             accepted: files.read(ACCEPTED, decode)?,
             is_fuzzy: flag(FUZZY)?,
             exact_from: files.read(EXACT, mark::decode)?.map(|[zxid]| Zxid(zxid)),
@@ -123,6 +132,28 @@ impl Epochs {
 
     pub(crate) fn has_record(&self) -> bool {
         self.files.dir.files.join(RECORD).exists()
+    }
+
+    /// Drops the timeline if it describes other files, as after an operator has copied another member's snapshots, logs and
+    /// epoch files, and left the member record. Call before anything else is written.
+    pub(crate) fn drop_foreign_timeline(&mut self) -> Result<(), StorageError> {
+        // During a synchronisation the timeline is the leader's, and may lack a current epoch that never had a quorum.
+        let settled = self.current.filter(|_| self.accepted == self.current);
+        let timeline = &self.record.timeline;
+        let is_foreign = settled
+            .zip(self.fingerprint)
+            .is_some_and(|(epoch, found)| Fingerprint::of(timeline, epoch) != Some(found));
+        if !is_foreign || timeline.epochs().is_empty() {
+            return Ok(());
+        }
+
+        tracing::warn!(
+            "{CURRENT} comes from another history than {RECORD}: forgetting the tags of the epochs"
+        );
+        self.set_record(MemberRecord {
+            timeline: Timeline::default(),
+            ..self.record.clone()
+        })
     }
 
     /// Whether Java has followed or led since this server last did.
@@ -301,7 +332,10 @@ impl Epochs {
     /// Durably writes `currentEpoch`.
     pub fn set_current(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         if !self.is_interim {
-            self.files.set(CURRENT, Some(encode(epoch)))?;
+            let mut content = encode(epoch);
+            let fingerprint = Fingerprint::of(&self.record.timeline, epoch);
+            content.extend(fingerprint.into_iter().flat_map(Fingerprint::encode));
+            self.files.set(CURRENT, Some(content))?;
             // The announcement is removed last: Java does not start with a history that is ahead of both files.
             self.files.set(ANNOUNCED, None)?;
         }
@@ -372,6 +406,58 @@ mod tests {
             (again.accepted(), again.current()),
             (Some(Epoch(7)), Some(Epoch(6)))
         );
+    }
+
+    /// Enters the last epoch of the timeline, as a member does.
+    fn enter(dir: &Path, timeline: &str) {
+        let record = MemberRecord::decode(&format!("timeline={timeline}")).unwrap();
+        let epoch = record.timeline.epochs().last().unwrap().epoch;
+        let mut epochs = Epochs::open(dir).unwrap();
+        epochs.set_accepted(epoch).unwrap();
+        epochs.set_record(record).unwrap();
+        epochs.set_current(epoch).unwrap();
+    }
+
+    fn keeps_timeline(dir: &Path) -> bool {
+        Epochs::open(dir).unwrap().drop_foreign_timeline().unwrap();
+        !Epochs::open(dir)
+            .unwrap()
+            .record()
+            .timeline
+            .epochs()
+            .is_empty()
+    }
+
+    #[test]
+    fn timeline_is_dropped_beside_the_epoch_files_of_another_branch() {
+        let cases = [
+            ("1:a,3:c", true),
+            ("1:a", true),
+            ("1:a,3:d", false),
+            ("1:a,2:b", false),
+        ];
+        for (other_timeline, is_kept) in cases {
+            let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            enter(own.path(), "1:a,3:c");
+            enter(other.path(), other_timeline);
+            for name in [ACCEPTED, CURRENT] {
+                let [from, to] = [&other, &own].map(|dir| dir.path().join("version-2").join(name));
+                std::fs::copy(from, to).unwrap();
+            }
+            assert_eq!(keeps_timeline(own.path()), is_kept, "{other_timeline}");
+        }
+    }
+
+    #[test]
+    fn timeline_of_a_leader_survives_a_crash_before_the_epoch_is_entered() {
+        let dir = tempfile::tempdir().unwrap();
+        enter(dir.path(), "1:a,2:b");
+        let mut epochs = Epochs::open(dir.path()).unwrap();
+        epochs.set_accepted(Epoch(3)).unwrap();
+        epochs
+            .set_record(MemberRecord::decode("timeline=1:a,3:c").unwrap())
+            .unwrap();
+        assert!(keeps_timeline(dir.path()));
     }
 
     #[test]

@@ -215,6 +215,8 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
 
 /// Records that somebody else has worked on the files. Data of unknown age counts as imported: see `zab::peer::voters`.
 fn update_record(view: &mut View) -> Result<(), StorageError> {
+    view.epochs.drop_foreign_timeline()?;
+
     let last = view.log.last_zxid();
     if let Some(reached) = view.rolled_back_from {
         let why = format!("version-2 was set back from zxid {reached}, and ended at {last}");
