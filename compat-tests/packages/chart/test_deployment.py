@@ -240,7 +240,7 @@ def test_recovers_after_most_volumes_are_lost(release):
     release.exec("zk-2", "zkCli.sh", "create", "/kept")
     release.back_up()
     [recover] = commands("The quorum is lost")
-    assert "no recovery was requested" in release.shell(recover, input="yes\n", check=False).stderr, "the quorum lives"
+    assert "the quorum is not lost" in release.shell(recover, input="yes\n", check=False).stderr
 
     release.lose_volumes("data-zk-0", "data-zk-1")
     release.kubectl("delete", "pod", "zk-0", "zk-1", "--wait=false")
@@ -256,6 +256,27 @@ def test_recovers_after_most_volumes_are_lost(release):
     assert "this backup continues" in release.back_up()
     for path in ("/kept", "/later"):
         release.run(FERROKEEPER, "tree", "dump", path, "--from", release.volumes / "zk-backup/data")
+
+
+def test_second_survivor_joins_the_recovered_pod(release):
+    release.install(5)
+    release.exec("zk-4", "zkCli.sh", "create", "/kept")
+    release.lose_volumes("data-zk-0", "data-zk-1", "data-zk-3")
+    release.kubectl("delete", "pod", "zk-0", "zk-1", "zk-3", "--wait=false")
+    for pod in ("zk-2", "zk-4"):
+        wait_until("the quorum to be lost", lambda: "not currently serving" in release.conf(pod))
+
+    [recover] = commands("The quorum is lost")
+    first, second = recover, recover.replace("zk-2", "zk-4")
+    if "is ahead" in release.shell(first, input="no\n", check=False).stderr:
+        first, second = second, first
+    assert "restarting the container" in release.shell(first, input="yes\n", check=False).stderr
+    wait_until("the empty pods to join", lambda: "server." in release.conf("zk-0"))
+    assert "will join" in release.shell(second, input="yes\n", check=False).stdout
+
+    release.wait_size(5)
+    for pod in release.containers():
+        assert release.children(pod, "/") == ["kept", "zookeeper"]
 
 
 @pytest.mark.parametrize("directories", [["version-2"], ["version-2", "ferrokeeper"]], ids=["java", "ferrokeeper"])

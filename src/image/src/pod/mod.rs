@@ -42,12 +42,13 @@ use crate::variables::Variables;
 const USAGE: &str = "usage:
   ensemble.sh start           starts this pod's server
   ensemble.sh shrink COUNT    removes all but the first COUNT members, before their pods are deleted
-  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, which the others then join
+  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, or joins a pod that serves
   ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The file that requests a recovery at the next start. It is not on the volume, so the request ends with the pod.
+/// The file that requests a recovery at the next start, and has the option for `ensemble recover`. It is not on the
+/// volume, so the request ends with the pod.
 const RECOVERY_REQUEST: &str = "/tmp/recover";
 
 pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
@@ -173,17 +174,7 @@ impl ChartContainer {
     /// Waits until this pod's server follows, and gives it a vote. A failed attempt logs its reason, and is repeated.
     fn join(&self) -> Result<()> {
         let pod = self.pod()?;
-        let address = format!(
-            "{}:{}:{}",
-            self.naming.host(pod.ordinal),
-            pod.quorum_port,
-            pod.election_port
-        );
-        let mut add = self.tool()?;
-        add.args(["ensemble", "add", &pod.id().to_string(), &address]);
-        add.arg(format!("--client-port={}", self.client_port));
-        // The command prints a zoo.cfg with the super user's digest.
-        add.stdout(Stdio::null());
+        let mut add = self.addition(&pod)?;
 
         loop {
             if let PodState::Serving(members) = discovery::ask_server("localhost", self.client_port)
@@ -197,6 +188,22 @@ impl ChartContainer {
             }
             thread::sleep(RETRY_INTERVAL);
         }
+    }
+
+    /// The command that adds this pod to the ensemble.
+    fn addition(&self, pod: &Pod) -> Result<Command> {
+        let address = format!(
+            "{}:{}:{}",
+            self.naming.host(pod.ordinal),
+            pod.quorum_port,
+            pod.election_port
+        );
+        let mut add = self.tool()?;
+        add.args(["ensemble", "add", &pod.id().to_string(), &address]);
+        add.arg(format!("--client-port={}", self.client_port));
+        // The command prints a zoo.cfg with the super user's digest.
+        add.stdout(Stdio::null());
+        Ok(add)
     }
 
     /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the attempts.
@@ -250,25 +257,55 @@ impl ChartContainer {
     /// Requests a recovery at the next start, and restarts the container. A recovery needs a stopped server, and the
     /// container ends with the server.
     fn request_recovery(&self, is_confirmed: bool) -> Result<()> {
+        let option = self.choose_recovery()?;
         ensure!(
-            succeeds(self.recovery()?.arg("--dry-run")),
+            succeeds(self.recovery(&option)?.arg("--dry-run")),
             "no recovery was requested"
         );
         if !is_confirmed {
             confirm()?;
         }
 
-        write(Path::new(RECOVERY_REQUEST), "")?;
+        write(Path::new(RECOVERY_REQUEST), &option)?;
         log("restarting the container: its log has the result");
         kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")
     }
 
-    fn recovery(&self) -> Result<Command> {
+    /// Returns the option for `ensemble recover`. This pod joins another that serves, and otherwise becomes the only member.
+    fn choose_recovery(&self) -> Result<String> {
+        let pod = self.pod()?;
+        let members_at = |host: &str| match discovery::ask_server(host, self.client_port) {
+            PodState::Serving(members) => Some(members),
+            _ => None,
+        };
+        ensure!(
+            members_at("localhost").is_none(),
+            "the quorum is not lost: this pod is serving"
+        );
+
+        let mut hosts = (0..self.size()?).map(|ordinal| self.naming.host(ordinal));
+        let serving = hosts.find_map(|host| Some((members_at(&host)?, host)));
+        let Some((members, host)) = serving else {
+            return Ok(format!("--voters={}", pod.id()));
+        };
+
+        // A server joins only an ensemble that lists it. The pod gets its vote once it has the data.
+        if !members.servers.contains_key(&pod.id()) {
+            log(format!(
+                "{host} serves: listing this pod there as an observer"
+            ));
+            let server = format!("--server={host}:{}", self.client_port);
+            let is_listed = succeeds(self.addition(&pod)?.args(["--wait=0", &server]));
+            ensure!(is_listed, "no recovery was requested");
+        }
+        Ok(format!("--join={host}:{}", pod.election_port))
+    }
+
+    fn recovery(&self, option: &str) -> Result<Command> {
         let mut command = self.tool()?;
         command
-            .args(["ensemble", "recover"])
+            .args(["ensemble", "recover", option])
             .arg(self.container.zoo_cfg_file());
-        command.arg(format!("--voters={}", self.pod()?.id()));
         Ok(command)
     }
 }

@@ -45,7 +45,10 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
     chart.container.write_my_id(&directories)?;
 
     // A request is valid for one start.
-    if fs::remove_file(RECOVERY_REQUEST).is_ok() && !succeeds(chart.recovery()?.arg("--yes")) {
+    if let Ok(option) = fs::read_to_string(RECOVERY_REQUEST)
+        && fs::remove_file(RECOVERY_REQUEST).is_ok()
+        && !succeeds(chart.recovery(&option)?.arg("--yes"))
+    {
         log("the recovery has failed: starting the server without it");
     }
 
