@@ -78,9 +78,9 @@ def test_foreign_volume_replaces_nothing_and_the_advice_brings_the_member_back(s
     assert top_of(leader) == top_of(follower) == {"ours"}
     assert stranger.mode() is None
 
-    assert "`ferrokeeper recover zoo.cfg --empty`" in advice
+    source = re.search(r"`ferrokeeper ensemble recover zoo.cfg --join (\S+)`", advice)[1]
     stranger.stop()
-    sandbox.run([FERROKEEPER, "recover", stranger.config, "--empty", "--yes"])
+    sandbox.run([FERROKEEPER, "ensemble", "recover", stranger.config, "--join", source, "--yes"])
     start(ensemble, stranger)
     assert top_of(stranger) == {"ours"}
     eventually("the alarms to end", lambda: not any("foreign_member" in member.alarms() for member in ensemble))

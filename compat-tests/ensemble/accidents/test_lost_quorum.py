@@ -258,7 +258,7 @@ def test_observers_at_a_second_site_become_the_ensemble(sandbox, settings):
     lose(*ensemble.participants())
     wait_looking(second)
     first.stop()
-    assert "--voters 4" in refusal(sandbox, first)
+    assert "`--voters 1,2,3,4 --observers 5`" in refusal(sandbox, first)
     recover(first, "--voters", "4,5")
     wait_looking(first.spawn())
     second.stop()

@@ -178,9 +178,9 @@ def test_majority_keeps_its_writes_under_the_zxids_of_a_late_copy(sandbox, all_r
     assert "/acknowledged" in sandbox.run(dump).stdout
 
 
-def recover(member):
+def recover(member, *options):
     member.stop()
-    subprocess.run([FERROKEEPER, "ensemble", "recover", member.config, "--yes"], check=True)
+    subprocess.run([FERROKEEPER, "ensemble", "recover", member.config, "--yes", *options], check=True)
     member.spawn()
 
 
@@ -194,8 +194,9 @@ def test_majority_that_waits_for_a_dead_voter_serves_after_the_command_that_it_n
     assert command in set_back.wait_alarm("lost_data")
     recover(ensemble[newest])
     if ensemble[newest] is set_back:
-        assert command in whole.wait_alarm("foreign_data")
-        recover(whole)
+        source = f"127.0.0.1:{set_back.election_port}"
+        assert f"`ferrokeeper ensemble recover zoo.cfg --join {source}`" in whole.wait_alarm("foreign_data")
+        recover(whole, "--join", source)
     ensemble.wait_serving()
     assert_all_have([set_back, whole], "/write-1")
 

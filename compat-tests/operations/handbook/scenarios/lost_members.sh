@@ -5,12 +5,21 @@ settle zk1 zk2 zk3
 record recovery lost-member
 expect_value /app data zk1 zk2 zk3
 
+crash zk3
+rm -r zk3/data/{ferrokeeper,version-2}
+follow recovery the-member-finds-no-leader
+expect_value /app data zk1 zk2 zk3
+
 crash zk2 zk3
 rm -r zk{2,3}/data/{ferrokeeper,version-2}
+record recovery lost-quorum compare
+follow recovery lost-quorum decide
 record recovery lost-quorum
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3
-follow recovery lost-quorum-without-replacements
+# shellcheck disable=SC2034 # The procedure reads them.
+first=zk1 others='' options="--voters 1"
+follow recovery lost-quorum
 expect_voters 1
 expect_value /app data zk1

@@ -24,4 +24,5 @@ expect_value /solr new zk2 zk3
 ferrokeeper backup /var/backups/ferrokeeper
 cli zk1 set /solr ruined
 record recovery restore-an-ensemble
+follow recovery lost-quorum
 expect_value /solr new zk1 zk2 zk3

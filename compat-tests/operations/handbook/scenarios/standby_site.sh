@@ -11,5 +11,11 @@ for host in zk4 zk5 zk6; do
   while ferrokeeper status $host:2181; do sleep 0.05; done
 done
 record recovery fail-over-to-the-standby-site
+follow recovery lost-quorum
 expect_voters 4 5 6
 expect_value /app data zk4 zk5 zk6
+
+cli zk4 set /app later
+follow recovery bring-a-server-back
+expect_voters 1 4 5 6
+expect_value /app later zk1

@@ -28,9 +28,10 @@ follow operations set-up-an-ensemble
 cli zk1 create /app first
 
 part_histories
-follow recovery lost-member
+follow recovery the-member-finds-no-leader
 expect_value /app new zk1 zk2 zk3
 
 part_histories
 follow recovery two-histories
+follow recovery lost-quorum
 expect_value /app old zk1 zk2 zk3

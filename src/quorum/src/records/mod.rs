@@ -21,8 +21,9 @@ use telemetry::alarms::AlarmKind;
 use zab::{Peer, Write};
 
 const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
-    brought it up to date. If there is no leader, start the other voters that have data. If they elect none, or a \
-    majority is gone for good, see `ferrokeeper help recovery lost-quorum`";
+    brought it up to date. If there is no leader, start the other voters that have data. If they still elect none, stop \
+    the member with the newest data, run `ferrokeeper ensemble recover zoo.cfg` there, and let the others join it. See \
+    `ferrokeeper help recovery lost-quorum`";
 
 /// The stores on disk, which a leader's snapshot may replace.
 pub struct Stores {

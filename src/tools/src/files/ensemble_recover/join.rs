@@ -75,8 +75,8 @@ impl Source {
                  and has the same TLS and SASL settings between members as this one"
             ),
             Response::Unreachable(why) => bail!(
-                "refused: {address} is unreachable ({why}). Start the recovered member first, and name its host and \
-                 its election port"
+                "refused: {address} is unreachable ({why}). Check the host and the election port. Start that member, \
+                 and repeat this command once it has loaded its data"
             ),
         }
     }
