@@ -117,7 +117,10 @@ pub(super) fn judge_join(
     let has_data = !ours.is_unused && ours.record.awaits.is_none();
     let is_recovered = source.succeeds(own);
 
-    let mistake = if !has_data || is_forced {
+    // Such a member gives up nothing, and the source may need its vote in order to serve.
+    let has_joined = is_same_history && is_intact && own.list.has_same_members(adopted);
+
+    let mistake = if !has_data || has_joined || is_forced {
         None
     } else if theirs.record.is_recovering && ours.last > theirs.last {
         Some(format!(
@@ -146,7 +149,7 @@ pub(super) fn judge_join(
             "the ensemble of server {id} does not list this server. Leave this server off. Once that ensemble serves, \
              add the server there, and repeat this command: see `ferrokeeper help recovery bring-a-server-back`"
         ))
-    } else if is_same_history && is_intact && own.list.has_same_members(adopted) {
+    } else if has_joined {
         JoinVerdict::HasJoined
     } else {
         JoinVerdict::Join(identity)
@@ -497,7 +500,7 @@ pub(super) mod tests {
             } else if has_nothing_to_lose {
                 prop_assert_eq!(verdict, JoinVerdict::Join(source.history.record.identity.unwrap()));
             } else if own_state == state {
-                prop_assert!(!matches!(verdict, JoinVerdict::Join(_)), "the history is discarded");
+                prop_assert_eq!(verdict, JoinVerdict::HasJoined);
             } else if is_forced {
                 prop_assert!(!is_refused);
             } else if state == State::Recovered {
