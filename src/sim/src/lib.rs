@@ -11,8 +11,11 @@
 //!
 //! The protocol simulator also restores members from copies of their disks (`restores`).
 //!
-//! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, `ensemble recover --voters`, and
-//! the restore of an ensemble from a backup. RocksDB's background syncs never fail.
+//! A search of its own follows the handbook's recovery procedures on real servers, with the real
+//! commands, on sites that have been reconfigured (`real::procedures`).
+//!
+//! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, and a recovery
+//! with weighted voters. RocksDB's background syncs never fail.
 //!
 //! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash
 //! table.

@@ -12,6 +12,7 @@
 //!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
 //!     --failovers                 only the seeds with elections that clients must not notice, or that must not happen
 //!     --observer-masters          only the seeds in which a follower serves an observer
+//!     --procedures                worlds in which an operator follows the handbook's recoveries
 //! ```
 
 use std::ops::Range;
@@ -54,6 +55,10 @@ struct Args {
     /// Only the seeds in which a follower serves an observer.
     #[arg(long, requires = "real")]
     observer_masters: bool,
+    /// Other worlds, in which an operator follows the handbook's recoveries.
+    #[arg(long, requires = "real")]
+    #[arg(conflicts_with_all = ["bug", "accidents", "failovers", "observer_masters"])]
+    procedures: bool,
     /// Goes on after a failure, and counts them.
     #[arg(long)]
     keep_going: bool,
@@ -65,6 +70,9 @@ impl Args {
         let mut more = String::new();
         if self.operator {
             more += "--operator ";
+        }
+        if self.procedures {
+            more += "--procedures ";
         }
         if let Some(servers) = self.servers {
             more += &format!("--servers {servers} ");
@@ -146,6 +154,7 @@ fn first_detecting_seed(mut seeds: Range<u64>, bug: InjectedBug) -> Option<(u64,
 fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCode {
     let search = Search {
         arguments: &[],
+        procedures: args.procedures,
         bug,
         only_accidents: args.accidents,
         only_failovers: args.failovers,

@@ -115,7 +115,8 @@ pub fn exit(result: Result<()>) -> ExitCode {
     ExitCode::from(exit_code)
 }
 
-fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
+/// Runs a command. Unlike [`run`], this changes nothing about the process, such as its signals.
+pub fn dispatch(tool: &Tool, environment: &Environment) -> Result<()> {
     match tool {
         Tool::Dev(arguments) => dev::run(arguments, environment),
         Tool::Znode(tool) => znodes::run(tool, environment),

@@ -37,19 +37,24 @@ pub(crate) fn of_world(process: u32) -> PathBuf {
 }
 
 pub(crate) fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
-    let data = dir.join("data");
-    fs::create_dir_all(&data).expect("there is space for a directory");
-    write(&data.join("myid"), &id.to_string());
+    write_myid(dir, id);
 
     let zoo_cfg = zoo_cfg.replace(
         SEPARATE_LOG_DIR,
         &format!("{SEPARATE_LOG_DIR}{}/log", dir.display()),
     );
-    let text = format!("dataDir={}\n{zoo_cfg}", data.display());
+    let text = format!("dataDir={}\n{zoo_cfg}", dir.join("data").display());
     write(&dir.join("zoo.cfg"), &text);
 }
 
-fn write(path: &Path, text: &str) {
+pub(crate) fn write_myid(dir: &Path, id: usize) {
+    let data = dir.join("data");
+    fs::create_dir_all(&data).expect("there is space for a directory");
+    write(&data.join("myid"), &id.to_string());
+    sync(dir);
+}
+
+pub(crate) fn write(path: &Path, text: &str) {
     fs::write(path, text).expect("there is space for a small file");
     sync(path);
     sync(path.parent().expect("a file is in a directory"));
@@ -150,7 +155,8 @@ fn pick_file(dir: &Path, rng: &mut Rng) -> PathBuf {
     rng.pick(&files).clone()
 }
 
-fn files_in(dir: &Path, parts: &[&str]) -> Vec<PathBuf> {
+/// The files with content in these parts of a server's directory.
+pub(crate) fn files_in(dir: &Path, parts: &[&str]) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for part in parts
         .iter()

@@ -10,6 +10,8 @@
 //! The world is one more thread. At each `STEP` the world injects faults, moves bytes between the servers, compares
 //! what they have applied, and runs the clients. Each world needs its own process (`seeds`), because killed servers
 //! leak their threads and memory.
+//!
+//! `procedures` is a second kind of world, in which an operator follows the handbook's recoveries.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -26,6 +28,7 @@ mod hooks;
 mod kind;
 mod nemesis;
 mod operator;
+mod procedures;
 mod relays;
 mod scenario;
 pub mod seeds;
@@ -111,21 +114,12 @@ struct World {
 
 /// Runs one world, prints the result, and exits: with status 0 if there was no violation.
 fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
-    leave_on_panic();
-    // An interrupted run may have had the same process id.
-    let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
-
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
     injected_bug::inject(bug);
-    base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
     hooks::slow_down_by(scenario.cpu_slowdown);
-
-    // Read before the world begins, so that this machine's zone files have no part in a run.
-    base::timestamp::local_zone();
-    threads::begin(rng.fork(), scenario.preemptions);
-    trace::begin(traces);
+    begin(rng.fork(), scenario.preemptions, traces);
 
     let mut world = World::new(scenario, rng);
     let verdict = world.run();
@@ -135,8 +129,25 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
         epochs: world.newest.0 as u64,
         snapshots: world.snapshots,
     };
+    end(&verdict, &stats)
+}
 
-    match &verdict {
+/// Makes this process a world, and the calling thread its first thread.
+fn begin(rng: Rng, preemptions: u64, traces: bool) {
+    leave_on_panic();
+    // An interrupted run may have had the same process id.
+    let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
+    base::hooks::register(&hooks::Hooks);
+
+    // Read before the world begins, so that this machine's zone files have no part in a run.
+    base::timestamp::local_zone();
+    threads::begin(rng, preemptions);
+    trace::begin(traces);
+}
+
+/// Prints the result of a world for `seeds`, and exits.
+fn end(verdict: &Verdict, stats: &seeds::RunStats) -> ! {
+    match verdict {
         Ok(()) => {
             for name in hooks::reached() {
                 print!("\n{}{name}", seeds::REACHED);

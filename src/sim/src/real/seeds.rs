@@ -11,10 +11,12 @@ use parking_lot::Mutex;
 
 use super::directories;
 use super::kind::Kind;
+use super::procedures::{self, Procedure};
 use super::scenario::Scenario;
 
 const SEED: &str = "SIM_WORLD_SEED";
 const BUG: &str = "SIM_WORLD_BUG";
+const PROCEDURES: &str = "SIM_WORLD_PROCEDURES";
 const TRACE: &str = "SIM_WORLD_TRACE";
 /// The prefix of the lines in which a world lists the rare branches that it reached.
 pub(super) const REACHED: &str = "reached: ";
@@ -26,6 +28,8 @@ const HANGS_AFTER_S: u32 = 300;
 pub struct Search<'a> {
     /// The command-line arguments that make this program call [`run_world_if_asked`].
     pub arguments: &'a [&'a str],
+    /// Searches the recovery procedures. The bug and the filters below do not apply to those.
+    pub procedures: bool,
     /// The bug to inject. Seeds that are unlikely to expose the bug are skipped.
     pub bug: Option<InjectedBug>,
     /// Skips the seeds in which no member loses its data or brings foreign data.
@@ -95,9 +99,17 @@ pub fn run_world_if_asked() {
 
     let bug = variable(BUG).and_then(|name| InjectedBug::named(&name));
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
+    let searches_procedures = variable(PROCEDURES).is_some();
     nix::unistd::alarm::set(HANGS_AFTER_S);
     // A new thread's stack has the same address regardless of the size of the environment.
-    let _ = std::thread::spawn(move || super::run(seed, traces, bug)).join();
+    let world = std::thread::spawn(move || {
+        if searches_procedures {
+            procedures::run(seed, traces)
+        } else {
+            super::run(seed, traces, bug)
+        }
+    });
+    let _ = world.join();
 }
 
 impl Search<'_> {
@@ -129,14 +141,17 @@ impl Search<'_> {
                 match outcome {
                     Ok(output) => {
                         found.passed += 1;
-                        found.reconfigured += u64::from(scenario.reconfigures);
+                        found.reconfigured += u64::from(!self.procedures && scenario.reconfigures);
                         found.stats.add(output.lines().last().unwrap_or_default());
                         for name in output.lines().filter_map(|line| line.strip_prefix(REACHED)) {
                             *found.reached.entry(name.to_owned()).or_default() += 1;
                         }
                     }
                     Err(what) => {
-                        if self.keeps_going {
+                        if self.keeps_going && self.procedures {
+                            let procedure = Procedure::of(&mut Rng::new(seed));
+                            println!("seed {seed} ({procedure:?}) failed: {what}");
+                        } else if self.keeps_going {
                             println!("seed {seed} ({:?}) failed: {what}", scenario.kind);
                         }
                         found.failures.push((seed, what));
@@ -157,6 +172,7 @@ impl Search<'_> {
         let mut command = Command::new("/proc/self/exe");
         command.args(self.arguments).env(SEED, seed.to_string());
         command.envs(self.bug.map(|bug| (BUG, format!("{bug:?}"))));
+        command.envs(self.procedures.then_some((PROCEDURES, "true")));
         command.env(TRACE, self.traces.to_string());
         if !self.traces {
             command.stdout(Stdio::piped());

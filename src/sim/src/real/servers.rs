@@ -1,6 +1,7 @@
 //! Configures, starts and kills the processes of simulated servers.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
@@ -32,8 +33,6 @@ pub(crate) struct Node {
     pub checkpoints: Option<&'static Checkpoints>,
     /// Dropping this sender stops the server, like SIGTERM.
     pub stop: Option<oneshot::Sender<()>>,
-    /// How often the server was started.
-    starts: usize,
     pub data: Data,
     /// The ack mark was deleted, and the server has not started since.
     lacks_mark: bool,
@@ -77,6 +76,30 @@ impl Node {
 pub(crate) fn load(dir: &Path) -> Result<Config, String> {
     let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
     loaded.map(|(config, _)| config).map_err(|e| e.to_string())
+}
+
+/// Call before a process starts: a RocksDB background thread may block forever on a killed process.
+pub(crate) fn add_background_thread() {
+    static PROCESSES: AtomicUsize = AtomicUsize::new(0);
+    storage::set_background_threads(PROCESSES.fetch_add(1, Ordering::Relaxed) + 1);
+}
+
+/// Starts a server's process. Dropping the returned sender stops the server, like SIGTERM.
+pub(crate) fn spawn(
+    at: usize,
+    dir: PathBuf,
+    adjust: impl FnOnce(&mut Config) + Send + 'static,
+) -> oneshot::Sender<()> {
+    let (stop, stopped) = oneshot::channel();
+    let stopped = move || Ok(async { _ = stopped.await });
+    threads::spawn(Owner::Server(at), move || {
+        let ran = load(&dir).and_then(|mut config| {
+            adjust(&mut config);
+            server::run_until(&config, stopped).map_err(|e| e.to_string())
+        });
+        hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
+    });
+    stop
 }
 
 impl World {
@@ -196,9 +219,7 @@ impl World {
         trace!("server {} starts", at + 1);
         // A rebooted machine resets the connections that peers still have open.
         sockets::close_all(at).expect("a process can list its descriptors");
-        self.nodes[at].starts += 1;
-        // A RocksDB background thread may block forever on a killed process.
-        storage::set_background_threads(self.nodes.iter().map(|node| node.starts).sum());
+        add_background_thread();
 
         let dir = self.nodes[at].dir.clone();
         let is_killed = self.kills_at_start();
@@ -211,22 +232,13 @@ impl World {
             disk.sync_fault = Some((self.rng.below(80), SyncFault::KilledBeforeSync));
         }
 
-        let (stop, stopped) = oneshot::channel();
-        self.nodes[at].stop = Some(stop);
-        let stopped = move || Ok(async { _ = stopped.await });
         // Set here, because `zoo.cfg` does not accept limits this small.
         let memory_limit_bytes = Some(self.scenario.memory_limit_bytes);
         let retained_snapshots = self.scenario.retained_snapshots;
-        threads::spawn(Owner::Server(at), move || {
-            let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
-            let limit = |mut config: Config| {
-                config.memory_limit_bytes = memory_limit_bytes;
-                config.files.retained_snapshots = retained_snapshots;
-                config
-            };
-            let ran = load(&dir).map(limit).and_then(run);
-            hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
-        });
+        self.nodes[at].stop = Some(spawn(at, dir, move |config| {
+            config.memory_limit_bytes = memory_limit_bytes;
+            config.files.retained_snapshots = retained_snapshots;
+        }));
     }
 
     /// Kills the server's process immediately. Sometimes the whole machine loses power as well.

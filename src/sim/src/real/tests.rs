@@ -33,6 +33,18 @@ fn a_few_seeds_pass() {
 }
 
 #[test]
+fn a_few_recovery_procedures_keep_their_promise() {
+    let search = Search {
+        arguments: &["--exact", "--nocapture", "real::tests::a_few_seeds_pass"],
+        procedures: true,
+        ..Search::default()
+    };
+    let found = search.run(0..6);
+    assert_eq!(found.failures, []);
+    assert!(found.reached.contains_key("procedure: lost quorum"));
+}
+
+#[test]
 fn ballast_survives_a_power_failure() {
     in_simulated_system(|config| {
         let ballast_bytes = |dir: &Path| {

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::system::threads;
+use super::system::{output, threads};
 
 static PRINTS: AtomicBool = AtomicBool::new(false);
 
@@ -34,10 +34,12 @@ pub(crate) fn line(text: std::fmt::Arguments<'_>) {
 /// Prints the time, the server that the line is about, and the line. Allocates nothing.
 pub(crate) fn print(text: impl std::fmt::Display) {
     let now = threads::now() as f64 / 1e6;
+    let was_captured = output::capture(false);
     match threads::server() {
         Some(server) => println!("{now:>9.3} s  server {}  {text}", server + 1),
         None => println!("{now:>9.3} s            {text}"),
     }
+    output::capture(was_captured);
 }
 
 struct Log;

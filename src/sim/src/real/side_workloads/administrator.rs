@@ -10,7 +10,9 @@ use tools::files::{backup, ensemble_recover};
 
 use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
 use crate::real::system::disks;
-use crate::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, hooks, operator, servers};
+use crate::real::{
+    ADMIN_PORT, CLIENT_PORT, QUORUM_PORT, SUPER, directories, hooks, operator, servers,
+};
 use crate::requests::{self, PERSISTENT};
 use crate::workload::{LARGE_BYTES, Request};
 
@@ -100,6 +102,23 @@ pub(crate) fn writes_once(context: ScriptContext) -> Outcome {
         write().is_ok()
     });
     ensure(has_written, "the server does not serve")
+}
+
+/// Sends one request as the super user, in a session of its own. A znode that exists counts as
+/// created, because an earlier attempt may have lost its response.
+pub(crate) fn asks(server: usize, op: OpCode, body: Vec<u8>) -> Outcome {
+    let stream = TcpStream::connect(sockets::address(server, CLIENT_PORT))?;
+    let mut session = Session::over(stream, "the operator")?;
+    session.send(&[Request::Auth(SUPER.to_owned())])?;
+    let error = session.try_ask(op, body)?.err;
+
+    // A reconfiguration may have closed the connection.
+    let _ = session.try_ask(OpCode::CLOSE_SESSION, Vec::new());
+    let has_succeeded = matches!(error, ErrorCode::OK | ErrorCode::NODE_EXISTS);
+    ensure(
+        has_succeeded,
+        &format!("the operator gets {error} for {op}"),
+    )
 }
 
 /// Asks the leader to hand over to this server, or this server to hand over to any other.

@@ -102,9 +102,13 @@ impl Session {
     const TIMEOUT_MS: i32 = 2400;
 
     fn open(context: &ScriptContext, name: &'static str) -> Outcome<Session> {
+        Session::over(context.connect()?, name)
+    }
+
+    fn over(stream: TcpStream, name: &'static str) -> Outcome<Session> {
         let mut session = Session {
             name,
-            stream: context.connect()?,
+            stream,
             xid: 0,
             id: SessionId::NONE,
             passwords: Passwords::new(),

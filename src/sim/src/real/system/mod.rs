@@ -39,6 +39,7 @@ macro_rules! replace {
 pub(crate) mod clocks;
 pub(crate) mod disks;
 pub(crate) mod media;
+pub(crate) mod output;
 pub(crate) mod sockets;
 pub(crate) mod threads;
 mod waits;
