@@ -15,6 +15,7 @@ COUNTS = {
     "cases": "cases",
     "protocol_seeds": "seeds of the protocol",
     "server_seeds": "seeds of whole servers",
+    "procedure_seeds": "seeds of recovery procedures",
     "injected_bugs": "injected bugs found",
     "restarts": "restarts",
     "faults": "faults",

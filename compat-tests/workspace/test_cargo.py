@@ -1,6 +1,6 @@
 """What cargo runs: unit tests, lints, the simulators and the fuzz targets.
 
-SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds.
+SIM_SEEDS, SIM_REAL_SEEDS and SIM_PROCEDURE_SEEDS set the number of seeds.
 """
 
 import re
@@ -93,6 +93,14 @@ def test_simulators(cargo_test, record_property):
     output = cargo_test("sim-test", "--", "--show-output", priority=10)
     for kind in ("protocol", "server"):
         record_property(f"{kind}_seeds", sum(map(int, re.findall(rf"^(\d+) {kind} seeds$", output, re.M))))
+
+
+@cargo_lock
+@pytest.mark.release
+def test_recovery_procedures(cargo_test, record_property):
+    """Ten times the seeds that `test_simulators` gives to the procedures."""
+    output = cargo_test("sim-test", "--", "--show-output", "recovery_procedures", SIM_PROCEDURE_SEEDS="2000")
+    record_property("procedure_seeds", int(re.search(r"^(\d+) procedure seeds$", output, re.M)[1]))
 
 
 @cargo_lock

@@ -24,6 +24,7 @@ const SEARCH: Search<'_> = Search {
         "--nocapture",
         "servers_as_they_ship_lose_nothing",
     ],
+    procedures: false,
     bug: None,
     only_accidents: false,
     only_failovers: false,
@@ -72,6 +73,51 @@ fn servers_as_they_ship_lose_nothing() {
     ];
     widen_until_reached(&SEARCH, seeds, found, &branches, seeds / 100);
     println!("{seeds} server seeds");
+}
+
+#[test]
+fn recovery_procedures_keep_their_promise() {
+    let search = Search {
+        procedures: true,
+        ..SEARCH
+    };
+    let seeds = count("SIM_PROCEDURE_SEEDS", 200);
+    let found = search.run(0..seeds);
+    assert_eq!(found.failures, []);
+
+    let branches = [
+        "procedure: lost member",
+        "procedure: replace a member",
+        "procedure: lost quorum",
+        "procedure: standby site",
+        "procedure: restore an ensemble",
+        "procedure: two histories",
+        "procedure: start anew",
+        "site: five voters",
+        "site: observer masters",
+        "site: static members",
+        "site: read-only zoo.cfg",
+        "site: dataLogDir",
+        "site: db.autocreate=false",
+        "past: members changed early",
+        "past: members changed after a backup",
+        "past: members changed after a copy",
+        "past: members changed while one was down",
+        "pace: a pause of minutes",
+        "command: interrupted and repeated",
+        "refusal: another survivor is ahead",
+        "refusal: no vote",
+        "refusal: not listed",
+        "refusal: the joining server is ahead",
+        "refusal: zoo.cfg cannot be changed",
+        "step: the list is corrected",
+        "step: a blank member simply starts",
+        "step: a member starts before its step",
+        "step: fail back",
+        "step: keep the other history",
+    ];
+    widen_until_reached(&search, seeds, found, &branches, seeds / 200);
+    println!("{seeds} procedure seeds");
 }
 
 /// Runs the seeds from `next` on, until each of `branches` has been reached in `times` worlds.
