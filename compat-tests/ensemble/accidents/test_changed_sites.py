@@ -157,6 +157,16 @@ def test_repeated_join_keeps_the_history_and_the_first_copy(sandbox):
     assert [copy.name for copy in (other.data / "ferrokeeper/quarantine").iterdir()] == ["before-join"]
 
 
+def test_join_keeps_files_that_no_server_can_read(sandbox):
+    ensemble = start(sandbox)
+    member = ensemble[1]
+    lose(member)
+    (member.data / "version-2").mkdir()
+    (member.data / "version-2/log.100000001.gz").write_text("precious")
+    wait_znodes([join(member, ensemble.leader())], "kept")
+    assert (member.data / "ferrokeeper/quarantine/before-join/version-2/log.100000001.gz").exists()
+
+
 def part_histories(sandbox):
     """Members 1 and 2 are restored while member 3 is down. Only member 3 has /later, and only the others /since."""
     ensemble = start(sandbox, settings=RECONFIG)

@@ -209,6 +209,13 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     Ok(copy)
 }
 
+/// Whether a copy would have any file, including one that no server can read.
+pub fn has_files_to_copy(config: &StorageConfig) -> bool {
+    let Layout { data, log } = Layout::of(config);
+    let is_empty = |dir: &PathBuf| os::list(dir).is_ok_and(|files| files.is_empty());
+    ![data.db(), data.files, log.files].iter().all(is_empty)
+}
+
 /// Replaces all files of a stopped server by a member record. The caller holds the locks, and has made a copy of any
 /// data.
 pub fn replace_by_record(

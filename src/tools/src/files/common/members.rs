@@ -83,7 +83,7 @@ fn drop_version(config: &Config) {
     } else if let Some((file, _)) = dynamic::newest_in_data_dir(&config.data_dir) {
         note(format!(
             "note: this server will dial the members in {}, whatever zoo.cfg lists. To put the list of zoo.cfg in \
-             force, delete members.dynamic.* there",
+             force, check its client ports, and delete members.dynamic.* in dataDir",
             file.display()
         ));
     }
@@ -99,33 +99,43 @@ enum Location {
     InDataDir,
 }
 
+/// Who can replace zoo.cfg.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    Server,
+    /// This command runs under root, and the server does not.
+    OnlyRoot,
+    Nobody,
+}
+
 /// What decides where a list can be stored.
 #[derive(Clone, Copy, Debug)]
 struct Site {
     /// The location of the list in force.
     present: Location,
-    is_zoo_cfg_writable: bool,
+    zoo_cfg: Access,
     /// The version of the dynamic file that zoo.cfg names.
     named_version: Zxid,
-    is_reconfig_enabled: bool,
+    /// The members maintain the list, and not the operator.
+    is_dynamic: bool,
 }
 
 impl Site {
     /// Where a list with this version would be in force at the next start. `None` if the operator has to edit zoo.cfg.
     ///
-    /// A list that the operator maintains never moves to dataDir, where it would overrule each later edit.
+    /// A dynamic list goes where the server would put it. A static list never moves to dataDir, where it would overrule
+    /// each later edit.
     fn location_for(self, version: Zxid) -> Option<Location> {
-        let is_static = self.present == Location::InZooCfg && version == Zxid::ZERO;
-        let may_use_data_dir = match self.present {
-            Location::InDataDir => true,
-            _ => !self.is_zoo_cfg_writable && self.is_reconfig_enabled && !is_static,
-        };
+        let fits_zoo_cfg =
+            version == Zxid::ZERO && (self.present == Location::InZooCfg || !self.is_dynamic);
+        let prefers_data_dir = self.present == Location::InDataDir
+            || (self.zoo_cfg != Access::Server && self.is_dynamic && !fits_zoo_cfg);
 
-        if may_use_data_dir && version >= self.named_version {
+        if prefers_data_dir && version >= self.named_version {
             Some(Location::InDataDir)
-        } else if !self.is_zoo_cfg_writable {
+        } else if self.zoo_cfg == Access::Nobody {
             None
-        } else if is_static {
+        } else if fits_zoo_cfg {
             Some(Location::InZooCfg)
         } else {
             Some(Location::BesideZooCfg)
@@ -169,9 +179,14 @@ impl<'a> Change<'a> {
                 (None, Some(_)) => Location::BesideZooCfg,
                 (None, None) => Location::InZooCfg,
             },
-            is_zoo_cfg_writable: replaced.is_ok(),
+            zoo_cfg: match replaced {
+                Ok(()) if may_write_beside(zoo_cfg) => Access::Server,
+                Ok(()) => Access::OnlyRoot,
+                Err(_) => Access::Nobody,
+            },
             named_version: files.named_version(),
-            is_reconfig_enabled: config.reconfig_enabled,
+            // Only a dynamic file can omit this server.
+            is_dynamic: config.reconfig_enabled || !is_listed,
         };
 
         match (site.location_for(members.version), replaced) {
@@ -223,9 +238,18 @@ impl<'a> Change<'a> {
             atomic_file::replace_as(path, &text, path)?;
         }
 
+        // Only the earlier lists in dataDir may keep such a port closed, and those are about to lose their effect.
+        let mut entries = properties::parse(&text).map_err(io::Error::other)?;
+        let closed = entries.extract_if(.., |entry| is_of_closed_port(self.config, &entry.key));
+        if closed.count() > 0 {
+            let pairs = entries
+                .iter()
+                .map(|entry| (entry.key.as_str(), entry.value.as_str()));
+            atomic_file::replace_as(path, properties::write(pairs).as_bytes(), path)?;
+        }
+
         match self.location {
             Location::InZooCfg => {
-                let entries = properties::parse(&text).map_err(io::Error::other)?;
                 let text = dynamic::with_members(&entries, self.members);
                 atomic_file::replace_as(path, text.as_bytes(), path)
             }
@@ -243,11 +267,20 @@ impl<'a> Change<'a> {
     }
 }
 
+fn is_of_closed_port(config: &Config, key: &str) -> bool {
+    match key {
+        "clientPort" | "clientPortAddress" => config.client_address.is_none(),
+        "secureClientPort" | "secureClientPortAddress" => config.secure_client_address.is_none(),
+        _ => false,
+    }
+}
+
 /// Tells the operator how to change a zoo.cfg by hand.
 fn describe_edit(members: Option<&Membership>, disables_standalone: bool) -> String {
     let mut text = String::new();
     if let Some(members) = members {
-        text += "Replace its list of members, or its dynamicConfigFile, by these lines:\n";
+        text +=
+            "Replace all its server, group, weight and dynamicConfigFile lines by these lines:\n";
         text += &quoted(members);
     }
     if disables_standalone {
@@ -256,11 +289,15 @@ fn describe_edit(members: Option<&Membership>, disables_standalone: bool) -> Str
     text
 }
 
+fn may_write_beside(zoo_cfg: &Path) -> bool {
+    access(&zoo_cfg.with_file_name("."), AccessFlags::W_OK).is_ok()
+}
+
 /// Runs `edit` as the server's user if that user could put links beside zoo.cfg, and otherwise as root.
 fn with_rights_for<T>(zoo_cfg: &Path, edit: impl FnOnce() -> Result<T>) -> Result<T> {
     let dir = zoo_cfg.with_file_name(".");
     let owner = as_root(|| Ok(dir.metadata()?.uid()))?;
-    if owner == geteuid().as_raw() || access(&dir, AccessFlags::W_OK).is_ok() {
+    if owner == geteuid().as_raw() || may_write_beside(zoo_cfg) {
         edit()
     } else {
         as_root(edit)
@@ -410,23 +447,30 @@ mod tests {
 
     #[test]
     fn port_that_a_discarded_list_has_closed_stays_closed() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path();
-        let zoo_cfg = format!(
-            "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=6\nserver.1=a:1:2\nserver.2=b:1:2\n\
-             ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem",
-            dir.display()
-        );
-        fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
-        fs::write(dir.join("myid"), "1").unwrap();
-        for (version, ports) in [(5, ";6;7"), (6, ";;7")] {
-            let lines = format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
-            fs::write(dir.join(format!("members.dynamic.{version}")), lines).unwrap();
-        }
+        // With a named file, the list moves out of dataDir.
+        for names_a_file in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let dir = dir.path();
+            let lines = |ports| format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
+            let mut first = lines("");
+            if names_a_file {
+                fs::write(dir.join("zoo.cfg.dynamic.4"), first).unwrap();
+                first = format!("dynamicConfigFile={}/zoo.cfg.dynamic.4", dir.display());
+            }
+            let zoo_cfg = format!(
+                "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=6\n{first}\n\
+                 ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem",
+                dir.display()
+            );
+            fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+            fs::write(dir.join("myid"), "1").unwrap();
+            fs::write(dir.join("members.dynamic.5"), lines(";6;7")).unwrap();
+            fs::write(dir.join("members.dynamic.6"), lines(";;7")).unwrap();
 
-        replace_history(&load(dir), None, || Ok(())).unwrap();
-        let after = load(dir);
-        assert_eq!(after.membership.version, Zxid::ZERO);
-        assert_eq!(after.client_address, None);
+            replace_history(&load(dir), None, || Ok(())).unwrap();
+            let after = load(dir);
+            assert_eq!(after.membership.version, Zxid::ZERO);
+            assert_eq!(after.client_address, None);
+        }
     }
 }

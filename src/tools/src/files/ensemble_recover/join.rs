@@ -87,7 +87,8 @@ pub(super) struct Joining<'a> {
     /// This server and the source.
     survey: Survey,
     source: ServerId,
-    identity: Identity,
+    /// The ensemble whose history replaces this server's. `None` if only the list is outdated.
+    identity: Option<Identity>,
     members: Membership,
     /// The members whose lines in `members` differ from the source's.
     differing: Vec<ServerId>,
@@ -101,59 +102,74 @@ pub(super) fn propose<'a>(
     host: Option<&str>,
     is_forced: bool,
 ) -> Result<Step<'a>> {
-    let members = lists::adopt(&source, &own.list, config.reconfig_enabled, host);
+    let members = lists::adopt(&source, &own, config.reconfig_enabled, host);
     let differing = lists::differing_addresses(&members, &source.list);
-    let verdict = judge_join(&own, &source, &members, is_forced);
+    let verdict = judge_join(&own, &source, is_forced);
 
     let id = source.id;
     let survey = Survey {
         own,
         others: vec![(id, Response::Report(Box::new(source)))],
     };
-    match verdict {
+    let identity = match verdict {
         JoinVerdict::Refuse(why) => bail!("{survey}refused: {why}"),
-        JoinVerdict::HasJoined => Ok(Step::None { source: id }),
-        JoinVerdict::Join(identity) => Ok(Step::Join(Box::new(Joining {
-            config,
-            survey,
-            source: id,
-            identity,
-            members,
-            differing,
-        }))),
-    }
+        JoinVerdict::KeepHistory if members.has_same_members(&config.membership) => {
+            return Ok(Step::None { source: id });
+        }
+        JoinVerdict::KeepHistory => None,
+        JoinVerdict::Join(identity) => Some(identity),
+    };
+
+    Ok(Step::Join(Box::new(Joining {
+        config,
+        survey,
+        source: id,
+        identity,
+        members,
+        differing,
+    })))
 }
 
 impl Joining<'_> {
     /// Returns what the operator does next.
     pub(super) fn execute(self) -> Result<String> {
-        let storage = storage_config(self.config);
         let _locks = data::lock_to_empty(self.config)?;
-
         replace_history(self.config, Some(&self.members), || {
-            if !self.survey.own.history.is_unused {
-                let why = format!(
-                    "the operator has let this member join server {}",
-                    self.source
-                );
-                quarantine::make_copy(&storage, Reason::BeforeJoin, &why)?;
-            }
-            let record = zab::recovery::joined(self.identity, self.source);
-            Ok(quarantine::replace_by_record(&storage, &record)?)
+            self.identity
+                .map_or(Ok(()), |identity| self.empty(identity))
         })?;
         Ok("joined: now start this server".to_owned())
+    }
+
+    fn empty(&self, ensemble: Identity) -> Result<()> {
+        let storage = storage_config(self.config);
+
+        // After an earlier join, another copy would only push the one with the data aside.
+        let own = &self.survey.own.history;
+        let is_repeated = own.record.awaits.is_some() && own.is_unused;
+        if !is_repeated && quarantine::has_files_to_copy(&storage) {
+            let why = format!(
+                "the operator has let this member join server {}",
+                self.source
+            );
+            quarantine::make_copy(&storage, Reason::BeforeJoin, &why)?;
+        }
+
+        let record = zab::recovery::joined(ensemble, self.source);
+        Ok(quarantine::replace_by_record(&storage, &record)?)
     }
 }
 
 impl fmt::Display for Joining<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let source = self.source;
-        writeln!(
-            f,
-            "{}\nThis server will join server {source}, and wait for its data.",
-            self.survey
-        )?;
-        if !self.survey.own.history.is_unused {
+        writeln!(f, "{}\nThis server will join server {source}.", self.survey)?;
+        if self.identity.is_none() {
+            writeln!(
+                f,
+                "Both have the same history, so this server keeps its data."
+            )?;
+        } else if !self.survey.own.history.is_unused {
             writeln!(
                 f,
                 "Lost: whatever this server has and server {source} lacks. The present files will be kept in the \
@@ -161,16 +177,12 @@ impl fmt::Display for Joining<'_> {
             )?;
         }
 
-        write!(
-            f,
-            "The members, from server {source}:\n{}",
-            quoted(&self.members)
-        )?;
+        write!(f, "The members will be:\n{}", quoted(&self.members))?;
         if !self.differing.is_empty() {
             writeln!(
                 f,
                 "Warning: server {source} has other addresses for these members, and this server keeps its own: {}. \
-                 Check them.",
+                 If they are outdated, correct them before you start this server.",
                 ServerId::list(self.differing.iter().copied())
             )?;
         }

@@ -47,16 +47,22 @@ pub(super) fn options_to_promote(known: &Membership, id: ServerId) -> String {
     options
 }
 
-/// The list with which a member joins `source`, which has responded at `host`.
+/// The list with which the member `own` joins `source`, which has responded at `host`.
 ///
-/// With reconfiguration all members have one list, so that is the source's. Without, each member may have its own
-/// addresses for the others, as behind proxies. Then the source decides only who is a member, and who votes.
+/// With reconfiguration all members have one list, so that is the source's. Without, a member keeps its own line. It keeps
+/// its addresses for the others too if it reaches the source under another address than the source's own, because behind
+/// proxies or NAT each member has its own addresses.
 pub(super) fn adopt(
     source: &Member,
-    own: &Membership,
+    own: &Member,
     is_reconfig_enabled: bool,
     host: Option<&str>,
 ) -> Membership {
+    let Member {
+        id: own_id,
+        list: own,
+        ..
+    } = own;
     let mut adopted = source.list.clone();
     if is_reconfig_enabled {
         // The operator's first list gets a version from each leader. Storing that beside a read-only zoo.cfg would
@@ -68,8 +74,20 @@ pub(super) fn adopt(
         return adopted;
     }
 
+    let shares_addresses = source.list.servers.get(&source.id).is_some_and(|line| {
+        let is_known = own
+            .servers
+            .get(&line.id)
+            .is_some_and(|known| known.addresses == line.addresses);
+        is_known
+            || line
+                .addresses
+                .iter()
+                .any(|address| Some(address.host.as_str()) == host)
+    });
     for line in adopted.servers.values_mut() {
-        if let Some(known) = own.servers.get(&line.id) {
+        let keeps_own = line.id == *own_id || !shares_addresses;
+        if let Some(known) = own.servers.get(&line.id).filter(|_| keeps_own) {
             *line = ServerLine {
                 role: line.role,
                 ..known.clone()
@@ -139,6 +157,13 @@ mod tests {
         })
     }
 
+    fn second(list: Membership) -> Member {
+        Member {
+            list,
+            ..member(2, 0xa, 5)
+        }
+    }
+
     fn roles(members: &Membership) -> Vec<(ServerId, Role)> {
         members
             .servers
@@ -155,15 +180,17 @@ mod tests {
             is_reconfig_enabled in any::<bool>(),
         ) {
             let source = Member { list: decided.clone(), ..member(1, 0xa, 5) };
-            let adopted = adopt(&source, &own, is_reconfig_enabled, None);
+            let join = |list: &Membership| adopt(&source, &second(list.clone()), is_reconfig_enabled, None);
+            let adopted = join(&own);
 
             prop_assert_eq!(roles(&adopted), roles(&decided));
             prop_assert!(adopted.version <= decided.version);
-            prop_assert_eq!(&adopt(&source, &adopted, is_reconfig_enabled, None), &adopted);
+            prop_assert_eq!(&join(&adopted), &adopted);
             if is_reconfig_enabled {
                 prop_assert!(adopted.has_same_members(&decided));
             } else {
-                prop_assert_eq!(differing_addresses(&adopted, &own), []);
+                prop_assert!(!differing_addresses(&adopted, &own).contains(&ServerId(2)));
+                prop_assert!(differing_addresses(&adopted, &decided).iter().all(|id| id.0 == 2));
             }
         }
 
@@ -187,6 +214,23 @@ mod tests {
     }
 
     #[test]
+    fn new_addresses_are_adopted_except_behind_proxies() {
+        let decided = "server.1=new:1:2 server.2=b:1:2 server.3=c:1:2";
+        let source = Member {
+            list: list(decided),
+            ..member(1, 0xa, 5)
+        };
+        let moved = "server.1=old:1:2 server.2=b:1:2 server.3=gone:1:2";
+        let proxied = "server.1=proxy:1:2 server.2=b:1:2 server.3=proxy:3:4";
+        for (own, host, expected) in [(moved, "new", decided), (proxied, "proxy", proxied)] {
+            assert_eq!(
+                adopt(&source, &second(list(own)), false, Some(host)),
+                list(expected)
+            );
+        }
+    }
+
+    #[test]
     fn wildcard_in_the_own_line_of_a_source_is_not_adopted() {
         let source = Member {
             list: list("server.1=0.0.0.0:1:2 server.2=b:1:2"),
@@ -196,7 +240,7 @@ mod tests {
             "server.1=a:1:2 server.2=0.0.0.0:1:2",
             "server.2=0.0.0.0:1:2",
         ] {
-            let adopted = adopt(&source, &list(own), false, Some("a"));
+            let adopted = adopt(&source, &second(list(own)), false, Some("a"));
             assert_eq!(adopted, list("server.1=a:1:2 server.2=0.0.0.0:1:2"));
             assert_eq!(differing_addresses(&adopted, &source.list), []);
         }

@@ -37,8 +37,8 @@ pub(super) struct Survey {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum JoinVerdict {
     Join(Identity),
-    /// This server has that ensemble's history, which must not be discarded.
-    HasJoined,
+    /// This server has that ensemble's history, and keeps its data. It may need the list.
+    KeepHistory,
     Refuse(String),
 }
 
@@ -83,16 +83,11 @@ impl Member {
     }
 }
 
-/// Decides whether `own` may give up its data and its list for the data of `source`, and the list `adopted`.
+/// Decides whether `own` may give up its data and its list for those of `source`.
 ///
 /// The source must have a history, and must list this server. An empty server needs no more, because it loses nothing. One
 /// with data is protected against the likely mistakes, unless `is_forced`.
-pub(super) fn judge_join(
-    own: &Member,
-    source: &Member,
-    adopted: &Membership,
-    is_forced: bool,
-) -> JoinVerdict {
+pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> JoinVerdict {
     let id = source.id;
     let theirs = &source.history;
     if id == own.id {
@@ -117,10 +112,13 @@ pub(super) fn judge_join(
     let has_data = !ours.is_unused && ours.record.awaits.is_none();
     let is_recovered = source.succeeds(own);
 
-    // Such a member gives up nothing, and the source may need its vote in order to serve.
-    let has_joined = is_same_history && is_intact && own.list.has_same_members(adopted);
+    // Such a member gives up nothing, and the source may need its vote in order to serve. A newer list with other members
+    // is a sign of a restore that the timelines do not show.
+    let fits_list =
+        own.list.version <= source.list.version || own.list.has_same_members(&source.list);
+    let keeps_history = is_same_history && is_intact && fits_list;
 
-    let mistake = if !has_data || has_joined || is_forced {
+    let mistake = if !has_data || keeps_history || is_forced {
         None
     } else if theirs.record.is_recovering && ours.last > theirs.last {
         Some(format!(
@@ -131,7 +129,7 @@ pub(super) fn judge_join(
     } else if !is_recovered && !theirs.is_serving {
         Some(format!(
             "server {id} does not serve, and has not been recovered. Wait until it serves, or follow `ferrokeeper help \
-             recovery lost-quorum`"
+             recovery lost-quorum`. If it has the right data, and needs this server for its quorum, add --force"
         ))
     } else if !is_recovered && !is_same_history && theirs.is_unused {
         Some(format!(
@@ -149,8 +147,8 @@ pub(super) fn judge_join(
             "the ensemble of server {id} does not list this server. Leave this server off. Once that ensemble serves, \
              add the server there, and repeat this command: see `ferrokeeper help recovery bring-a-server-back`"
         ))
-    } else if has_joined {
-        JoinVerdict::HasJoined
+    } else if keeps_history {
+        JoinVerdict::KeepHistory
     } else {
         JoinVerdict::Join(identity)
     }
@@ -490,7 +488,7 @@ pub(super) mod tests {
             let mut source = in_state(1, state, counter);
             source.history.is_serving = serves && state != State::Recovered;
             source.list = voters(if is_listed { 3 } else { 2 });
-            let verdict = judge_join(&own, &source, &source.list, is_forced);
+            let verdict = judge_join(&own, &source, is_forced);
             let is_refused = matches!(verdict, JoinVerdict::Refuse(_));
 
             let has_history = !matches!(state, State::Blank | State::Joined);
@@ -500,7 +498,7 @@ pub(super) mod tests {
             } else if has_nothing_to_lose {
                 prop_assert_eq!(verdict, JoinVerdict::Join(source.history.record.identity.unwrap()));
             } else if own_state == state {
-                prop_assert_eq!(verdict, JoinVerdict::HasJoined);
+                prop_assert_eq!(verdict, JoinVerdict::KeepHistory);
             } else if is_forced {
                 prop_assert!(!is_refused);
             } else if state == State::Recovered {
