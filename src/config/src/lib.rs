@@ -2,7 +2,7 @@
 //! is passed down as an argument. Only its [`Reloadable`] part changes afterwards (`reload`).
 //!
 //! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using the table in `keys`),
-//! and settings become a `Config` (`build`). Only `load` and `dynamic` touch files; nothing here logs, reads the
+//! and settings become a `Config` (`build`). Only `load`, `dynamic` and `service` touch files; nothing here logs, reads the
 //! environment or resolves host names. Corresponds to Java's `QuorumPeerConfig`, `ServerConfig` and the system
 //! properties that Java classes read directly.
 
@@ -16,11 +16,13 @@ mod keys;
 mod load;
 mod membership;
 pub mod properties;
+mod purpose;
 mod redact;
 mod reload;
 pub mod report;
 mod restart;
 mod sasl;
+mod service;
 mod settings;
 mod system_properties;
 mod tls;
@@ -37,8 +39,10 @@ pub use finding::{Finding, Impact};
 pub use load::{SourceFile, Sources};
 pub use membership::is_membership_key;
 pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
+pub use purpose::Purpose;
 pub use reload::{Reloadable, SettingChange};
 pub use sasl::{Kerberos, QuorumSasl, Sasl};
+pub use service::ServiceFlags;
 pub use settings::{UnusedKey, check_key};
 pub use system_properties::{SystemProperties, split_flags};
 pub use tls::{

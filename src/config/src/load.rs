@@ -1,6 +1,6 @@
 //! Reads the files that make up a configuration: zoo.cfg, the dynamic file it names, and myid.
 //!
-//! Apart from `dynamic`, no other part of `config` does disk I/O. Corresponds to Java's `QuorumPeerConfig.parse` and
+//! Apart from `dynamic` and `service`, no other part of `config` does disk I/O. Corresponds to Java's `QuorumPeerConfig.parse` and
 //! `VerifyingFileFactory`.
 
 use std::io;

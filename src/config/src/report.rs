@@ -14,8 +14,8 @@ use crate::keys::Verdict;
 use crate::redact::is_secret;
 use crate::settings::{Setting, Settings};
 use crate::{
-    Config, Finding, Impact, Loaded, SessionKeyFiles, SourceFile, Sources, SystemProperties, build,
-    load,
+    Config, Finding, Impact, Loaded, ServiceFlags, SessionKeyFiles, SourceFile, Sources,
+    SystemProperties, build, load,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +31,9 @@ pub fn check(
     properties: &SystemProperties,
     look: impl FnOnce(&Config) -> Vec<Finding>,
 ) -> Report {
+    let service = ServiceFlags::find(path);
+    let properties = &properties.with_service(&service);
+
     let mut text = String::new();
     let mut missing = Vec::new();
     let sources = load::read(path, |error| {
@@ -60,6 +63,9 @@ pub fn check(
             mut findings,
         }) => {
             findings.extend(errors.iter().map(|e| Finding::new(Impact::CannotStart, e)));
+            if errors.iter().any(ConfigError::may_lack_flag) {
+                findings.push(Finding::new(Impact::Hint, service.advice()));
+            }
             findings
         }
     };
@@ -69,9 +75,28 @@ pub fn check(
             .iter()
             .map(|text| Finding::new(Impact::Unavailable, text)),
     );
+    findings.extend(of_service(&service));
     findings.dedup();
 
     judge(findings, is_in_servers_place, text)
+}
+
+fn of_service(service: &ServiceFlags) -> impl Iterator<Item = Finding> {
+    let read = service.sources.iter().map(|file| {
+        let text = format!(
+            "the -D flags in {} count, as they do for the service",
+            file.display()
+        );
+        Finding::new(Impact::Hint, text)
+    });
+    let unknown = service.unknown.iter().map(|file| {
+        let text = format!(
+            "the -D flags that {} may set, because it is unreadable or needs a shell: add them to this command",
+            file.display()
+        );
+        Finding::new(Impact::Unchecked, text)
+    });
+    read.chain(unknown)
 }
 
 /// The owners of the directories `version-2`. Empty if no server has run here.

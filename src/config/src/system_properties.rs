@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::ServiceFlags;
+
 /// Every JVM reads the first two, and Apache's scripts pass on the others. Later ones win, as in Java.
-const READ: [&str; 4] = [
+pub(crate) const READ: [&str; 4] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "SERVER_JVMFLAGS",
@@ -61,6 +63,16 @@ impl SystemProperties {
             self.dropped.extend(flags.map(|flag| (name, flag)));
         }
         self
+    }
+
+    /// For a tool: adds the flags of the server's service. Those of this process win.
+    #[must_use]
+    pub fn with_service(&self, service: &ServiceFlags) -> Self {
+        let of_service = service.flags.iter().filter_map(|flag| definition(flag));
+        SystemProperties {
+            values: of_service.chain(self.values.clone()).collect(),
+            dropped: self.dropped.clone(),
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {

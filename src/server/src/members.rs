@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::error::ServerError;
+use crate::sasl;
 use crate::tls::TlsContexts;
-use crate::{findings, sasl};
 
 /// The response of each other member to the status query at the election port, in order of the ids. Blocks.
 pub fn ask_all(
@@ -47,11 +47,25 @@ pub fn ask_at(
     Ok(run_all(&net, [query])?.remove(0))
 }
 
+/// Fails if this process cannot load the certificates or the login that a query needs.
+pub fn check_credentials(config: &Config, own: ServerId) -> Result<(), ServerError> {
+    dialler(config, own).map(drop)
+}
+
+/// Loads only what connections between members use, and drops the findings, which concern the server.
 fn dialler(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
+    let mut config = config.clone();
+    config.client_tls = None;
+    config.metrics.tls = None;
+    config
+        .sasl
+        .jaas_file
+        .take_if(|_| config.sasl.members.is_none());
+
     sasl::select_krb5_conf(&config.sasl.kerberos);
-    let auth = findings::logged(|found| sasl::accounts(&config.sasl, found))?.members;
-    let security = findings::logged(|found| TlsContexts::new(config, found))?.peers;
-    Ok(quorum::election_config(config, own, security, auth))
+    let auth = sasl::accounts(&config.sasl, &mut Vec::new())?.members;
+    let security = TlsContexts::new(&config, &mut Vec::new())?.peers;
+    Ok(quorum::election_config(&config, own, security, auth))
 }
 
 /// Runs the queries concurrently, each within the timeouts of an election connection.

@@ -26,8 +26,8 @@ use crate::membership::{self, is_membership_key};
 use crate::settings::{BYTES, COUNT, INT, LONG, POSITIVE, RawSetting, Reader, Settings};
 use crate::system_properties::SystemProperties;
 use crate::{
-    Auth, Config, ConfigSource, Impact, Loaded, Membership, Positional, Reloadable, ServerLine,
-    dynamic, properties, redact,
+    Auth, Config, ConfigSource, Impact, Loaded, Membership, Positional, Purpose, Reloadable,
+    ServerLine, dynamic, properties, redact,
 };
 
 /// Inputs other than settings.
@@ -45,11 +45,28 @@ pub(crate) struct Files {
 impl Config {
     /// Reads zoo.cfg and the files it names.
     pub fn load(path: &Path, properties: &SystemProperties) -> Result<Loaded, Invalid> {
-        Config::from_sources(&load::read(path, Err)?, properties)
+        Config::load_for(Purpose::Server, path, properties)
+    }
+
+    /// Like `load`, but ignores the errors that do not matter for `purpose`.
+    pub fn load_for(
+        purpose: Purpose,
+        path: &Path,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        Config::build(purpose, &load::read(path, Err)?, properties)
     }
 
     /// Like `load`, from files that have already been read.
     pub fn from_sources(
+        sources: &Sources,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        Config::build(Purpose::Server, sources, properties)
+    }
+
+    fn build(
+        purpose: Purpose,
         sources: &Sources,
         properties: &SystemProperties,
     ) -> Result<Loaded, Invalid> {
@@ -78,7 +95,7 @@ impl Config {
             last_seen,
             own: own.and_then(|mut own| own.servers.remove(&server_id?)),
         };
-        finish(files, &settings, diagnostics)
+        finish(purpose, files, &settings, diagnostics)
     }
 
     /// The configuration for the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
@@ -147,10 +164,11 @@ fn from_arguments(
         origin: Origin::Arguments,
     });
     let settings = Settings::resolve(given.into(), properties, &mut diagnostics);
-    finish(Files::default(), &settings, diagnostics)
+    finish(Purpose::Server, Files::default(), &settings, diagnostics)
 }
 
 fn finish(
+    purpose: Purpose,
     files: Files,
     settings: &Settings,
     mut diagnostics: Diagnostics,
@@ -158,6 +176,10 @@ fn finish(
     let mut config = read(files, &mut Reader::new(settings, &mut diagnostics));
     config.source.properties = redact::properties(settings);
     config.source.settings = settings.clone();
+
+    diagnostics
+        .errors
+        .retain(|error| purpose.fails_with(error, &config));
 
     // Sorted by line. Messages without a line come first.
     diagnostics.errors.sort_by_key(|error| error.line);

@@ -5,9 +5,9 @@ use std::path::Path;
 use base::ids::{SessionId, Zxid, parse_hex};
 use client::path::{self, PathError};
 use client::tls::Properties;
-use config::{Config, SystemProperties};
+use config::{Config, ConfigError, Purpose, ServiceFlags, SystemProperties};
 
-use crate::common::error::Result;
+use crate::common::error::{Error, Result};
 
 /// The Java system properties, from `-D` and from the variables of ZooKeeper's scripts.
 pub struct Environment<'a> {
@@ -16,9 +16,26 @@ pub struct Environment<'a> {
 }
 
 impl Environment<'_> {
+    /// The configuration that the server sees, as far as its files and its client ports are concerned.
     pub(crate) fn load(&self, file: &Path) -> Result<Config> {
-        Ok(Config::load(file, self.server)?.0)
+        self.load_for(Purpose::Files, file)
     }
+
+    pub(crate) fn load_for(&self, purpose: Purpose, file: &Path) -> Result<Config> {
+        let service = ServiceFlags::find(file);
+        match Config::load_for(purpose, file, &self.server.with_service(&service)) {
+            Err(invalid) if invalid.errors.iter().any(ConfigError::may_lack_flag) => {
+                Err(Error::wrong(format!("{invalid}\n{}", service.advice())))
+            }
+            loaded => Ok(loaded?.0),
+        }
+    }
+}
+
+/// Tells how to pass a flag that the server has, and this process lacks.
+pub(crate) fn advice_on_flags(config: &Config) -> String {
+    let service = config.source.path.as_deref().map(ServiceFlags::find);
+    service.unwrap_or_default().advice()
 }
 
 pub(crate) fn zxid(text: &str) -> Result<Zxid, String> {

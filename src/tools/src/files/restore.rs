@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base::ids::Zxid;
 use base::time::WallTime;
 use clap::Args;
-use config::Config;
+use config::{Config, Purpose};
 use datatree::tree::Tree;
 use server::storage_config;
 use storage::java::{self, LogFiles};
@@ -41,18 +41,29 @@ pub struct RestoreArgs {
     /// ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<WallTime>,
-    /// Only check every file of the backup, and show what it holds
+    /// Only check every file of the backup, and show what it holds. With FILE, also try the restore in memory: that server may be running
     #[arg(long)]
     verify: bool,
 }
 
 pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<()> {
+    let target = Target::of(arguments.zxid, arguments.time);
     let file = match &arguments.file {
         Some(file) if !arguments.verify => file,
-        _ => return print_line(verify(&arguments.from)?.join("\n")),
+        file => {
+            // Printed last, so that a closed pipe cannot pass for a successful rehearsal.
+            let mut lines = verify(&arguments.from)?;
+            if let Some(file) = file {
+                let summary = rehearse(file, &arguments.from, target, environment)?;
+                lines.push(format!(
+                    "a restore with {} would give {summary}",
+                    file.display()
+                ));
+            }
+            return print_line(lines.join("\n"));
+        }
     };
 
-    let target = Target::of(arguments.zxid, arguments.time);
     let config = become_writer(environment.load(file)?)?;
     let stopped = data::lock(&config).map(drop);
     match stopped.and_then(|()| restore(&config, &arguments.from, target)) {
@@ -62,6 +73,21 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
         ),
         restored => print_line(format!("restored: {}", restored?)),
     }
+}
+
+/// Does all of a restore that changes nothing, so that the operator learns of an obstacle before emptying the members.
+fn rehearse(file: &Path, dir: &Path, target: Target, environment: &Environment) -> Result<Summary> {
+    // A member needs `ensemble recover` next, which asks the other members.
+    let config = become_writer(environment.load_for(Purpose::Members, file)?)?;
+    if let Some(id) = config.member_id() {
+        as_root(|| server::members::check_credentials(&config, id).map_err(Error::failed))?;
+    }
+
+    let manifest = as_root(|| read(dir))?;
+    let plan = as_root(|| exact_plan(dir, &manifest, target))?;
+    let (tree, summary) = plan.load_for(&config, dir, target)?;
+    install::check_tree(&config, &tree)?;
+    Ok(summary)
 }
 
 /// The point to restore to.
@@ -183,12 +209,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = as_root(|| read(dir))?;
     let plan = as_root(|| exact_plan(dir, &manifest, target))?;
     let store = open_empty(config)?;
-
-    let mut bare = Tree::bare(config.extended_types_enabled);
-    if !config.tree_digest_enabled {
-        bare = bare.without_digest();
-    }
-    let (tree, summary) = as_root(|| plan.load(dir, target, storage_config(config).limits, bare))?;
+    let (tree, summary) = plan.load_for(config, dir, target)?;
 
     replace_history(config, None, || {
         install::restored(config, store, tree, manifest.last_zxid())
@@ -234,6 +255,15 @@ pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> 
 }
 
 impl Plan<'_> {
+    /// Loads the tree as the server with this configuration would.
+    fn load_for(&self, config: &Config, dir: &Path, target: Target) -> Result<(Tree, Summary)> {
+        let mut bare = Tree::bare(config.extended_types_enabled);
+        if !config.tree_digest_enabled {
+            bare = bare.without_digest();
+        }
+        as_root(|| self.load(dir, target, storage_config(config).limits, bare))
+    }
+
     /// Verifies the files, and loads them into `bare`.
     fn load(
         &self,

@@ -18,6 +18,7 @@ use server::storage_config;
 use storage::view::View;
 use storage::{Epochs, Install, Storage, StorageConfig, repair};
 
+use crate::common::arguments::advice_on_flags;
 use crate::common::error::{Error, Result};
 use crate::common::progress::Progress;
 use crate::files::common::data;
@@ -86,15 +87,28 @@ pub(crate) fn renew_final_snapshot(config: &Config, store: &Storage, tree: &Tree
     Ok(())
 }
 
+/// Fails if the server would not start with this tree.
+pub(crate) fn check_tree(config: &Config, tree: &Tree) -> Result<()> {
+    check_types(tree).map_err(|error| {
+        let advice = advice_on_flags(config);
+        Error::failed(format!(
+            "{error}. Here the flag is -Dzookeeper.extendedTypesEnabled=true. {advice}"
+        ))
+    })
+}
+
 /// The log will be empty. Other members may have reused the last zxids, so no learner may sync from the middle.
 fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Result<Install> {
-    check_types(tree).map_err(Error::failed)?;
+    check_tree(config, tree)?;
     if config.is_distributed() {
         for (id, _) in tree.sessions().collect::<Vec<_>>() {
             tree.restore_session(id, RESTORED_TIMEOUT);
         }
     } else {
-        let rules = rules(config)?;
+        // No client is served here, and a missing flag may hide the provider of an enforced scheme.
+        let mut open = config.clone();
+        open.reloadable.enforced_schemes = Default::default();
+        let rules = rules(&open)?;
         let epoch = unseen_epoch(seen.max(tree.exact_from()), WallTime::now());
         begin_epoch(tree, &rules, epoch);
     }

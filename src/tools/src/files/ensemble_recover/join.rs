@@ -15,6 +15,7 @@ use storage::quarantine::{self, Reason};
 
 use super::verdict::{JoinVerdict, Member, Response, Survey, judge_join};
 use super::{Step, classify, lists};
+use crate::common::arguments::advice_on_flags;
 use crate::common::error::{Error, Result, bail};
 use crate::files::common::data;
 use crate::files::common::members::{quoted, replace_history};
@@ -72,7 +73,8 @@ impl Source {
             Response::Report(member) => Ok((self.host.clone(), *member)),
             Response::Opaque(why) => bail!(
                 "refused: {address} sends no report ({why}). Name the election port of a member that runs Ferrokeeper, \
-                 and has the same TLS and SASL settings between members as this one"
+                 and has the same TLS and SASL settings between members as this one. {}",
+                advice_on_flags(config)
             ),
             Response::Unreachable(why) => bail!(
                 "refused: {address} is unreachable ({why}). Check the host and the election port. Start that member, \

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use admin::report::Report;
 use base::ids::{Epoch, ServerId, Zxid};
 use clap::Args;
-use config::Config;
+use config::{Config, Purpose};
 use found::Founding;
 use join::{Joining, Source};
 use quorum::recovery::HistoryReport;
@@ -80,7 +80,7 @@ fn server_id(text: &str) -> Result<ServerId, std::num::ParseIntError> {
 }
 
 pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) -> Result<()> {
-    let config = environment.load(&arguments.file)?;
+    let config = environment.load_for(Purpose::Members, &arguments.file)?;
     let mut out = io::stdout();
     if arguments.dry_run {
         let config = become_reader(config)?;
