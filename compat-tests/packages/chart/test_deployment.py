@@ -239,7 +239,7 @@ def test_recovers_after_most_volumes_are_lost(release):
     release.install(3, backup=MANUAL_BACKUP)
     release.exec("zk-2", "zkCli.sh", "create", "/kept")
     release.back_up()
-    [recover] = commands("The quorum is lost")
+    recover, _ = commands("The quorum is lost")
     assert "the quorum is not lost" in release.shell(recover, input="yes\n", check=False).stderr
 
     release.lose_volumes("data-zk-0", "data-zk-1")
@@ -266,10 +266,9 @@ def test_second_survivor_joins_the_recovered_pod(release):
     for pod in ("zk-2", "zk-4"):
         wait_until("the quorum to be lost", lambda: "not currently serving" in release.conf(pod))
 
-    [recover] = commands("The quorum is lost")
-    first, second = recover, recover.replace("zk-2", "zk-4")
+    first, second = commands("The quorum is lost")
     if "is ahead" in release.shell(first, input="no\n", check=False).stderr:
-        first, second = second, first
+        first, second = first.replace("zk-2", "zk-4"), second.replace("zk-4", "zk-2")
     assert "restarting the container" in release.shell(first, input="yes\n", check=False).stderr
     wait_until("the empty pods to join", lambda: "server." in release.conf("zk-0"))
     assert "will join" in release.shell(second, input="yes\n", check=False).stdout

@@ -33,6 +33,7 @@ use certificates::PemSecret;
 use members::{Naming, Ordinal, Pod, PodState, Shrink};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use proto::membership::Membership;
 use sha2::{Digest, Sha256};
 
 use crate::entry_point::{Container, execute, write};
@@ -42,7 +43,8 @@ use crate::variables::Variables;
 const USAGE: &str = "usage:
   ensemble.sh start           starts this pod's server
   ensemble.sh shrink COUNT    removes all but the first COUNT members, before their pods are deleted
-  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, or joins a pod that serves
+  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, which the others then join
+  ensemble.sh join [--yes]    gives up this pod's data for that of a pod that serves
   ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,6 +66,8 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
         ["shrink", count] => chart.shrink(count.parse::<NonZero<Ordinal>>().context(USAGE)?.get()),
         ["recover"] => chart.request_recovery(false),
         ["recover", "--yes"] => chart.request_recovery(true),
+        ["join"] => chart.request_join(false),
+        ["join", "--yes"] => chart.request_join(true),
         ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
         _ => bail!(USAGE),
     }
@@ -254,51 +258,64 @@ impl ChartContainer {
         }
     }
 
-    /// Requests a recovery at the next start, and restarts the container. A recovery needs a stopped server, and the
-    /// container ends with the server.
+    /// Makes this pod the only member.
     fn request_recovery(&self, is_confirmed: bool) -> Result<()> {
-        let option = self.choose_recovery()?;
-        ensure!(
-            succeeds(self.recovery(&option)?.arg("--dry-run")),
-            "no recovery was requested"
-        );
+        // The tool would not find a pod that was added while this one was down.
+        if let Some((host, _)) = self.find_serving_pod()? {
+            bail!(
+                "the quorum is not lost: {host} is serving. If this pod stays out, and that one has the right data, run \
+                 `ensemble.sh join` here"
+            );
+        }
+
+        let option = format!("--voters={}", self.pod()?.id());
+        self.preview(&option)?;
+        if !is_confirmed {
+            confirm()?;
+        }
+        restart_for(&option)
+    }
+
+    /// Lets this pod join one that serves.
+    fn request_join(&self, is_confirmed: bool) -> Result<()> {
+        let pod = self.pod()?;
+        let serving = self.find_serving_pod()?;
+        let (host, members) = serving.context("no pod serves: wait for the recovered one")?;
+
+        log(format!(
+            "this pod will join {host}. Writes that only this pod has move into the quarantine"
+        ));
         if !is_confirmed {
             confirm()?;
         }
 
-        write(Path::new(RECOVERY_REQUEST), &option)?;
-        log("restarting the container: its log has the result");
-        kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")
-    }
-
-    /// Returns the option for `ensemble recover`. This pod joins another that serves, and otherwise becomes the only member.
-    fn choose_recovery(&self) -> Result<String> {
-        let pod = self.pod()?;
-        let members_at = |host: &str| match discovery::ask_server(host, self.client_port) {
-            PodState::Serving(members) => Some(members),
-            _ => None,
-        };
-        ensure!(
-            members_at("localhost").is_none(),
-            "the quorum is not lost: this pod is serving"
-        );
-
-        let mut hosts = (0..self.size()?).map(|ordinal| self.naming.host(ordinal));
-        let serving = hosts.find_map(|host| Some((members_at(&host)?, host)));
-        let Some((members, host)) = serving else {
-            return Ok(format!("--voters={}", pod.id()));
-        };
-
         // A server joins only an ensemble that lists it. The pod gets its vote once it has the data.
         if !members.servers.contains_key(&pod.id()) {
-            log(format!(
-                "{host} serves: listing this pod there as an observer"
-            ));
             let server = format!("--server={host}:{}", self.client_port);
             let is_listed = succeeds(self.addition(&pod)?.args(["--wait=0", &server]));
             ensure!(is_listed, "no recovery was requested");
         }
-        Ok(format!("--join={host}:{}", pod.election_port))
+
+        let option = format!("--join={host}:{}", pod.election_port);
+        self.preview(&option)?;
+        restart_for(&option)
+    }
+
+    /// The host of a pod that serves, and its members.
+    fn find_serving_pod(&self) -> Result<Option<(String, Membership)>> {
+        let mut hosts = (0..self.size()?).map(|ordinal| self.naming.host(ordinal));
+        Ok(hosts.find_map(
+            |host| match discovery::ask_server(&host, self.client_port) {
+                PodState::Serving(members) => Some((host, members)),
+                _ => None,
+            },
+        ))
+    }
+
+    fn preview(&self, option: &str) -> Result<()> {
+        let is_possible = succeeds(self.recovery(option)?.arg("--dry-run"));
+        ensure!(is_possible, "no recovery was requested");
+        Ok(())
     }
 
     fn recovery(&self, option: &str) -> Result<Command> {
@@ -308,6 +325,14 @@ impl ChartContainer {
             .arg(self.container.zoo_cfg_file());
         Ok(command)
     }
+}
+
+/// Requests `ensemble recover` with this option at the next start, and restarts the container. The command needs a stopped
+/// server, and the container ends with the server.
+fn restart_for(option: &str) -> Result<()> {
+    write(Path::new(RECOVERY_REQUEST), option)?;
+    log("restarting the container: its log has the result");
+    kill(Pid::from_raw(1), Signal::SIGTERM).context("cannot stop the server")
 }
 
 fn password_from(seed: &str) -> String {
