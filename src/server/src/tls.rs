@@ -320,6 +320,7 @@ mod tests {
     fn securities(settings: &str) -> Result<TlsContexts, ServerError> {
         let text = format!("dataDir=/d\nclientPort=2181\n{settings}");
         let sources = Sources {
+            overruled: None,
             zoo_cfg: SourceFile {
                 name: "./zoo.cfg".to_owned(),
                 bytes: text.into_bytes(),

@@ -73,9 +73,12 @@ fn drop_version(config: &Config) {
     let written = Change::prepare(config, &members)
         .and_then(|change| change.as_ref().map_or(Ok(()), Change::write));
 
-    if written.is_err() {
+    if let Err(error) = written {
+        // A refusal goes on with advice that does not apply here.
+        let error = error.to_string();
+        let why = error.lines().next().unwrap_or_default();
         note(format!(
-            "warning: {} cannot be changed, and keeps the members of the old history. That does no harm if the \
+            "warning: {} cannot be changed ({why}), and keeps the members of the old history. That does no harm if the \
              ensemble still has this history. Otherwise put the right `server.N` lines into zoo.cfg before you start \
              this server, in place of dynamicConfigFile, and delete any members.dynamic.* in dataDir",
             file_in_force(config).display()
@@ -205,7 +208,7 @@ impl<'a> Change<'a> {
                 let edit =
                     describe_edit(location.is_none().then_some(members), disables_standalone);
                 bail!(
-                    "refused: {} cannot be changed ({why}). {edit}Then repeat this command",
+                    "refused: {} cannot be changed ({why}).\n{edit}Then repeat this command",
                     zoo_cfg.display()
                 )
             }
@@ -231,7 +234,10 @@ impl<'a> Change<'a> {
     fn edit_zoo_cfg(&self) -> io::Result<()> {
         let path = self.zoo_cfg;
         let mut text = fs::read(path)?;
-        atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
+        // A zoo.cfg that names a version was written by a program, and must not replace the copy of the operator's.
+        if self.config.source.dynamic_files.named_version() == Zxid::ZERO {
+            atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
+        }
 
         if self.disables_standalone {
             text.extend(format!("\n{NEVER_STANDALONE}\n").bytes());

@@ -68,7 +68,7 @@ pub struct Options {
     /// With --voters: keep these members too, as observers
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = server_id, requires = "voters")]
     pub observers: Vec<ServerId>,
-    /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
+    /// Recover even if a quorum seems to live or another member is ahead. With --join, give up the data in any case. This can lose data, or split the ensemble
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
@@ -156,7 +156,12 @@ fn propose<'a>(
     let files = storage_config(&options.quarantine.redirect(config));
     let progress = Progress::new("checking the files", 0);
     let view = storage::is_any_there(&files).then(|| open(&files));
-    let view = view.transpose()?;
+    let view = view.transpose().map_err(|error| match options.join {
+        Some(_) => Error::failed(format!(
+            "{error}. To give up these files, run `ferrokeeper recover zoo.cfg --empty`, and repeat this command"
+        )),
+        None => error.into(),
+    })?;
     drop(progress);
 
     let own = Member {
@@ -174,13 +179,14 @@ fn propose<'a>(
     let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
     let survey = Survey { own, others };
 
-    // Without --join, a second recovery beside the first would split the ensemble.
+    // Without --join, a second recovery beside the first would split the ensemble. `--force` is meant for that
+    // recovery, and so must not give up newer data here.
     match survey.successor().cloned() {
         Some(Member { id, .. }) if options.quarantine.name.is_some() => bail!(
             "{survey}refused: server {id} has been recovered already. To continue from this copy instead, stop all \
              members, and repeat this command"
         ),
-        Some(source) => join::propose(config, survey.own, source, None, options.force),
+        Some(source) => join::propose(config, survey.own, source, None, false),
         None => Ok(Step::Found(Box::new(found::propose(
             config, survey, options, view,
         )?))),

@@ -116,15 +116,15 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     // is a sign of a restore that the timelines do not show.
     let fits_list =
         own.list.version <= source.list.version || own.list.has_same_members(&source.list);
-    let keeps_history = is_same_history && is_intact && fits_list;
+    let keeps_history = is_same_history && is_intact && fits_list && !is_forced;
 
     let mistake = if !has_data || keeps_history || is_forced {
         None
     } else if theirs.record.is_recovering && ours.last > theirs.last {
         Some(format!(
             "server {id} was recovered but has not served yet, and this server is ahead. To keep this server's data, \
-             stop all members, and begin the recovery again here, without --join. To give up this server's data, add \
-             --force"
+             stop all members, and begin the recovery again here, without --join. To give up this server's data, pass \
+             both --join and --force"
         ))
     } else if !is_recovered && !theirs.is_serving {
         Some(format!(
@@ -497,10 +497,10 @@ pub(super) mod tests {
                 prop_assert!(is_refused);
             } else if has_nothing_to_lose {
                 prop_assert_eq!(verdict, JoinVerdict::Join(source.history.record.identity.unwrap()));
+            } else if is_forced {
+                prop_assert!(matches!(verdict, JoinVerdict::Join(_)));
             } else if own_state == state {
                 prop_assert_eq!(verdict, JoinVerdict::KeepHistory);
-            } else if is_forced {
-                prop_assert!(!is_refused);
             } else if state == State::Recovered {
                 prop_assert_eq!(is_refused, own_counter > counter);
             } else if state == State::Successor && own_state == State::Old {
