@@ -66,7 +66,7 @@ use net::election::ElectionInbox;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use pipeline::{Pipeline, Replica};
-use proto::membership::ServerLine;
+use proto::membership::{ListenAddress, ServerLine};
 use records::Records;
 pub use records::{Stores, forget_initialize, recovery, start_standalone};
 use role::HandOvers;
@@ -162,8 +162,8 @@ impl QuorumPeer {
 /// The client ports of this server. A reconfiguration can move them. `Display` gives the text for the log line at the
 /// start of serving.
 pub trait Listeners: Display + Send + Sync {
-    /// The numbers of the plain port and of the TLS port.
-    fn numbers(&self) -> [Option<u16>; 2];
+    /// The addresses without and with TLS. `None` while a port is closed.
+    fn addresses(&self) -> [Option<ListenAddress>; 2];
 
     /// Applies the client ports of this server's `server.N` line.
     fn follow(&self, own: &ServerLine);

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base::ids::{ServerId, Zxid};
 use base::locks::Mutex;
 use base::time::Millis;
-use config::{Config, ConfigSource, MetricsProvider};
+use config::{Config, ConfigSource, ListenAddress, MetricsProvider};
 use connection::Connections;
 use context::{Context, Role as PipelineRole};
 use pipeline::Pipeline;
@@ -280,13 +280,18 @@ impl Status {
         self.member.as_ref().and(self.config.server_id)
     }
 
-    /// The plaintext and TLS client ports; -1 for none. A reconfiguration may have changed them.
+    /// The plaintext and TLS client ports; -1 for none.
     pub(crate) fn client_ports(&self) -> [i32; 2] {
+        self.listen_addresses()
+            .map(|at| at.map_or(-1, |at| at.port.into()))
+    }
+
+    /// The plaintext and TLS client addresses. A reconfiguration may have changed them.
+    fn listen_addresses(&self) -> [Option<ListenAddress>; 2] {
         let Status { config, member, .. } = self;
         let configured = [&config.client_address, &config.secure_client_address];
-        let current = member.as_ref().and_then(|member| member.client_ports());
-        let ports = current.unwrap_or(configured.map(|at| at.as_ref().map(|at| at.port)));
-        ports.map(|port| port.map_or(-1, i32::from))
+        let current = member.as_ref().and_then(|member| member.listen_addresses());
+        current.unwrap_or_else(|| configured.map(Clone::clone))
     }
 
     /// The free and the total bytes of the disk that has the least free space.

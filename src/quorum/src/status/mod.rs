@@ -16,7 +16,7 @@ use base::ids::ServerId;
 pub(crate) use metrics::{Heard, LearnerQueueMetrics};
 pub(crate) use monitor::Monitor;
 use net::election::ElectionNet;
-use proto::membership::ServerLine;
+use proto::membership::{ListenAddress, ServerLine};
 use zab::Status;
 
 use crate::QuorumPeer;
@@ -71,15 +71,17 @@ impl QuorumPeer {
         }
     }
 
-    /// The current plaintext and TLS client ports. `None` before [`QuorumPeer::begin`].
-    pub fn client_ports(&self) -> Option<[Option<u16>; 2]> {
-        Some(self.listeners.get()?.numbers())
+    /// The current plaintext and TLS client addresses. `None` before [`QuorumPeer::begin`].
+    pub fn listen_addresses(&self) -> Option<[Option<ListenAddress>; 2]> {
+        Some(self.listeners.get()?.addresses())
     }
 
     /// The ensemble's members, from local knowledge only.
     pub fn members(&self) -> Vec<MemberView> {
         let position = self.position();
-        let own_port = self.client_ports().and_then(|[plain, _]| plain);
+        let own_port = self
+            .listen_addresses()
+            .and_then(|[plain, _]| Some(plain?.port));
         let learners = &position.learners;
         let servers = &position.membership.servers;
         let host = |server: &ServerLine| server.addresses.first().map(|at| at.host.clone());

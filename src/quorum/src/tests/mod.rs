@@ -37,8 +37,8 @@ use crate::sync::streams::Snapshot;
 struct NoListeners;
 
 impl Listeners for NoListeners {
-    fn numbers(&self) -> [Option<u16>; 2] {
-        [None; 2]
+    fn addresses(&self) -> [Option<ListenAddress>; 2] {
+        [None, None]
     }
 
     fn follow(&self, _: &proto::membership::ServerLine) {}

@@ -23,6 +23,7 @@ use net::FourLetterHandler;
 use net::listener::{self, BACKLOG, PerFamily};
 use pipeline::Pipeline;
 use proto::membership::{HostText, ListenAddress, ServerLine, with_zone};
+use quorum::Listeners;
 use socket2::Socket;
 use telemetry::logging::RepeatFilter;
 use tokio::task::AbortHandle;
@@ -70,16 +71,9 @@ pub(crate) struct ClientPorts {
     pub dashboard: Option<String>,
 }
 
-impl ClientPorts {
-    /// The addresses without and with TLS. `None` while a port is closed.
+impl Listeners for ClientPorts {
     fn addresses(&self) -> [Option<ListenAddress>; 2] {
         [Some(&self.plain), self.secure.as_ref()].map(|port| port?.state.lock().address.clone())
-    }
-}
-
-impl quorum::Listeners for ClientPorts {
-    fn numbers(&self) -> [Option<u16>; 2] {
-        self.addresses().map(|address| Some(address?.port))
     }
 
     /// Moves both ports to the addresses of this server's line. A line without client ports changes nothing, as in
