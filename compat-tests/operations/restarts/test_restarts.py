@@ -8,10 +8,13 @@ import pytest
 from harness import jaas
 from harness.authority import Authority
 from harness.needs import UNSHARE
-from harness.project import TESTS
+from harness.project import FERROKEEPER, TESTS
+from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
+from operations.members.tool import RECONFIG
 from operations.restarts.machines import SASL, may_stop, notes, verdict
 from operations.restarts.sleeping_faults import FAULTS
+from security.servers import SASL_PROVIDER
 
 pytestmark = pytest.mark.extended
 
@@ -108,6 +111,27 @@ def test_differing_settings_are_only_a_warning(sandbox):
     has_passed, output = verdict(sandbox, ensemble.start(), *WAIT)
     assert has_passed and may_stop(output) == {1, 2, 3}
     assert "warning settings: skipACL differs: false on server 1, 3; true on server 2" in notes(output)
+
+
+def test_less_protected_members_are_named_and_may_stop(sandbox):
+    settings = SASL_PROVIDER | RECONFIG | {"enforce.auth.schemes": "sasl"}
+    ensemble = sandbox.ensemble(OURS, settings=settings, start=False)
+    for sid in (1, 3):
+        ensemble[sid].flags = [jaas.flag(sandbox.path, Server=jaas.digest(user_bob="secret"))]
+    ensemble.start()
+
+    on_all_addresses = ensemble[1].line.replace(";127.0.0.1:", ";0.0.0.0:")
+    script = f"addauth digest {SUPER_PASSWORD}\nreconfig -add {on_all_addresses}\n"
+    sandbox.run([FERROKEEPER, "cli", "-server", ensemble[3].connect_string], input=script)
+    eventually("the move of the port", lambda: "binding to port 0.0.0.0" in ensemble[1].log())
+    eventually("the rewritten zoo.cfg", lambda: "dynamicConfigFile" in ensemble[3].config.read_text())
+    ensemble[3].reload({"enforce.auth.enabled": "true"})
+
+    has_passed, output = verdict(sandbox, ensemble, *WAIT)
+    assert has_passed and may_stop(output) == {1, 2, 3}
+    assert "warning server 1, server 2: requires no login, unlike server 3." in notes(output)
+    assert "warning server 2: has no accounts for SASL logins, unlike server 1, 3." in notes(output)
+    assert "warning server 1: has a plaintext port beyond loopback, unlike server 2, 3." in notes(output)
 
 
 @pytest.mark.slow

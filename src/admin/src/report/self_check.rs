@@ -19,9 +19,21 @@ pub struct SelfCheckReport {
     pub uptime: Millis,
     /// The values in force of the settings that should be equal on all members.
     pub settings: BTreeMap<String, String>,
+    pub protections: Protections,
     /// The members that have told this one that they accept probes.
     pub offers: Vec<ServerId>,
     pub latest: Option<Check>,
+}
+
+/// What protects the member's client ports now. Versions up to 0.4.0 report none of these.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Protections {
+    pub requires_login: Option<bool>,
+    /// A client can log in by SASL, with a password or with Kerberos.
+    pub has_accounts: Option<bool>,
+    /// The plaintext port is closed, or listens on a loopback address.
+    pub refuses_remote_plaintext: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
+use connection::sasl::Mechanism;
 use quorum::QuorumPeer;
 use tokio::sync::Notify;
 
 use super::Status;
-use crate::report::self_check::{Check, SelfCheckReport};
+use crate::diagnoses::ensemble::is_loopback;
+use crate::report::self_check::{Check, Protections, SelfCheckReport};
 
 /// A request for the report starts a check if the last one ended this long ago.
 pub const PAUSE_FOR_COMMANDS: Duration = Duration::from_secs(2);
@@ -50,6 +52,7 @@ impl SelfCheckState {
         SelfCheckReport {
             uptime: self.started_at.elapsed().into(),
             settings: common_settings(status),
+            protections: protections(status),
             offers: member.probe_offers(),
             latest: latest.map(|(began, check)| Check {
                 age: began.elapsed().into(),
@@ -93,4 +96,24 @@ fn common_settings(status: &Status) -> BTreeMap<String, String> {
         ("election.seamless", &config.ensemble.seamless_elections),
     ];
     BTreeMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_string())))
+}
+
+/// Reads the running server and not its configuration, because a reload or a reconfiguration can change each answer.
+fn protections(status: &Status) -> Protections {
+    let live = status.context.settings.live.get();
+    let sasl = status.pipeline.sasl();
+    let has_accounts = sasl.is_some_and(|sasl| match &sasl.mechanism {
+        Mechanism::DigestMd5(accounts) => !accounts.is_empty(),
+        Mechanism::Gssapi { .. } => true,
+        Mechanism::RefusedByFips => false,
+    });
+
+    let [plain, _] = status.listen_addresses();
+    let is_local = plain.is_none_or(|at| at.host.as_deref().is_some_and(is_loopback));
+
+    Protections {
+        requires_login: Some(!live.enforced_schemes.is_empty()),
+        has_accounts: Some(has_accounts),
+        refuses_remote_plaintext: Some(is_local),
+    }
 }

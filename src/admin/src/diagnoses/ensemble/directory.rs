@@ -185,7 +185,8 @@ impl Directory {
     }
 }
 
-pub(crate) fn is_loopback(host: &str) -> bool {
+/// Whether only this machine can reach the host. Resolves no name.
+pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 

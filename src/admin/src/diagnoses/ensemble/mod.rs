@@ -2,6 +2,7 @@
 //! this code, which knows no network: the tools ask on the client port, and the dashboard on the election port.
 
 mod directory;
+pub mod protections;
 pub mod restarts;
 pub mod session_keys;
 pub mod survey;
@@ -9,7 +10,7 @@ pub mod verdict;
 
 use std::{fmt, thread};
 
-pub(crate) use directory::is_loopback;
+pub use directory::is_loopback;
 use proto::membership::HostText;
 
 /// A client port.

@@ -146,7 +146,7 @@ impl Report {
     }
 }
 
-fn self_check(member: &Member) -> Option<(ServerId, &SelfCheckReport)> {
+pub(super) fn self_check(member: &Member) -> Option<(ServerId, &SelfCheckReport)> {
     Some((member.id?, member.reported()?.member.self_check.as_ref()?))
 }
 

@@ -459,6 +459,11 @@ fn notes(survey: &Survey) -> Vec<Note> {
         }
     }
 
+    for gap in survey.protection_gaps() {
+        for id in &gap.weaker {
+            add("warning", format!("server {id}"), gap.warning());
+        }
+    }
     for (name, values) in survey.differing_settings() {
         let values = values
             .into_iter()
