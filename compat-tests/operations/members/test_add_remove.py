@@ -170,6 +170,20 @@ def test_one_rolling_restart_turns_reconfiguration_on(sandbox):
     assert lines(new) == {server.line for server in ensemble}
 
 
+def test_loopback_port_of_zoo_cfg_stays_on_loopback_and_out_of_the_line(sandbox):
+    ensemble = sandbox.ensemble(settings=RECONFIG, start=False)
+    for server in ensemble:
+        server.settings |= {"clientPort": server.port, "clientPortAddress": "127.0.0.1"}
+        server.configure()
+        server.config.write_text(re.sub(";.*", "", server.config.read_text()))
+    tool = Tool(sandbox, ensemble.start()[1])
+
+    new, done = grow(tool, ensemble)
+    assert json.loads(done.stdout.splitlines()[-1])["voters"] == [1, 2, 3, 4]
+    assert f"server.4=127.0.0.1:{new.quorum_port}:{new.election_port}:participant" in lines(new)
+    assert re.findall("binding to port (.*)", new.log()) == [f"/127.0.0.1:{new.port}"]
+
+
 def test_plain_reconfig_is_logged_and_explained(sandbox):
     ensemble = sandbox.ensemble(settings=RECONFIG)
 

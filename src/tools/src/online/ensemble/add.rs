@@ -10,7 +10,7 @@ use proto::membership::{HostText, ListenAddress, Membership, Role, ServerLine, s
 use serde_json::json;
 
 use super::change::{Ensemble, Step};
-use super::new_settings::Template;
+use super::new_settings::{Template, corresponding_host};
 use super::survey::Member;
 use super::{change, report};
 use crate::common::arguments::Environment;
@@ -52,18 +52,19 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
     let remote = &arguments.remote.open(environment)?;
     let id = arguments.id;
     let ports = [arguments.client_port, arguments.secure_client_port];
-    let wanted = Wanted::parse(id, &arguments.address, ports).map_err(Error::wrong)?;
+    let mut wanted = Wanted::parse(id, &arguments.address, ports).map_err(Error::wrong)?;
 
     let progress = Progress::new(format!("adding server {id} as an observer"), 0);
     let mut ensemble = Ensemble::find(remote)?;
-    let template = ensemble.retry(|ensemble| Template::fetch(ensemble, id))?;
+    let mut template = ensemble.retry(|ensemble| Template::fetch(ensemble, id))?;
+    template.take_ports_of_zoo_cfg(&mut wanted.line);
     let mut membership = ensemble.retry(|ensemble| add_observer(ensemble, &wanted, &template))?;
     drop(progress);
 
     if wanted.line.client.is_some() && template.model.client.is_none() {
         note(format!(
-            "warning: server {id} has a plaintext port, unlike the member that it copies. For TLS only, remove server \
-             {id}, and add it with --secure-client-port"
+            "warning: server {id} has a plaintext port, and the member that it copies may have none, or only a local \
+             one. For TLS only, remove server {id}, and add it without --client-port"
         ));
     }
 
@@ -158,7 +159,8 @@ impl Wanted {
                 && own.as_ref().is_none_or(ListenAddress::is_wildcard)
                 && let Some(like) = of_model.or(plain).or(secure)
             {
-                let host = host.as_deref().filter(|_| !like.is_wildcard());
+                let hosts = like.host.as_deref().zip(host.as_deref());
+                let host = hosts.map(|(like, new)| corresponding_host(like, model, new));
                 *own = Some(ListenAddress::new(host, port));
             }
         }
@@ -372,6 +374,18 @@ mod tests {
                 "zk4:10:11:observer;zk4:22",
             ),
             ("zk4", None, "zk1:10:11;;13", "zk4:10:11:observer;;13"),
+            (
+                "zk4",
+                Some(22),
+                "zk1:10:11;127.0.0.1:12;localhost:13",
+                "zk4:10:11:observer;127.0.0.1:22;localhost:13",
+            ),
+            (
+                "127.0.0.4",
+                None,
+                "127.0.0.2:10:11;127.0.0.1:12;127.0.0.2:13",
+                "127.0.0.4:10:11:observer;127.0.0.1:12;127.0.0.4:13",
+            ),
             ("::1", None, "zk1:10:11;12", "[::1]:10:11:observer;12"),
             ("[::1]", None, "zk1:10:11;12", "[::1]:10:11:observer;12"),
         ] {

@@ -211,7 +211,14 @@ impl<'a> Ensemble<'a> {
     ) -> Result<Option<Membership>, Failure> {
         let mut change = Change::default();
         let (list, entry) = match step {
-            Step::Join(line) => (&mut change.joining, line.to_string()),
+            Step::Join(line) if line.has_client_ports() => (&mut change.joining, line.to_string()),
+            // As in Java, only a whole list may have a line without client ports.
+            Step::Join(line) => {
+                let mut servers = current.servers.clone();
+                servers.insert(line.id, line.clone());
+                let lines = Vec::from_iter(servers.values().map(ServerLine::to_string));
+                (&mut change.members, lines.join(","))
+            }
             Step::Leave(id) => (&mut change.leaving, id.to_string()),
         };
         *list = Some(&entry);

@@ -1,7 +1,11 @@
 //! Derives the zoo.cfg of a new member from that of a running one, because many settings must agree across an ensemble.
+//!
+//! The new member must be no more open than the running one. A `server.N` line overrules zoo.cfg, also that of a server
+//! that comes back with its own. So a port moves into the line only if it is known to be open beyond loopback.
 
 use std::collections::BTreeMap;
 
+use admin::diagnoses::ensemble::is_loopback;
 use base::ids::ServerId;
 use config::{is_membership_key, properties};
 use datatree::auth::digest::{self, Algorithm};
@@ -12,26 +16,59 @@ use proto::membership::{ListenAddress, Membership, ServerLine};
 use super::change::Ensemble;
 use super::enable_reconfig::SUPER_DIGEST;
 use crate::common::error::Failure;
+use crate::common::remote::Address;
 
 /// What the server shows in the place of a secret.
 const HIDDEN: &str = "<hidden>";
 /// The new member's own line stands for these.
-const OWN_KEYS: [&str; 5] = [
-    "clientPort",
-    "clientPortAddress",
-    "peerType",
-    "dynamicConfigFile",
-    "version",
-];
+const OWN_KEYS: [&str; 3] = ["peerType", "dynamicConfigFile", "version"];
 /// Where these name the running member's own address, the new member gets its own.
-const ADDRESS_KEYS: [&str; 3] = [
-    "secureClientPortAddress",
+const ADDRESS_KEYS: [&str; 4] = [
+    PLAIN.address,
+    SECURE.address,
     "admin.serverAddress",
     "metricsProvider.httpHost",
 ];
 
+const PLAIN: PortKeys = PortKeys {
+    port: "clientPort",
+    address: "clientPortAddress",
+};
+const SECURE: PortKeys = PortKeys {
+    port: "secureClientPort",
+    address: "secureClientPortAddress",
+};
+
+/// The two settings of a client port.
+struct PortKeys {
+    port: &'static str,
+    address: &'static str,
+}
+
+impl PortKeys {
+    fn read(&self, settings: &BTreeMap<String, String>) -> Option<ListenAddress> {
+        let port = settings.get(self.port)?.parse().ok()?;
+        let host = settings.get(self.address).filter(|host| !host.is_empty());
+        let host = host.map(|host| host.trim_matches(['[', ']']));
+        (port != 0).then(|| ListenAddress::new(host, port))
+    }
+
+    fn remove(&self, settings: &mut BTreeMap<String, String>) {
+        settings.remove(self.port);
+        settings.remove(self.address);
+    }
+}
+
+/// What a survey has shown about the running member's plaintext port.
+#[derive(Clone, Copy)]
+enum PlainPort<'a> {
+    RespondsAt(&'a Address),
+    Closed,
+    Unknown,
+}
+
 pub(super) struct Template {
-    /// The running member's line, with a client port.
+    /// The running member's line, with the client ports that belong in the new member's line.
     pub model: ServerLine,
     /// Empty for a Java member, and without the right to read them.
     settings: BTreeMap<String, String>,
@@ -61,29 +98,60 @@ impl Template {
             }
         }
 
-        let port = member.address.as_ref().map(|address| address.port);
-        Ok(Template::new(line.clone(), &text, port))
+        let is_tls_only = member
+            .reported()
+            .and_then(|report| report.process.is_tls_only);
+        let plain_port = match &member.address {
+            Some(address) if !ensemble.remote.uses_tls() => PlainPort::RespondsAt(address),
+            _ if is_tls_only == Some(true) => PlainPort::Closed,
+            _ => PlainPort::Unknown,
+        };
+        Ok(Template::new(line.clone(), &text, plain_port))
     }
 
-    /// `reached_at`: the port at which the member has responded.
-    fn new(mut model: ServerLine, zoo_cfg: &[u8], reached_at: Option<u16>) -> Template {
+    fn new(mut model: ServerLine, zoo_cfg: &[u8], plain_port: PlainPort<'_>) -> Template {
         let entries = properties::parse(zoo_cfg).unwrap_or_default().into_iter();
         // The last of several values counts.
         let mut settings = BTreeMap::from_iter(entries.map(|entry| (entry.key, entry.value)));
+        settings.retain(|key, _| !is_membership_key(key) && !OWN_KEYS.contains(&key.as_str()));
+
+        let is_local = |at: &ListenAddress| at.host.as_deref().is_some_and(is_loopback);
+        let plain = match plain_port {
+            // The settings are those of the start, and a reconfiguration may have closed the port since.
+            PlainPort::Closed => None,
+            PlainPort::RespondsAt(at) if settings.is_empty() => {
+                (!is_loopback(&at.host)).then(|| ListenAddress::new(None, at.port))
+            }
+            PlainPort::RespondsAt(_) | PlainPort::Unknown => PLAIN.read(&settings),
+        };
 
         if !model.has_client_ports() {
-            let listen =
-                |key: &str, port| ListenAddress::new(settings.get(key).map(String::as_str), port);
-            let port = |key: &str| settings.get(key)?.parse().ok();
-            if let (None, Some(secure)) = (port("clientPort"), port("secureClientPort")) {
-                model.secure_client = Some(listen("secureClientPortAddress", secure));
-            } else if let Some(plain) = port("clientPort").or(reached_at) {
-                model.client = Some(listen("clientPortAddress", plain));
+            match &plain {
+                Some(plain) if is_local(plain) => {}
+                Some(plain) => model.client = Some(plain.clone()),
+                None => model.secure_client = SECURE.read(&settings).filter(|at| !is_local(at)),
             }
         }
 
-        settings.retain(|key, _| !is_membership_key(key) && !OWN_KEYS.contains(&key.as_str()));
+        if model.client.is_some() || !plain.as_ref().is_some_and(is_local) {
+            PLAIN.remove(&mut settings);
+        }
+        if model.secure_client.is_some() {
+            SECURE.remove(&mut settings);
+        }
         Template { model, settings }
+    }
+
+    /// Moves the operator's port numbers from `line` to the settings, for the ports that stay in zoo.cfg. A port for
+    /// which the operator has named a host stays in the line.
+    pub(super) fn take_ports_of_zoo_cfg(&mut self, line: &mut ServerLine) {
+        for (keys, given) in [(PLAIN, &mut line.client), (SECURE, &mut line.secure_client)] {
+            if let Some(port) = self.settings.get_mut(keys.port)
+                && let Some(given) = given.take_if(|given| given.is_wildcard())
+            {
+                *port = given.port.to_string();
+            }
+        }
     }
 
     /// `credentials`: the tool's own, as `user:password`.
@@ -103,9 +171,13 @@ impl Template {
         let super_digest = credentials.find(|given| given.starts_with("super:"));
         let super_digest =
             super_digest.and_then(|given| Some(digest::id_of(self.algorithm()?, given)));
+        let new_line = membership.servers.get(&id);
+        let has_plain_port = new_line.is_some_and(|line| line.client.is_some());
+        let has_secure_port = new_line.is_some_and(|line| line.secure_client.is_some());
         if self.settings.is_empty() {
+            let port = if has_plain_port { ", clientPort" } else { "" };
             text += &format!(
-                "# Add all settings of server {from}, except for the server lines, clientPort and dynamicConfigFile.\n\
+                "# Add all settings of server {from}, except for the server lines{port} and dynamicConfigFile.\n\
                  reconfigEnabled=true\n"
             );
             if let Some(digest) = &super_digest {
@@ -113,23 +185,24 @@ impl Template {
             }
         }
 
-        let new_line = membership.servers.get(&id);
         let new_host = new_line.and_then(|line| Some(&line.addresses.first()?.host));
-        let has_secure_port = new_line.is_some_and(|line| line.secure_client.is_some());
-        let is_in_line = |key: &str| has_secure_port && key.starts_with("secureClientPort");
+        let is_in_line = |key: &str| {
+            (has_plain_port && [PLAIN.port, PLAIN.address].contains(&key))
+                || (has_secure_port && [SECURE.port, SECURE.address].contains(&key))
+        };
         for (key, value) in self.settings.iter().filter(|(key, _)| !is_in_line(key)) {
             let is_address = ADDRESS_KEYS.iter().any(|name| key.ends_with(name));
             let known = if value == HIDDEN {
                 super_digest
-                    .as_ref()
+                    .as_deref()
                     .filter(|_| key.ends_with(SUPER_DIGEST))
-            } else if is_address && Self::is_own_address(value) {
-                new_host.or(Some(value))
+            } else if is_address && let Some(new_host) = new_host {
+                Some(corresponding_host(value, &self.model, new_host))
             } else {
-                Some(value)
+                Some(value.as_str())
             };
 
-            let line = properties::write([(key.as_str(), known.map_or("", String::as_str))]);
+            let line = properties::write([(key.as_str(), known.unwrap_or_default())]);
             text += &match known {
                 Some(_) => line,
                 None => format!("# Secret, to be copied from server {from}: {line}"),
@@ -139,12 +212,6 @@ impl Template {
         text + &membership.file_lines().join("\n") + "\n"
     }
 
-    /// Whether the address belongs to the running member alone. The wildcard and 127.0.0.1 work on every machine.
-    fn is_own_address(host: &str) -> bool {
-        let is_local = ["localhost", "127.0.0.1", "::1"].contains(&host);
-        !is_local && !ListenAddress::new(Some(host), 0).is_wildcard()
-    }
-
     fn algorithm(&self) -> Option<Algorithm> {
         let mut settings = self.settings.iter();
         let setting = settings.find(|(key, _)| key.ends_with(".digestAlg"));
@@ -152,14 +219,52 @@ impl Template {
     }
 }
 
+/// The host on which the member at `new_host` listens, where `model` listens on `host`. The wildcard and loopback
+/// addresses work on every machine, and stay. Any other address is the model's own.
+pub(super) fn corresponding_host<'a>(
+    host: &'a str,
+    model: &ServerLine,
+    new_host: &'a str,
+) -> &'a str {
+    let bare = host.trim_matches(['[', ']']);
+    // Members that share a machine may each have a loopback address of their own.
+    let is_own_loopback = is_loopback(new_host) && model.addresses.iter().any(|at| at.host == bare);
+    let is_wildcard = ListenAddress::new(Some(bare), 0).is_wildcard();
+
+    if is_wildcard || (is_loopback(bare) && !is_own_loopback) {
+        host
+    } else {
+        new_host
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proto::membership::server_line;
+
     use super::*;
     use crate::testing::voters;
 
     fn template(zoo_cfg: &str) -> Template {
-        let model = voters(1).servers[&ServerId(1)].clone();
-        Template::new(model, zoo_cfg.replace(' ', "\n").as_bytes(), Some(99))
+        template_of("", zoo_cfg, PlainPort::Unknown)
+    }
+
+    /// `ports`: the end of the running member's line.
+    fn template_of(ports: &str, zoo_cfg: &str, plain_port: PlainPort<'_>) -> Template {
+        let zoo_cfg = zoo_cfg.replace(' ', "\n");
+        Template::new(line(ports), zoo_cfg.as_bytes(), plain_port)
+    }
+
+    fn line(ports: &str) -> ServerLine {
+        server_line::parse(ServerId(1), &format!("zk1:2888:3888{ports}"), true).unwrap()
+    }
+
+    /// The settings that are printed for server 2, whose line has no client port.
+    fn printed(template: &Template) -> String {
+        let text = template.zoo_cfg(ServerId(2), &voters(2), std::iter::empty());
+        let is_setting = |line: &&str| !line.starts_with('#') && !line.starts_with("server.");
+        Vec::from_iter(text.lines().filter(is_setting)).join(" ")
     }
 
     #[test]
@@ -201,6 +306,57 @@ mod tests {
         let ports = |zoo_cfg| template(zoo_cfg).model.to_string();
         assert!(ports("clientPort=5 secureClientPort=6").ends_with("participant;0.0.0.0:5"));
         assert!(ports("secureClientPort=6").ends_with("participant;;0.0.0.0:6"));
-        assert!(ports("").ends_with("participant;0.0.0.0:99"));
+    }
+
+    #[test]
+    fn loopback_port_stays_in_zoo_cfg() {
+        for (ports, zoo_cfg) in [
+            ("", "clientPort=5 clientPortAddress=127.0.0.1"),
+            (
+                "",
+                "clientPort=5 clientPortAddress=127.0.1.1 secureClientPort=6",
+            ),
+            ("", "secureClientPort=6 secureClientPortAddress=localhost"),
+            (";;6", "clientPort=5 clientPortAddress=localhost"),
+        ] {
+            let template = template_of(ports, zoo_cfg, PlainPort::Unknown);
+            assert_eq!(template.model, line(ports));
+            assert_eq!(printed(&template), zoo_cfg);
+        }
+    }
+
+    #[test]
+    fn port_that_a_reconfiguration_has_closed_is_not_copied() {
+        let zoo_cfg = "clientPort=5 clientPortAddress=127.0.0.1 tickTime=1";
+        let template = template_of(";;6", zoo_cfg, PlainPort::Closed);
+        assert_eq!(printed(&template), "tickTime=1");
+    }
+
+    #[test]
+    fn other_port_numbers_keep_the_addresses_of_zoo_cfg() {
+        let mut template = template(
+            "clientPort=5 clientPortAddress=127.0.0.1 secureClientPort=6 secureClientPortAddress=10.0.0.1",
+        );
+        let mut wanted = line(";7;8");
+        template.take_ports_of_zoo_cfg(&mut wanted);
+
+        assert_eq!(wanted, line(""));
+        assert_eq!(
+            printed(&template),
+            "clientPort=7 clientPortAddress=127.0.0.1 secureClientPort=8 secureClientPortAddress=zk2"
+        );
+    }
+
+    #[test]
+    fn java_member_has_a_plaintext_port_only_if_it_responds_there() {
+        let model = |plain_port| template_of("", "", plain_port).model;
+        let [remote, local] = ["zk1", "127.0.0.1"].map(|host| Address {
+            host: host.to_owned(),
+            port: 99,
+        });
+
+        assert_eq!(model(PlainPort::RespondsAt(&remote)), line(";99"));
+        assert_eq!(model(PlainPort::RespondsAt(&local)), line(""));
+        assert_eq!(model(PlainPort::Unknown), line(""));
     }
 }
