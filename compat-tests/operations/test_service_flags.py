@@ -40,7 +40,7 @@ def test_commands_need_the_login_of_members_only_to_ask_them(sandbox):
 @pytest.mark.parametrize("is_in_file", [False, True], ids=["passed", "found"])
 def test_missing_flag_shows_before_the_server_is_emptied(sandbox, is_in_file):
     server = sandbox.server(kind="ferrokeeper", settings={"extendedTypesEnabled": None}, flags=[TTL_FLAG])
-    ferrokeeper("cli", "--server", server.connect_string, "create", "-t", "3600000", "/lease")
+    sandbox.run([FERROKEEPER, "cli", "--server", server.connect_string, "create", "-t", "3600000", "/lease"])
     ferrokeeper("backup", server.config, sandbox.path / "backup")
 
     verify = ["restore", sandbox.path / "backup", server.config, "--verify"]

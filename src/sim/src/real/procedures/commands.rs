@@ -42,6 +42,8 @@ pub(super) enum Refusal {
     NoVote(String),
     /// The options name a server that is not on this server's list.
     UnknownMember,
+    /// The member to join is between two leaders.
+    NotServing,
     /// The ensemble to join does not list this server.
     NotListed,
     /// These lines have to be put into a read-only `zoo.cfg`.
@@ -194,6 +196,8 @@ impl Output {
             Some(Refusal::ReadOnly(indented_lines(advice)))
         } else if says("has not served yet, and this server is ahead") {
             Some(Refusal::Ahead)
+        } else if says("does not serve, and has not been recovered") {
+            Some(Refusal::NotServing)
         } else if says("does not list this server") {
             Some(Refusal::NotListed)
         } else if says("is not a member") {

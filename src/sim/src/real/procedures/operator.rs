@@ -314,6 +314,20 @@ impl World {
         let command = join_command(member);
         let mut output = self.change(at, &command)?;
 
+        // The message says to wait, unless the member needs this server for its quorum.
+        if let Some(Refusal::NotServing) = output.refusal() {
+            reached("refusal: the member to join does not serve");
+            if self.members.is_quorum(&self.running()) {
+                self.wait_for(|world| {
+                    let is_looking = world.machines[member].serving().is_none();
+                    is_looking.then(|| format!("server {} does not serve", member + 1))
+                })?;
+                output = self.change(at, &command)?;
+            } else {
+                output = self.change(at, &format!("{command} --force"))?;
+            }
+        }
+
         if let Some(Refusal::Ahead) = output.refusal() {
             reached("refusal: the joining server is ahead");
             // Without `version-2`, the operator cannot know which writes the member still has.

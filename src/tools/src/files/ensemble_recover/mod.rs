@@ -24,7 +24,7 @@ use join::{Joining, Source};
 use quorum::recovery::HistoryReport;
 use server::storage_config;
 use storage::view::View;
-use storage::{Locks, StorageError};
+use storage::{Epochs, Locks, StorageError};
 use verdict::{Member, Response, Survey};
 
 use crate::common::arguments::Environment;
@@ -193,10 +193,14 @@ fn propose<'a>(
     }
 }
 
-/// What this server would report if it ran. `view` is `None` without any files.
+/// What this server would report if it ran. `view` is `None` without snapshots and logs.
 fn history_of(config: &Config, view: Option<&View>) -> HistoryReport {
     let last = view.map_or(Zxid::ZERO, |view| view.log.last_zxid());
-    let epochs = view.map(|view| view.epochs.clone()).unwrap_or_default();
+    let epochs = match view {
+        Some(view) => view.epochs.clone(),
+        // An earlier join has left only a record.
+        None => Epochs::open(&config.data_dir).unwrap_or_default(),
+    };
     let is_damaged =
         view.is_some_and(|view| view.salvaged.is_some() || view.rolled_back_from.is_some());
 

@@ -491,6 +491,7 @@ pub(super) mod tests {
             let verdict = judge_join(&own, &source, is_forced);
             let is_refused = matches!(verdict, JoinVerdict::Refuse(_));
 
+            let is_of_recovery = |state: &State| matches!(state, State::Recovered | State::Successor);
             let has_history = !matches!(state, State::Blank | State::Joined);
             let has_nothing_to_lose = matches!(own_state, State::Blank | State::Joined);
             if !has_history || !is_listed {
@@ -499,7 +500,7 @@ pub(super) mod tests {
                 prop_assert_eq!(verdict, JoinVerdict::Join(source.history.record.identity.unwrap()));
             } else if is_forced {
                 prop_assert!(matches!(verdict, JoinVerdict::Join(_)));
-            } else if own_state == state {
+            } else if own_state == state || [own_state, state].iter().all(is_of_recovery) {
                 prop_assert_eq!(verdict, JoinVerdict::KeepHistory);
             } else if state == State::Recovered {
                 prop_assert_eq!(is_refused, own_counter > counter);
