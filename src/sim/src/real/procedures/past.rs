@@ -156,7 +156,11 @@ impl World {
     /// Changes one line of the list, or removes it. A member that is down misses the change.
     pub(super) fn set_role(&mut self, at: usize, role: Option<Role>) -> Verdict {
         trace!("server {} gets the role {role:?}", at + 1);
-        self.settle()?;
+        // Only a reconfiguration needs a quorum of the old list.
+        if self.site.is_dynamic {
+            self.settle()?;
+        }
+
         let before = self.running();
         match role {
             Some(role) => self.members.0.insert(at, role),
