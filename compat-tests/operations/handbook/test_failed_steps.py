@@ -1,0 +1,51 @@
+"""A command that fails on one member ends its block, so that a mistake does not reach the other members.
+
+The blocks run as in an operator's shell, which goes on after a failure. No server runs: `ssh` only logs its arguments.
+"""
+
+import itertools
+
+import pytest
+
+from operations.handbook.pages import HANDBOOK, blocks
+from operations.handbook.procedures import procedures
+
+pytestmark = pytest.mark.standard
+
+STAND_INS = """
+ssh() {
+  echo "$*" >> calls
+  [ "$*" != "$FAILING" ]
+}
+ferrokeeper() { :; }
+openssl() { :; }
+others="zk2 zk3" first=zk1 from=zk1 new_ids="4 5"
+touch {zoo,zk4}.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
+"""
+DEFINITIONS = ["security secure-a-running-ensemble"]
+
+
+def loops_over_hosts():
+    for page in ("operations", "backups", "recovery", "security"):
+        for block in blocks(HANDBOOK / f"{page}.md"):
+            if block.info[:2] == ["sh", "procedure"] and "ssh " in block.code and "for " in block.code:
+                yield pytest.param(block.code, id=f"{page}-{block.section}")
+
+
+@pytest.mark.parametrize("code", [*loops_over_hosts(), "reload_with a=b", "restart_with a=b"])
+def test_no_member_is_touched_after_a_failure(sandbox, code):
+    definitions = "".join(block.code for name in DEFINITIONS for _, block in procedures()[name])
+
+    def calls(failing=""):
+        log = sandbox.path / "calls"
+        log.write_text("")
+        sandbox.run(["bash", "-c", STAND_INS + definitions + code], env={"FAILING": failing}, check=False)
+        return log.read_text().splitlines()
+
+    for failing in set(calls()):
+        made = calls(failing)
+        later = made[made.index(failing) + 1 :]
+        # Both ends of a pipe start at once.
+        if " tar " in failing:
+            later = list(itertools.dropwhile(lambda call: " tar " in call, later))
+        assert later == [], failing
