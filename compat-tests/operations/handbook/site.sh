@@ -53,6 +53,9 @@ sudo() { "$@"; }
 # listens HOST PORT
 listens() { (: < "/dev/tcp/$1/$2") 2> /dev/null; }
 
+# client_ports HOST: prints the addresses at which the machine listens for clients.
+client_ports() { nsenter --net="/run/netns/$1" ss --no-header -ltn | awk '$4 ~ /:218.$/ { print $4 }' | sort | xargs; }
+
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
 systemctl() {
   local pid_file=$SITE/$MACHINE/pid environment
