@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# site.sh SCENARIO: simulates the machines zk1 to zk6 of the handbook, and runs the scenario as their operator. Needs new
-# network, mount and PID namespaces, so all servers end with this script.
+# site.sh SCENARIO KIND: simulates the machines zk1 to zk6 of the handbook, and runs the scenario as their operator. Needs new
+# network, mount and PID namespaces, so all servers end with this script. kinds.sh describes the kinds of site.
 #
-# Each machine has an address, an /etc/default, an /etc/ferrokeeper and a /var/lib/ferrokeeper. All share /var/backups.
+# Each machine has an address, an /etc/default, an /etc/ferrokeeper, an /etc/systemd and a /var/lib/ferrokeeper.
+# All share /var/backups. As under sudo, a command on a machine has neither the operator's variables nor the service's.
 # The servers are real, while ssh, sudo, systemctl and apt-get are stand-ins: packages/ tests the unit and the package.
 set -euo pipefail
 HERE=$(dirname "$0")
 export SITE=$PWD service=ferrokeeper config=/etc/ferrokeeper/zoo.cfg user=root
+kind=$2 port=2181
 
 # shadow DIRECTORY NAME...: covers the directory with a tmpfs that has links to all entries but these.
 shadow() {
@@ -20,16 +22,16 @@ shadow() {
 }
 
 mount -t tmpfs none /run
-shadow /etc hosts default ferrokeeper
+shadow /etc hosts default ferrokeeper systemd
 shadow /var backups
 shadow /var/lib ferrokeeper
-mkdir /etc/default /etc/ferrokeeper /var/lib/ferrokeeper /var/backups
+mkdir /etc/default /etc/ferrokeeper /etc/systemd /var/lib/ferrokeeper /var/backups
 echo 127.0.0.1 localhost > /etc/hosts
 ip link set lo up
 ip link add br0 up type bridge
 ip address add 10.77.0.100/24 dev br0
 for id in 1 2 3 4 5 6; do
-  mkdir -p zk$id/etc zk$id/data zk$id/default
+  mkdir -p zk$id/etc zk$id/data zk$id/default zk$id/systemd
   touch zk$id/default/ferrokeeper
   # Reverse DNS gives another name than the certificates have.
   echo 10.77.0.$id machine$id zk$id >> /etc/hosts
@@ -44,6 +46,7 @@ ssh() {
     nsenter --net="/run/netns/$1" unshare --mount bash -ec "
     mount --bind '$SITE/$1/etc' /etc/ferrokeeper
     mount --bind '$SITE/$1/default' /etc/default
+    mount --bind '$SITE/$1/systemd' /etc/systemd
     mount --bind '$SITE/$1/data' /var/lib/ferrokeeper
     ${*:2}"
 }
@@ -58,15 +61,21 @@ client_ports() { nsenter --net="/run/netns/$1" ss --no-header -ltn | awk '$4 ~ /
 
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
 systemctl() {
-  local pid_file=$SITE/$MACHINE/pid environment
+  local pid_file=$SITE/$MACHINE/pid
   case $1 in
     start | enable)
       exec 9> "$pid_file"
       flock --nonblock 9
-      mapfile -t environment < /etc/default/ferrokeeper
-      # The timeout is so long that a starved machine causes no election.
-      SERVER_JVMFLAGS=-Dzookeeper.election.failureTimeoutMs=60000 env "${environment[@]}" \
-        ferrokeeper server /etc/ferrokeeper/zoo.cfg < /dev/null >> "$SITE/$MACHINE.log" 2>&1 &
+      (
+        set -a
+        # shellcheck disable=SC1091 # The machine's file.
+        source /etc/default/ferrokeeper
+        # The timeout is so long that a starved machine causes no election.
+        SERVER_JVMFLAGS+=" -Dzookeeper.election.failureTimeoutMs=60000"
+        # Permissions would not keep root from writing.
+        if [ -v READ_ONLY_CONFIG ]; then mount --bind -o ro /etc/ferrokeeper /etc/ferrokeeper; fi
+        exec ferrokeeper server /etc/ferrokeeper/zoo.cfg
+      ) < /dev/null >> "$SITE/$MACHINE.log" 2>&1 &
       echo $! >&9
       exec 9>&-
       until listens "$MACHINE" 3888 && { listens "$MACHINE" 2181 || listens "$MACHINE" 2182; }; do
@@ -79,6 +88,8 @@ systemctl() {
       flock "$pid_file" true
       ;;
     reload) kill -HUP "$(cat "$pid_file")" ;;
+    show) find /etc/systemd -name '*.conf' ;;
+    daemon-reload) ;;
     restart)
       systemctl stop
       systemctl start
@@ -112,16 +123,22 @@ fails() { if "$@"; then return 1; fi; }
 follow() {
   # shellcheck disable=SC1090 # test_procedures.py extracts the file from the page.
   source "procedures/$*" < <(yes yes)
+  expect_secured_after "$*"
 }
 
 # record PAGE SECTION: follows a procedure, and saves the output that the page shows. Must begin a line of the scenario.
+# The pages show the output of an open site.
 record() {
-  # shellcheck disable=SC1090 # As above.
-  source "recorded/$*" < <(yes yes)
+  if [ "$kind" = open ]; then
+    # shellcheck disable=SC1090 # As above.
+    source "recorded/$*" < <(yes yes)
+  else
+    follow "$@"
+  fi
 }
 
 # cli HOST COMMAND...
-cli() { ferrokeeper cli -server "$1:2181" --quiet "${@:2}"; }
+cli() { ferrokeeper cli -server "$1:$port" --quiet "${@:2}"; }
 
 # application MACHINE HOST,... USER JOB: starts a client of these members on that machine, and waits until it has begun its job.
 # application.py describes the jobs. The client holds the lock of USER.pid, which has its PID.
@@ -159,7 +176,7 @@ expect_voters() {
 # Waits until these members have the same zxid.
 settle() {
   local host
-  until [ "$(for host; do ferrokeeper status "$host:2181" --output json | grep -o '"zxid": *"[^"]*"'; done | uniq -c |
+  until [ "$(for host; do ferrokeeper status "$host:$port" --output json | grep -o '"zxid": *"[^"]*"'; done | uniq -c |
     xargs | cut -d ' ' -f 1)" = $# ]; do sleep 0.05; done
 }
 
@@ -172,6 +189,9 @@ crash() {
     flock "$host/pid" true
   done
 }
+
+# shellcheck source-path=SCRIPTDIR
+source "$HERE/kinds.sh"
 
 # The trace stays out of the recorded output.
 exec 8>&2

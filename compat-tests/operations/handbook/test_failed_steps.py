@@ -4,35 +4,39 @@ The blocks run as in an operator's shell, which goes on after a failure. No serv
 """
 
 import itertools
+import re
 
 import pytest
 
 from operations.handbook.pages import HANDBOOK, blocks
 from operations.handbook.procedures import procedures
 
-pytestmark = pytest.mark.standard
-
 STAND_INS = """
 ssh() {
   echo "$*" >> calls
+  cat > /dev/null
   [ "$*" != "$FAILING" ]
 }
-ferrokeeper() { :; }
+ferrokeeper() { echo server.{1,2,3}=host:1:2 | tr ' ' '\\n'; }
+sleep() { :; }
 openssl() { :; }
-others="zk2 zk3" first=zk1 from=zk1 new_ids="4 5"
-touch {zoo,zk4}.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
+others="zk2 zk3" first=zk1 from=zk1 new_ids="4 5" data_dir=/data
+touch zoo.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
+echo '# Secret: password=' > zk4.cfg
+echo ';clientPort=2181' | tee zk{1,2,3}.plaintext
 """
-DEFINITIONS = ["security secure-a-running-ensemble"]
+LOOP = re.compile(r"\bfor .*\b(ssh|read_member|start_added) ", re.S)
+DEFINITIONS = ["security secure-a-running-ensemble", "operations add-a-member define"]
 
 
 def loops_over_hosts():
     for page in ("operations", "backups", "recovery", "security"):
         for block in blocks(HANDBOOK / f"{page}.md"):
-            if block.info[:2] == ["sh", "procedure"] and "ssh " in block.code and "for " in block.code:
+            if block.info[:2] == ["sh", "procedure"] and LOOP.search(block.code):
                 yield pytest.param(block.code, id=f"{page}-{block.section}")
 
 
-@pytest.mark.parametrize("code", [*loops_over_hosts(), "reload_with a=b", "restart_with a=b"])
+@pytest.mark.parametrize("code", [*loops_over_hosts(), "reload_with a=b", "restart_with a=b", "start_added 4"])
 def test_no_member_is_touched_after_a_failure(sandbox, code):
     definitions = "".join(block.code for name in DEFINITIONS for _, block in procedures()[name])
 

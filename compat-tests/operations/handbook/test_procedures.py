@@ -3,6 +3,7 @@
 A procedure is the code blocks of one section that are marked `sh procedure`. Its way back is marked
 `sh procedure undo`. A script in `scenarios` causes an accident, follows procedures, and checks the outcome. site.sh
 provides the machines. Where a scenario says `record` instead of `follow`, the output is compared with the page.
+A scenario that begins with `set_up` also runs on the secured sites of kinds.sh.
 """
 
 import re
@@ -25,12 +26,17 @@ WITH_APPLICATIONS = HERE / "scenarios/open_to_closed.sh"
 def scenarios():
     for scenario in SCENARIOS:
         if scenario != WITH_APPLICATIONS:
-            yield pytest.param(scenario, id=scenario.stem, marks=[pytest.mark.output] if recorded_in(scenario) else [])
+            marks = [pytest.mark.output] if recorded_in(scenario) else []
+            yield pytest.param(scenario, "open", id=scenario.stem, marks=marks)
+        if "\nset_up\n" in scenario.read_text():
+            for kind in ("secured", "flags"):
+                yield pytest.param(scenario, kind, id=f"{scenario.stem}-{kind}")
 
 
 @pytest.mark.standard
 def test_every_procedure_is_in_a_scenario():
-    scripts = "".join(scenario.read_text() for scenario in SCENARIOS).replace("\nrecord ", "\nfollow ")
+    scripts = "".join(script.read_text() for script in [*SCENARIOS, HERE / "kinds.sh"])
+    scripts = scripts.replace("\nrecord ", "\nfollow ")
     assert [name for name in procedures() if f"follow {name}\n" not in scripts.replace(" >", "\n")] == []
 
 
@@ -45,9 +51,9 @@ def test_only_new_machines_use_the_service_of_the_package():
 @pytest.mark.namespaces
 @pytest.mark.openssl
 @pytest.mark.curl
-@pytest.mark.parametrize("scenario", list(scenarios()))
-def test_scenario(sandbox, operator_env, recorder, scenario):
-    run_scenario(sandbox, operator_env, recorder, scenario)
+@pytest.mark.parametrize(("scenario", "kind"), list(scenarios()))
+def test_scenario(sandbox, operator_env, recorder, scenario, kind):
+    run_scenario(sandbox, operator_env, recorder, scenario, kind)
 
 
 @pytest.mark.slow
@@ -67,14 +73,14 @@ def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator
     run_scenario(sandbox, operator_env | env, recorder, WITH_APPLICATIONS)
 
 
-def run_scenario(sandbox, env, recorder, scenario):
+def run_scenario(sandbox, env, recorder, scenario, kind="open"):
     plain, recorded = sandbox.directory("procedures"), sandbox.directory("recorded")
     for name, steps in (procedures() | procedures("walk")).items():
         (plain / name).write_text("".join(block.code for _, block in steps))
-        if name in recorded_in(scenario):
+        if kind == "open" and name in recorded_in(scenario):
             (recorded / name).write_text("".join(recorder.script(*step) for step in steps))
 
-    sandbox.run([*UNSHARE, HERE / "site.sh", scenario], env=env | {"DISK_LIBRARY": disk_library()})
+    sandbox.run([*UNSHARE, HERE / "site.sh", scenario, kind], env=env | {"DISK_LIBRARY": disk_library()})
     for log in sandbox.path.glob("zk*.log"):
         assert re.findall("alarm restart_unsafe: .*", log.read_text()) == [], log
     recorder.compare()

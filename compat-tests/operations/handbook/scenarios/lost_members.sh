@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-follow operations set-up-an-ensemble
+set_up
 cli zk1 create /app data
 settle zk1 zk2 zk3
 record recovery lost-member
@@ -11,7 +11,9 @@ follow recovery the-member-finds-no-leader
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3
-rm -r zk{2,3}/data/{ferrokeeper,version-2}
+rm -r zk2/data/{ferrokeeper,version-2}
+wipe zk3
+prepare 3
 record recovery lost-quorum compare
 follow recovery lost-quorum decide
 record recovery lost-quorum

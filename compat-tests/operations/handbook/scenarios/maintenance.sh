@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-follow operations set-up-an-ensemble
+# shellcheck disable=SC2154 # site.sh sets `kind` and `port`.
+set_up
 cli zk1 create /app data
 expect_voters 1 2 3
 
@@ -19,15 +20,18 @@ follow operations downgrade
 
 follow operations change-the-leader
 ferrokeeper ensemble --wait 5m
-ferrokeeper status zk2:2181 | grep leader
+ferrokeeper status "zk2:$port" | grep leader
 follow operations drain-a-member
-ferrokeeper status zk2:2181 | grep follower
+ferrokeeper status "zk2:$port" | grep follower
+follow operations rebalance-clients
+expect_value /app data zk1 zk2 zk3
+
+# The rest is for the pages' output.
+[ "$kind" = open ] || return 0
 # The page shows the drain of a follower that has clients.
 for name in alice bob; do application zk4 zk2,zk1 $name watch; done
 record operations drain-a-member
 end_applications alice bob
-follow operations rebalance-clients
-expect_value /app data zk1 zk2 zk3
 
 record monitoring health-check
 follow monitoring health-check json > health.json

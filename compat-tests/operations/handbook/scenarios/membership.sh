@@ -1,11 +1,12 @@
 # shellcheck shell=bash
 # Begins with the usual zoo.cfg of ZooKeeper.
 sed -i -E 's/(reconfigEnabled|standaloneEnabled)=\w+//g; s/"Digest.*//' "procedures/operations set-up-an-ensemble"
-follow operations set-up-an-ensemble
+set_up
 cli zk1 create /app data
 follow operations enable-reconfiguration
 follow operations rolling-restart
 
+prepare 4
 record operations add-a-member
 expect_voters 1 2 3 4
 expect_value /app data zk4
@@ -13,6 +14,7 @@ record operations remove-a-member
 expect_voters 1 2 3
 
 crash zk3
-rm -r zk3/etc/* zk3/data/*
+wipe zk3
+prepare 3
 follow operations replace-a-member
 expect_value /app data zk3

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-follow operations set-up-an-ensemble
+# shellcheck disable=SC2154 # site.sh sets `kind`.
+set_up
 cli zk1 create /solr old
 settle zk1 zk2 zk3
 record backups back-up-an-ensemble
@@ -26,3 +27,4 @@ cli zk1 set /solr ruined
 record recovery restore-an-ensemble
 follow recovery lost-quorum
 expect_value /solr new zk1 zk2 zk3
+[ "$kind" != flags ] || expect_value /expiring data zk1 zk2 zk3

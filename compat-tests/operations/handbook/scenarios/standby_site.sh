@@ -1,5 +1,7 @@
 # shellcheck shell=bash
-follow operations set-up-an-ensemble
+# shellcheck disable=SC2154 # site.sh sets `port`.
+set_up
+prepare 4 5 6
 record operations standby-site
 expect_voters 1 2 3
 cli zk1 create /app data
@@ -8,7 +10,7 @@ settle zk{1..6}
 crash zk1 zk2 zk3
 # `recover` refuses while an observer has yet to notice.
 for host in zk4 zk5 zk6; do
-  while ferrokeeper status $host:2181; do sleep 0.05; done
+  while ferrokeeper status "$host:$port"; do sleep 0.05; done
 done
 record recovery fail-over-to-the-standby-site
 follow recovery lost-quorum

@@ -3,12 +3,12 @@ export no_proxy='*'
 
 follow operations set-up-an-ensemble
 follow security secure-a-running-ensemble
-ids="1 2 3 4 5" follow security issue-certificates-and-passwords
+follow security issue-certificates-and-passwords
 record security offer-tls-and-logins
 application zk5 zk1 alice watch
 record security move-the-clients
 end_applications alice
-cp zk1/etc/session.key zk4/etc
+prepare 4
 follow operations add-a-member
 ferrokeeper ensemble --wait 5m | grep 'server 4: a plaintext port is open'
 
@@ -30,8 +30,8 @@ follow security close-the-plaintext-port undo
 for host in zk{1..4}; do listens "$host" 2181; done
 follow security close-the-plaintext-port
 
+prepare 5
 ferrokeeper ensemble add 5 zk5 --secure-client-port 2185 --wait 0 > zk5/etc/zoo.cfg
 grep -x 'server.5=zk5:2888:3888:observer;;0.0.0.0:2185' zk5/etc/zoo.cfg
-echo 5 > zk5/data/myid
 ssh zk5 ferrokeeper config check /etc/ferrokeeper/zoo.cfg
 ferrokeeper ensemble add 6 zk6 --client-port 2186 --wait 0 2>&1 | grep '^warning: server 6 has a plaintext port'

@@ -24,7 +24,7 @@ part_histories() {
   expect_value /app new zk1 zk2
 }
 
-follow operations set-up-an-ensemble
+set_up
 cli zk1 create /app first
 
 part_histories

@@ -1,0 +1,22 @@
+# shellcheck shell=bash
+# Beside a read-only zoo.cfg, the present list of members is in dataDir. The list in zoo.cfg is outdated here.
+export READ_ONLY_CONFIG=1
+follow operations set-up-an-ensemble
+cli zk1 create /app data
+
+# A first reconfiguration leaves a list that the added member must not keep.
+ferrokeeper ensemble remove 2
+ssh zk2 systemctl stop
+prepare 4
+follow operations add-a-member
+expect_voters 1 3 4
+
+# The leader is not in the zoo.cfg that the replacement gets.
+ferrokeeper ensemble move-leader --to 4
+crash zk3
+wipe zk3
+prepare 3
+fails grep zk4 zk3/etc/zoo.cfg
+grep zk4 zk3/data/members.dynamic.*
+follow operations replace-a-member
+expect_value /app data zk1 zk3 zk4
