@@ -8,7 +8,16 @@ import shutil
 
 import pytest
 
-from ensemble.accidents.test_lost_quorum import RECONFIG, create, lose, recover, refusal, start, wait_looking, wait_znodes
+from ensemble.accidents.test_lost_quorum import (
+    RECONFIG,
+    create,
+    lose,
+    recover,
+    refusal,
+    start,
+    wait_looking,
+    wait_znodes,
+)
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.session import Unknown
