@@ -181,7 +181,7 @@ def test_session_survives_the_way_back(sandbox, key, other):
 def test_ensemble_shows_a_java_member(sandbox, key):
     ensemble = sandbox.ensemble(["ferrokeeper", "ferrokeeper", "java"], settings=keys(ZOOKEEPER, key))
     old, new = ensemble[1], ensemble[2]
-    says(sandbox, new, "HEALTHY", "server 1: uses the session key zookeeper, because Java and versions up to 0.2.0")
+    says(sandbox, new, "HEALTHY", "server 1: uses the session key zookeeper, because Java knows no other")
     new.edit(keys(key, ZOOKEEPER))
     Tool(sandbox, new).refuses("would expire sessions", "--may-stop", new.sid)
     restart(new, {})

@@ -25,7 +25,7 @@ const LEARNER_STAYS: &str = "a learner that crashes is not foreign to its leader
 /// A rule of the page, changed or left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wrong {
-    /// The rules of 0.3.0.
+    /// Members keep no timelines, as in Java.
     NoTimelines,
     /// Not a rule but A5: a member whose log is older than its epoch file has a witness, and so does not vote.
     CutWithoutWitness,
@@ -43,7 +43,7 @@ struct Bounds {
     copies: u8,
     /// A member crashes while it enters an epoch.
     crashes: u8,
-    /// A member runs Java or 0.3.0 while it wins an election, or enters an epoch.
+    /// A member runs Java while it wins an election, or enters an epoch.
     untagged: u8,
 }
 

@@ -1,8 +1,8 @@
 //! The choice between IPv4 and IPv6, for a host name that has addresses of both families. Corresponds to the JDK's
 //! `java.net.preferIPv4Stack` and `java.net.preferIPv6Addresses`.
 //!
-//! Java uses only the first address of a name. We fall back to the other family, because Ferrokeeper 0.1.0 listens only
-//! on the address that the system's resolver puts first.
+//! Java uses only the first address of a name. We fall back to the other family, because a member that prefers that family
+//! may listen only there.
 
 use std::net::SocketAddr;
 

@@ -57,7 +57,7 @@ impl<'a> Lineage<'a> {
         }
     }
 
-    /// The lineage of a trailer's sender. It is empty for 0.3.0 and earlier releases.
+    /// The lineage of a trailer's sender. It is empty if the trailer lacks the epoch or the end of the log.
     pub fn of(sender: &'a Trailer) -> Lineage<'a> {
         match (sender.current_epoch, sender.log_end) {
             (Some(current), Some(last)) => Lineage::new(&sender.record.timeline, current, last),

@@ -3,7 +3,7 @@
 //! | Question | Encoding | Who responds |
 //! |---|---|---|
 //! | `rprt` | one line of JSON | Ferrokeeper |
-//! | `mbrs` | a JSON list with a [`RelayedReport`] of each other member that responds | Ferrokeeper members after 0.2.0 |
+//! | `mbrs` | a JSON list with a [`RelayedReport`] of each other member that responds | Ferrokeeper members |
 //! | `srvr` | `Name: value` lines, with only the [`Summary`] | also Java |
 //! | a status query on the election port | the same JSON, with the history and the dashboard's URL | Ferrokeeper members |
 //!
@@ -138,7 +138,7 @@ pub struct ProcessReport {
     pub dashboard: Option<String>,
     #[serde(skip_serializing_if = "PendingSettings::is_empty")]
     pub pending_settings: PendingSettings,
-    /// `None` up to version 0.2.0.
+    /// `None` for Java, which knows only its own key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_keys: Option<KeyFingerprints>,
 }
@@ -178,7 +178,7 @@ pub struct MemberReport {
     pub absences: Vec<(ServerId, Millis)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryReport>,
-    /// `None` if the member does not check itself, like version 0.1.0.
+    /// `None` if the member does not check itself, like a Java member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub self_check: Option<SelfCheckReport>,
 }

@@ -25,7 +25,7 @@ pub struct SelfCheckReport {
     pub latest: Option<Check>,
 }
 
-/// What protects the member's client ports now. Versions up to 0.4.0 report none of these.
+/// What protects the member's client ports now. Version 0.4.0 reports none of these.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Protections {
@@ -47,9 +47,8 @@ pub struct Check {
     pub vote: Fault,
     /// Why the running member could not lead.
     pub lead: Fault,
-    /// Why the member cannot tell whether it would come back. `None` from version 0.2.0, which does not compare its
-    /// files with what it runs with.
-    pub doubts: Option<Vec<String>>,
+    /// Why the member cannot tell whether it would come back.
+    pub doubts: Vec<String>,
     pub probes: Vec<Probe>,
     /// The voters that are not known to accept probes, or with which the probes leave a connection untried.
     pub skipped: Vec<ServerId>,

@@ -21,7 +21,7 @@ use crate::entry_point::{SERVER_COMMAND, create_dir, execute, write};
 use crate::log;
 use crate::volumes::{entries, file_name};
 
-/// Where 0.2.0 keeps zoo.cfg while it generates the next one.
+/// An old volume may have its zoo.cfg under this name, if a start was interrupted there.
 const PREVIOUS_ZOO_CFG: &str = "zoo.cfg.before";
 
 pub(super) fn start(mut chart: ChartContainer) -> Result<()> {

@@ -149,7 +149,7 @@ impl<'a, 'b> Router<'a, 'b> {
             Route::Read(Read::Sync) if role != Role::Standalone => self.sync(request),
             Route::Read(op) if self.state.queue.is_empty() => self.read_now(op, &request),
             Route::Read(op) => self.queue_read(op, request)?,
-            // A Java leader would never respond. An older release responds with the same error.
+            // A Java leader would never respond.
             Route::Write(Write::Raise)
                 if role == Role::Learner && !self.has_ferrokeeper_leader() =>
             {

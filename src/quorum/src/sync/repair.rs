@@ -87,7 +87,7 @@ impl Synchroniser {
 
     /// Whether this member is intact, and the ensemble has skipped epochs since its last leader. The new leader's history
     /// may then come from a copy, which has other transactions under the zxids that this member has used since a restore.
-    /// Timelines keep such a leader out, but a copy from 0.3.0 or earlier has none.
+    /// Timelines keep such a leader out, but a copy from Java has none.
     fn may_have_reused_zxids(&self) -> bool {
         self.records.epochs.read(|epochs| {
             let record = epochs.record();

@@ -135,7 +135,7 @@ impl Election {
     ///
     /// False once this process has entered an epoch. If that followed a restore, the ensemble may have taken writes
     /// under the copy's zxids, and the copy must not displace those. Timelines make such a copy foreign, but a copy from
-    /// 0.3.0 or earlier has none.
+    /// Java has none.
     fn expects_invitation(&self, round: &Round) -> bool {
         let others = &round.lost_voters;
         let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);

@@ -59,7 +59,7 @@ impl NextStart {
             start,
             vote: self.vote,
             lead: self.lead,
-            doubts: Some(self.doubts),
+            doubts: self.doubts,
             ..Check::default()
         }
     }

@@ -215,7 +215,7 @@ impl<'a> Checks<'a> {
 
     /// Says what evidence for the member's restart is missing, if any.
     fn doubt(&self, member: ServerId) -> Option<String> {
-        let own = self.check(member).and_then(|check| check.doubts.clone());
+        let own = self.check(member).map(|check| check.doubts.clone());
         let mut doubts = own.unwrap_or_default();
 
         let is_reachable = |leader| {
@@ -292,11 +292,8 @@ impl<'a> Checks<'a> {
     /// Among Java members, a member may have nobody to probe, or may not know that another checks itself.
     fn has_checked_all(&self, member: ServerId) -> bool {
         let is_exempt = |id| !self.reports.contains_key(id);
-        self.check(member).is_some_and(|check| {
-            check.doubts.is_some()
-                && !check.probes.is_empty()
-                && check.skipped.iter().all(is_exempt)
-        })
+        self.check(member)
+            .is_some_and(|check| !check.probes.is_empty() && check.skipped.iter().all(is_exempt))
     }
 
     /// Names the faults on each machine, and then at most one for each direction between two members.
@@ -364,7 +361,6 @@ mod tests {
             };
             let check = Check {
                 probes: (1..=voters).filter(|to| *to != id).map(probe).collect(),
-                doubts: Some(Vec::new()),
                 ..Check::default()
             };
             let mut report = Report {
@@ -444,16 +440,9 @@ mod tests {
     }
 
     #[test]
-    fn member_that_compares_no_files_is_unchecked() {
-        let mut three = ensemble(3);
-        check(&mut three, 2).doubts = None;
-        assert_eq!(outlooks(&three), [MayStop, Unchecked, MayStop]);
-    }
-
-    #[test]
     fn doubt_forbids_one_stop_raises_no_alarm_and_hides_no_fault() {
         let mut three = ensemble(3);
-        check(&mut three, 2).doubts = Some(vec!["dataDir".to_owned()]);
+        check(&mut three, 2).doubts = vec!["dataDir".to_owned()];
         assert_eq!(outlooks(&three), [MayStop, Unknown, MayStop]);
         assert_eq!(three.restarts().doubts[&ServerId(2)], "dataDir");
         assert_eq!(three.verdict().health, Health::Healthy);

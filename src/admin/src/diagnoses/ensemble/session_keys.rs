@@ -75,7 +75,7 @@ impl Survey {
         let remark = match member.next_session_keys() {
             Some(next) => format!(". After a restart it uses {next}"),
             None if member.reported()?.process.session_keys.is_none() => {
-                ", because Java and versions up to 0.2.0 know no other".to_owned()
+                ", because Java knows no other".to_owned()
             }
             None => String::new(),
         };

@@ -48,7 +48,7 @@ impl Probe for Remote {
         })
     }
 
-    /// Version 0.2.0 takes the command for `srvr`, whose response does not parse.
+    /// `None` if the member does not relay reports, as Java does not.
     fn relayed_reports(&self, address: &Address) -> Option<Vec<RelayedReport>> {
         if !self.accepts_relayed_reports {
             return None;
