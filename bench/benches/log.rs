@@ -1,5 +1,5 @@
-//! Synced appends to the log. The files are in Cargo's target directory, because the temporary directory is often in
-//! memory.
+//! Synced appends to the log. The files are in Cargo's target directory, because the temporary
+//! directory is often in memory.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ fn append(criterion: &mut Criterion) {
     let mut benchmarks = criterion.benchmark_group("synced append");
     benchmarks.sampling_mode(SamplingMode::Flat);
     for (txns, txn_bytes) in GROUPS {
-        // Criterion calls the closure for each sample, and never for a benchmark that is filtered out.
+        // Criterion calls the closure for each sample, and never for a benchmark that is filtered
+        // out.
         let mut run = None;
         benchmarks.bench_function(format!("{txns} x {txn_bytes} B"), |bencher| {
             let run = run.get_or_insert_with(|| Run::new(txn_bytes));
@@ -97,8 +98,9 @@ impl Run {
     }
 }
 
-/// The bytes that the kernel has charged to this process, without the file system's journal. A buffered write is charged
-/// each folio that it dirties in full, so the count is too high for small groups.
+/// The bytes that the kernel has charged to this process, without the file system's journal. A
+/// buffered write is charged each folio that it dirties in full, so the count is too high for small
+/// groups.
 fn disk_bytes() -> u64 {
     let counters = std::fs::read_to_string("/proc/self/io").expect("the kernel counts I/O");
     let bytes = counters

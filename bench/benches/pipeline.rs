@@ -1,5 +1,5 @@
-//! Benchmarks of the request stages that use no socket or disk: prep (request to transaction), apply and reply. A real
-//! server also pays for network I/O and a share of an fsync per request.
+//! Benchmarks of the request stages that use no socket or disk: prep (request to transaction),
+//! apply and reply. A real server also pays for network I/O and a share of an fsync per request.
 
 use std::hint::black_box;
 

@@ -1,5 +1,6 @@
-//! Benchmarks of the storage layer: the log, and a snapshot and a checkpoint of 100,000 znodes, with a start from each.
-//! Appends are not synced, so the results show CPU cost rather than disk latency.
+//! Benchmarks of the storage layer: the log, and a snapshot and a checkpoint of 100,000 znodes,
+//! with a start from each. Appends are not synced, so the results show CPU cost rather than disk
+//! latency.
 
 use std::hint::black_box;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Opens and closes sessions, N at a time: connect, handshake, closeSession, and the server closes the connection. The
-//! latency is measured from the connect to the reply to closeSession.
+//! Opens and closes sessions, N at a time: connect, handshake, closeSession, and the server closes
+//! the connection. The latency is measured from the connect to the reply to closeSession.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

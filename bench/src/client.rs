@@ -1,5 +1,5 @@
-//! A blocking client for setup and teardown: creates the znodes that a workload needs and removes them afterwards. Must
-//! be fast enough for millions of znodes.
+//! A blocking client for setup and teardown: creates the znodes that a workload needs and removes
+//! them afterwards. Must be fast enough for millions of znodes.
 
 use std::io::BufReader;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use crate::engine::Limits;
 use crate::server::{Server, Stream};
 use crate::wire::{self, body, err, op};
 
-/// Number of requests pipelined before their replies are read. Requests and replies both fit into the socket buffers.
+/// Number of requests pipelined before their replies are read. Requests and replies both fit into
+/// the socket buffers.
 const IN_FLIGHT_MAX: usize = 64;
 const DELETES_PER_MULTI: usize = 100;
 

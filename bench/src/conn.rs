@@ -1,5 +1,5 @@
-//! A session on a non-blocking connection. Buffers input until a frame is complete, and output until it can be sent.
-//! The workload decides which requests to send and what a reply means.
+//! A session on a non-blocking connection. Buffers input until a frame is complete, and output
+//! until it can be sent. The workload decides which requests to send and what a reply means.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -41,7 +41,8 @@ impl Conn {
         }
     }
 
-    /// Opens `n` sessions, spread evenly over the servers. Their connections are non-blocking afterwards.
+    /// Opens `n` sessions, spread evenly over the servers. Their connections are non-blocking
+    /// afterwards.
     pub(crate) fn open(limits: &Limits, n: usize) -> Result<Vec<Conn>> {
         let mut conns = Vec::with_capacity(n);
         while conns.len() < n {
@@ -57,7 +58,8 @@ impl Conn {
         Ok(conns)
     }
 
-    /// Closes the sessions, so that the server has nothing left to do for them in the next measurement.
+    /// Closes the sessions, so that the server has nothing left to do for them in the next
+    /// measurement.
     pub fn close(mut conns: Vec<Conn>) -> Result<()> {
         for chunk in conns.chunks_mut(HANDSHAKES_IN_FLIGHT_MAX) {
             for conn in chunk.iter_mut() {
@@ -89,8 +91,8 @@ impl Conn {
         self.xid
     }
 
-    /// Reads the available bytes and passes every complete frame to `each`. Returns `false` if the server closed the
-    /// connection.
+    /// Reads the available bytes and passes every complete frame to `each`. Returns `false` if the
+    /// server closed the connection.
     pub fn receive(
         &mut self,
         scratch: &mut [u8],
@@ -115,7 +117,8 @@ impl Conn {
                 self.rest = joined;
             }
 
-            // A short read means that the socket is drained, except that TLS reads a record at a time.
+            // A short read means that the socket is drained, except that TLS reads a record at a
+            // time.
             if n < scratch.len() && self.stream.tls.is_none() {
                 return Ok(true);
             }

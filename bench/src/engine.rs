@@ -1,6 +1,7 @@
-//! Sends requests and reads replies, on one thread for all connections. In a closed loop, every connection keeps
-//! `depth` requests in flight. In an open loop, requests are sent at a fixed rate regardless of the server's speed, and
-//! latency is measured from the scheduled send time. A `Workload` generates the requests and checks the replies.
+//! Sends requests and reads replies, on one thread for all connections. In a closed loop, every
+//! connection keeps `depth` requests in flight. In an open loop, requests are sent at a fixed rate
+//! regardless of the server's speed, and latency is measured from the scheduled send time. A
+//! `Workload` generates the requests and checks the replies.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -18,8 +19,8 @@ use crate::wire::{self, Reply};
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// After this long without a reply, the server is considered hung and the run fails.
 const STALL: Duration = Duration::from_secs(60);
-/// Maximum requests in flight in an open loop, which has no `depth`. Above this, the server cannot keep up with the
-/// rate.
+/// Maximum requests in flight in an open loop, which has no `depth`. Above this, the server cannot
+/// keep up with the rate.
 const IN_FLIGHT_MAX: usize = 4_000_000;
 pub const SCRATCH_BYTES: usize = 1 << 18;
 
@@ -73,8 +74,8 @@ impl Limits {
 }
 
 pub(crate) trait Workload {
-    /// Appends the next request of a connection and returns how many operations it counts as. `None` if there are no
-    /// more requests.
+    /// Appends the next request of a connection and returns how many operations it counts as.
+    /// `None` if there are no more requests.
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32>;
 
     /// The error in a reply, or 0.

@@ -1,4 +1,5 @@
-//! Readiness of file descriptors, and the clock for all measurements. Knows nothing of the protocol.
+//! Readiness of file descriptors, and the clock for all measurements. Knows nothing of the
+//! protocol.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -33,8 +34,8 @@ impl Epoll {
         Ok(self.epoll.modify(fd, &mut interest(token, write))?)
     }
 
-    /// Waits at most `timeout` and fills `ready` with (token, readable, closed by peer). `Duration::MAX` avoids the cost
-    /// of a timer.
+    /// Waits at most `timeout` and fills `ready` with (token, readable, closed by peer).
+    /// `Duration::MAX` avoids the cost of a timer.
     pub fn wait(
         &mut self,
         timeout: Duration,

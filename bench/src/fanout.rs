@@ -1,5 +1,6 @@
-//! The watch fan-out workload: many sessions have a persistent watch on one znode, which another session updates.
-//! Counts notifications per second. Latency is measured from sending the update to each session's notification.
+//! The watch fan-out workload: many sessions have a persistent watch on one znode, which another
+//! session updates. Counts notifications per second. Latency is measured from sending the update to
+//! each session's notification.
 
 use std::time::Duration;
 
@@ -44,8 +45,8 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
             period = limits.period();
         }
 
-        // Keeps `depth` updates in flight. An update counts as finished after as many notifications as there are
-        // watchers.
+        // Keeps `depth` updates in flight. An update counts as finished after as many notifications
+        // as there are watchers.
         let conn = &mut conns[writer];
         while sending
             && armed == watchers

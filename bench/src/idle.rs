@@ -1,5 +1,5 @@
-//! The idle workload: each session only sends a ping every third of the session timeout. An operation is one ping. The
-//! results of interest are the server's memory and CPU time.
+//! The idle workload: each session only sends a ping every third of the session timeout. An
+//! operation is one ping. The results of interest are the server's memory and CPU time.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The load generator: runs one workload against a server that speaks the ZooKeeper client protocol, and measures it.
-//! Exits with an error if a reply was wrong or no operation completed.
+//! The load generator: runs one workload against a server that speaks the ZooKeeper client
+//! protocol, and measures it. Exits with an error if a reply was wrong or no operation completed.
 
 mod churn;
 mod client;
@@ -96,11 +96,12 @@ pub struct Load {
     /// Requests under way on a connection (closed loop)
     #[arg(long, short, default_value_t = 1)]
     depth: usize,
-    /// Requests per second over all connections: open loop, latency from the time a request should have left
+    /// Requests per second over all connections: open loop, latency from the time a request should
+    /// have left
     #[arg(long)]
     rate: Option<f64>,
-    /// Never sleep while replies are due: at depth 1 a latency is the server's then, without the generator's own
-    /// wake-up. Takes a whole core
+    /// Never sleep while replies are due: at depth 1 a latency is the server's then, without the
+    /// generator's own wake-up. Takes a whole core
     #[arg(long)]
     poll: bool,
     /// Bytes of data in a node
@@ -120,7 +121,8 @@ pub struct Load {
     reads: u64,
     #[arg(long)]
     batch: Option<u64>,
-    /// The node under which everything happens; removed afterwards. `fill` and `*-filled` always use /zkload-fill0
+    /// The node under which everything happens; removed afterwards. `fill` and `*-filled` always
+    /// use /zkload-fill0
     #[arg(long, default_value = "/zkload")]
     root: String,
     /// Leave the nodes
@@ -128,10 +130,12 @@ pub struct Load {
     no_cleanup: bool,
     #[arg(long, default_value = "30000", value_parser = milliseconds)]
     session_timeout: Duration,
-    /// The server's process, or all of them with commas: reports CPU time, wake-ups and memory, in sum
+    /// The server's process, or all of them with commas: reports CPU time, wake-ups and memory, in
+    /// sum
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
-    /// Also count a tracepoint in --pid, such as syscalls=raw_syscalls:sys_enter. Needs root, and slows the server
+    /// Also count a tracepoint in --pid, such as syscalls=raw_syscalls:sys_enter. Needs root, and
+    /// slows the server
     #[arg(long, value_name = "NAME=GROUP:EVENT", requires = "pid")]
     count: Vec<Tracepoint>,
     /// Write the figures as JSON to this file, `-` for the standard output
@@ -277,7 +281,8 @@ fn measure(args: &Load, servers: &[Server], meter: &mut Meter) -> Result<()> {
         Kind::Watch => fanout::run(&limits, root, &data, meter),
         Kind::Lock => lock::run(&limits, root, meter),
         Kind::Churn => {
-            // Reports an unreachable server or wrong credentials, which would look like a closed connection.
+            // Reports an unreachable server or wrong credentials, which would look like a closed
+            // connection.
             Client::open(servers, args.session_timeout)?.close()?;
             churn::run(&limits, meter)
         }

@@ -1,6 +1,7 @@
-//! The standard lock recipe, with clients that do nothing else: create an ephemeral sequential znode, list the
-//! children, and watch the predecessor. A client without a predecessor holds the lock and releases it. An operation is
-//! one acquisition, including all its requests; latency is measured from the create until the client holds the lock.
+//! The standard lock recipe, with clients that do nothing else: create an ephemeral sequential
+//! znode, list the children, and watch the predecessor. A client without a predecessor holds the
+//! lock and releases it. An operation is one acquisition, including all its requests; latency is
+//! measured from the create until the client holds the lock.
 
 use std::time::Duration;
 
@@ -147,7 +148,8 @@ impl Contender<'_> {
                 let xid = conn.next_xid();
                 match before {
                     Some(name) => {
-                        // Uses getData, because exists would leak a watch if the znode is already deleted.
+                        // Uses getData, because exists would leak a watch if the znode is already
+                        // deleted.
                         wire::read(
                             &mut conn.out,
                             xid,

@@ -1,4 +1,5 @@
-//! `zkload`: the load generator as a separate binary, which builds in seconds. Has neither TLS nor credentials.
+//! `zkload`: the load generator as a separate binary, which builds in seconds. Has neither TLS nor
+//! credentials.
 
 use anyhow::Result;
 use clap::Parser;

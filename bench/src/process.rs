@@ -1,4 +1,5 @@
-//! Samples from `/proc`: a process's CPU time, context switches and resident memory, and the machine's steal time.
+//! Samples from `/proc`: a process's CPU time, context switches and resident memory, and the
+//! machine's steal time.
 
 use std::collections::HashMap;
 use std::fs;
@@ -27,7 +28,8 @@ pub(crate) fn sum(pids: &[u32]) -> Result<Option<Sample>> {
 fn sample(pid: u32) -> Result<Sample> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("no process {pid}"))?;
-    // The second field is a parenthesized name that may contain anything, so fields are counted from the last `)`.
+    // The second field is a parenthesized name that may contain anything, so fields are counted
+    // from the last `)`.
     let fields: Vec<&str> = stat
         .rsplit_once(')')
         .context("a strange /proc stat")?
@@ -53,7 +55,8 @@ pub(crate) fn threads(pid: u32) -> Result<Vec<u32>> {
         .collect()
 }
 
-/// The voluntary and the involuntary context switches of each thread. The kernel shows no sum for a process.
+/// The voluntary and the involuntary context switches of each thread. The kernel shows no sum for a
+/// process.
 #[derive(Default)]
 pub(crate) struct Switches(HashMap<u32, (u64, u64)>);
 
@@ -86,7 +89,8 @@ impl Switches {
     }
 }
 
-/// The ticks of all processors, and those in which the host of a virtual machine ran something else.
+/// The ticks of all processors, and those in which the host of a virtual machine ran something
+/// else.
 #[derive(Default)]
 pub(crate) struct Ticks {
     all: u64,
@@ -99,7 +103,8 @@ impl Ticks {
     }
 
     fn parse(stat: &str) -> Option<Ticks> {
-        // Steal time is the eighth number. The guest times after it are already part of the user times.
+        // Steal time is the eighth number. The guest times after it are already part of the user
+        // times.
         let numbers = stat.split_whitespace().skip(1).take(8);
         let ticks: Vec<u64> = numbers.map(|n| n.parse().ok()).collect::<Option<_>>()?;
         Some(Ticks {

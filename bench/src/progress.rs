@@ -1,5 +1,6 @@
-//! A line for each second of a run, and the longest **pause**: a time in which a request waited and no connection got a
-//! reply. A percentile hides a pause, because a closed loop sends nothing meanwhile.
+//! A line for each second of a run, and the longest **pause**: a time in which a request waited and
+//! no connection got a reply. A percentile hides a pause, because a closed loop sends nothing
+//! meanwhile.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -128,7 +129,8 @@ impl Progress {
         describe(self.errors, self.longest_pause())
     }
 
-    /// Counts what has ended the run early, such as a closed connection, and prints the summary if there was any load.
+    /// Counts what has ended the run early, such as a closed connection, and prints the summary if
+    /// there was any load.
     pub(crate) fn abort(&mut self) {
         self.error();
         if self.phase != Phase::Preparing {

@@ -1,4 +1,5 @@
-//! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and fill.
+//! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and
+//! fill.
 
 use anyhow::Result;
 use rand_xoshiro::SplitMix64;
@@ -9,7 +10,8 @@ use crate::engine::{Limits, Workload};
 use crate::tree_shape::FillTree;
 use crate::wire::{self, KEY_DIGITS, Reply, Template, body, op};
 
-/// A uniform number in `0..end`. All generators have fixed seeds, so every run has the same sequence.
+/// A uniform number in `0..end`. All generators have fixed seeds, so every run has the same
+/// sequence.
 #[inline]
 fn below(random: &mut SplitMix64, end: u64) -> u64 {
     ((u128::from(random.next_u64()) * u128::from(end)) >> 64) as u64
@@ -39,8 +41,8 @@ fn numbered_paths(parent: &str, nodes: u64) -> Vec<String> {
         .collect()
 }
 
-/// Reads and writes on `nodes` znodes in a fixed ratio. At 0 % or 100 % reads this is a pure set, get or exists
-/// workload.
+/// Reads and writes on `nodes` znodes in a fixed ratio. At 0 % or 100 % reads this is a pure set,
+/// get or exists workload.
 pub(crate) struct ReadWrite {
     read: Template,
     write: Template,
@@ -120,7 +122,8 @@ impl Workload for Repeated {
 /// Creates or deletes numbered nodes. Every connection has its own parent.
 pub(crate) struct Numbered {
     per_conn: Vec<(Template, u64)>,
-    /// The requests of each connection. The measurement ends when the fastest connection has sent its share.
+    /// The requests of each connection. The measurement ends when the fastest connection has sent
+    /// its share.
     share: u64,
 }
 

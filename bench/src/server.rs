@@ -23,7 +23,8 @@ pub struct Server {
     tls_handshake: Option<Rc<dyn Fn(TcpStream) -> Secured>>,
 }
 
-/// Prefers IPv4, because `localhost` may have both kinds of address while the server listens on 127.0.0.1.
+/// Prefers IPv4, because `localhost` may have both kinds of address while the server listens on
+/// 127.0.0.1.
 pub fn address(name: &str) -> Result<SocketAddr> {
     name.to_socket_addrs()
         .map_err(|e| anyhow!("cannot resolve {name}: {e}"))?
@@ -89,7 +90,8 @@ impl Server {
     }
 }
 
-/// A connection, blocking or not. Unlike rustls' own stream, a write never reads, which would hide input from epoll.
+/// A connection, blocking or not. Unlike rustls' own stream, a write never reads, which would hide
+/// input from epoll.
 pub(crate) struct Stream {
     pub tcp: TcpStream,
     pub tls: Option<Box<ClientConnection>>,

@@ -1,4 +1,5 @@
-//! Counts how often the threads of some processes pass a kernel tracepoint or a uprobe, with `perf_event_open`.
+//! Counts how often the threads of some processes pass a kernel tracepoint or a uprobe, with
+//! `perf_event_open`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

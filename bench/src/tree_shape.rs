@@ -1,5 +1,6 @@
-//! The tree that `fill` creates: four levels, twelve-character names, and a thousand leaves per parent. Names are
-//! computed from a leaf's number, so that later workloads can find the leaves without listing them.
+//! The tree that `fill` creates: four levels, twelve-character names, and a thousand leaves per
+//! parent. Names are computed from a leaf's number, so that later workloads can find the leaves
+//! without listing them.
 
 pub(crate) const FILL_ROOT: &str = "/zkload-fill0";
 
@@ -51,8 +52,8 @@ fn parent(n: u64) -> String {
     path
 }
 
-/// Appends twelve random-looking hex digits. Distinct numbers get distinct names, because each step is a bijection on
-/// 48 bits.
+/// Appends twelve random-looking hex digits. Distinct numbers get distinct names, because each step
+/// is a bijection on 48 bits.
 fn push_name(path: &mut String, n: u64) {
     const MASK: u64 = (1 << 48) - 1;
     let mut x = n & MASK;

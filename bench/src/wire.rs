@@ -1,8 +1,9 @@
 //! The requests and replies that the load generator uses, encoded by hand.
 //!
-//! Encoding must be cheap: requests are appended to a buffer, and only the header and the necessary parts of a reply
-//! are read. Knows nothing of sockets or workloads. Deliberately avoids the server's own codec, whose bugs would
-//! otherwise go unnoticed here. Corresponds to Java's `org.apache.zookeeper.ZooDefs` and the generated `proto` records.
+//! Encoding must be cheap: requests are appended to a buffer, and only the header and the necessary
+//! parts of a reply are read. Knows nothing of sockets or workloads. Deliberately avoids the
+//! server's own codec, whose bugs would otherwise go unnoticed here. Corresponds to Java's
+//! `org.apache.zookeeper.ZooDefs` and the generated `proto` records.
 
 use std::time::Duration;
 
@@ -259,12 +260,14 @@ pub struct Template {
 pub const KEY_DIGITS: usize = 8;
 
 impl Template {
-    /// `encode` receives a path that ends with placeholder digits, whose offset in the frame is fixed.
+    /// `encode` receives a path that ends with placeholder digits, whose offset in the frame is
+    /// fixed.
     pub fn new(prefix: &str, encode: impl FnOnce(&mut Vec<u8>, &str)) -> Template {
         let path = format!("{prefix}{}", "0".repeat(KEY_DIGITS));
         let mut bytes = Vec::new();
         encode(&mut bytes, &path);
-        // 16 bytes for frame length, xid, opcode and path length: every request used here begins with its path.
+        // 16 bytes for frame length, xid, opcode and path length: every request used here begins
+        // with its path.
         Template {
             bytes,
             key_at: 16 + prefix.len(),

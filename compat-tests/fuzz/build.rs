@@ -1,4 +1,5 @@
-//! `storage` asks the linker for RocksDB, which no target calls. An empty library saves compiling RocksDB again.
+//! `storage` asks the linker for RocksDB, which no target calls. An empty library saves compiling
+//! RocksDB again.
 
 fn main() -> std::io::Result<()> {
     let directory = std::env::var("OUT_DIR").expect("set by cargo");

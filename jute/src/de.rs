@@ -267,7 +267,8 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
     }
 }
 
-/// The elements of a vector. The count comes from the sender and is not trusted: elements are read one at a time.
+/// The elements of a vector. The count comes from the sender and is not trusted: elements are read
+/// one at a time.
 struct Elements<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
     left: usize,

@@ -12,7 +12,8 @@ pub enum Error {
     TooLong { length: usize, max: usize },
     #[error("null where a value is required")]
     Null,
-    /// Zero-size elements would let the sender's count drive a long loop without consuming any input.
+    /// Zero-size elements would let the sender's count drive a long loop without consuming any
+    /// input.
     #[error("vector of elements without bytes")]
     EmptyElement,
     #[error("the output buffer is full")]

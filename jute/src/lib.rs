@@ -1,8 +1,9 @@
 //! The jute wire format as a serde data format.
 //!
-//! A record is a struct that derives `Serialize` and `Deserialize`, with its fields in schema order. Jute puts no tag,
-//! length or padding between fields, so the field order is the format. This crate implements the encoding and framing,
-//! but defines no records. Corresponds to Java's `org.apache.jute.BinaryInputArchive` and `BinaryOutputArchive`.
+//! A record is a struct that derives `Serialize` and `Deserialize`, with its fields in schema
+//! order. Jute puts no tag, length or padding between fields, so the field order is the format.
+//! This crate implements the encoding and framing, but defines no records. Corresponds to Java's
+//! `org.apache.jute.BinaryInputArchive` and `BinaryOutputArchive`.
 //!
 //! | jute | Rust |
 //! |---|---|
@@ -12,8 +13,8 @@
 //! | vector | `Vec<T>` (null reads as empty), `Option<Vec<T>>` (null is kept) |
 //! | record | a struct |
 //!
-//! A length from the sender never determines an allocation size: lengths are checked against the remaining input first,
-//! and vectors grow as their elements are decoded.
+//! A length from the sender never determines an allocation size: lengths are checked against the
+//! remaining input first, and vectors grow as their elements are decoded.
 
 #![forbid(unsafe_code)]
 
@@ -60,8 +61,8 @@ pub fn from_slice<'de, T: Deserialize<'de>>(input: &'de [u8]) -> Result<T, Error
     read(&mut input)
 }
 
-/// Appends a record to `out`. Fails only if a length overflows the format, the type has no jute encoding, or `out` is
-/// full and cannot grow. Bytes written before the error remain in `out`.
+/// Appends a record to `out`. Fails only if a length overflows the format, the type has no jute
+/// encoding, or `out` is full and cannot grow. Bytes written before the error remain in `out`.
 #[inline]
 pub fn write<T: Serialize + ?Sized>(out: &mut impl BufMut, value: &T) -> Result<(), Error> {
     value.serialize(&mut Serializer::new(out))

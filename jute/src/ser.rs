@@ -17,7 +17,8 @@ impl<'b, B: BufMut> Serializer<'b, B> {
         Serializer { out }
     }
 
-    /// Checks capacity first, because `BufMut` panics when full. For a growable buffer the compiler removes the check.
+    /// Checks capacity first, because `BufMut` panics when full. For a growable buffer the compiler
+    /// removes the check.
     #[inline]
     fn put(&mut self, bytes: &[u8]) -> Result<(), Error> {
         if self.out.remaining_mut() < bytes.len() {
@@ -231,7 +232,8 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
     }
 }
 
-/// Implements one of serde's traits for compound values. Jute writes the parts of each in order, without names.
+/// Implements one of serde's traits for compound values. Jute writes the parts of each in order,
+/// without names.
 macro_rules! compound {
     ($kind:ident, $method:ident $(, $name:ty)?) => {
         impl<B: BufMut> ser::$kind for &mut Serializer<'_, B> {

@@ -122,8 +122,8 @@ fn decode_malformed(mut bytes: &[u8]) -> String {
     text
 }
 
-/// The length of an encoded surrogate at the start of `bytes`. Java treats the whole surrogate as one malformed
-/// sequence, whereas Rust's decoder rejects each byte separately.
+/// The length of an encoded surrogate at the start of `bytes`. Java treats the whole surrogate as
+/// one malformed sequence, whereas Rust's decoder rejects each byte separately.
 fn surrogate_len(bytes: &[u8]) -> Option<usize> {
     match bytes {
         [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => Some(3),

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use serde::de::{Deserialize, Deserializer, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-/// The newtype name by which the deserializer recognizes [`Trailing`]. In jute a plain `Option` means "null", while
-/// `Trailing` means "absent".
+/// The newtype name by which the deserializer recognizes [`Trailing`]. In jute a plain `Option`
+/// means "null", while `Trailing` means "absent".
 pub(crate) const TRAILING: &str = "$jute::Trailing";
 
 /// The last field of a record, present only if input remains.

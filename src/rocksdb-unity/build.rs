@@ -3,17 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io, process, thread};
 
-/// Each part spends ten seconds parsing headers, so the number of parts is capped by the core count and by this limit.
+/// Each part spends ten seconds parsing headers, so the number of parts is capped by the core count
+/// and by this limit.
 const PARTS_MAX: u64 = 16;
 
-/// Larger parts need more memory: g++ uses 1.9 GB for a sixth of RocksDB, Clang 1.5 GB for three quarters.
+/// Larger parts need more memory: g++ uses 1.9 GB for a sixth of RocksDB, Clang 1.5 GB for three
+/// quarters.
 const GCC_PARTS_MIN: u64 = 6;
 
-/// The file that says how the library beside it was compiled. It is empty until the library is complete.
+/// The file that says how the library beside it was compiled. It is empty until the library is
+/// complete.
 const STAMP: &str = "rocksdb-unity.stamp";
 
-/// Checksum of the section of `librocksdb-sys`'s build script that [`compiler`] mirrors. A new version may use
-/// different compiler settings: compare the two, then update this checksum.
+/// Checksum of the section of `librocksdb-sys`'s build script that [`compiler`] mirrors. A new
+/// version may use different compiler settings: compare the two, then update this checksum.
 const SETTINGS_READ: u64 = 0xfbf2_3744_2378_1372;
 
 /// Checksum of `librocksdb-sys`'s source list, which [`NOT_CORE`] and [`HOT`] were chosen from.
@@ -51,8 +54,9 @@ const NOT_CORE: &[&str] = &[
     "utilities/transactions/write",
 ];
 
-/// Path prefixes of the only sources that a quick build optimises. This code runs for every write, and for
-/// every key of a scan, flush or compaction. The rest runs once per block, file or database.
+/// Path prefixes of the only sources that a quick build optimises. This code runs for every write,
+/// and for every key of a scan, flush or compaction. The rest runs once per block, file or
+/// database.
 const HOT: &[&str] = &[
     "db/arena_wrapped_db_iter.cc",
     "db/builder.cc",
@@ -143,7 +147,8 @@ fn run() -> Result<(), String> {
     check_settings(&package)?;
     let sources = sources(&package)?;
     let compiler = compiler(&package)?;
-    // Compile from `OUT_DIR` with relative file names, so that ccache hits across target directories.
+    // Compile from `OUT_DIR` with relative file names, so that ccache hits across target
+    // directories.
     let directory = variable("OUT_DIR")?;
     env::set_current_dir(&directory).map_err(|error| format!("{directory}: {error}"))?;
     let compiler = with_clang(&compiler).unwrap_or(compiler);
@@ -188,8 +193,9 @@ fn stamp(compiler: &cc::Build) -> Result<String, String> {
     ))
 }
 
-/// Cargo runs this script again for each profile, and for each feature set of its dependencies. Returns the output
-/// directories of all those runs, `target/PROFILE/build/PACKAGE/out`. With another layout, nothing is reused.
+/// Cargo runs this script again for each profile, and for each feature set of its dependencies.
+/// Returns the output directories of all those runs, `target/PROFILE/build/PACKAGE/out`. With
+/// another layout, nothing is reused.
 fn other_builds(own: &Path) -> impl Iterator<Item = PathBuf> {
     let target = own.ancestors().nth(4).unwrap_or(own);
     entries(target)
@@ -231,8 +237,8 @@ fn compile_library(mut compiler: cc::Build, sources: Vec<Source>) -> Result<(), 
     write_library(&hot?, &cold?)
 }
 
-/// Clang compiles unoptimised code much faster than g++. Use Clang if it works on this machine, unless the user has
-/// chosen a compiler or compiler flags, or is cross-compiling.
+/// Clang compiles unoptimised code much faster than g++. Use Clang if it works on this machine,
+/// unless the user has chosen a compiler or compiler flags, or is cross-compiling.
 fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
     let is_chosen = ["CXX", "CXXFLAGS"]
         .iter()
@@ -240,7 +246,8 @@ fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
     if is_chosen || compiler.try_get_compiler().ok()?.path() != Path::new("c++") {
         return None;
     }
-    // The program links against libstdc++. An old Clang cannot parse this header from a newer libstdc++.
+    // The program links against libstdc++. An old Clang cannot parse this header from a newer
+    // libstdc++.
     let probe = Path::new("probe.cc");
     write_if_changed(probe, "#include <chrono>\nlong version = __GLIBCXX__;\n").ok()?;
     let probed = process::Command::new("clang++")
@@ -276,14 +283,16 @@ fn compile(
         .map_err(|error| format!("RocksDB does not compile (CXX=g++ chooses g++): {error}"))
 }
 
-/// Writes `librocksdb.a` as a linker script, because link order matters and an archive does not define one:
+/// Writes `librocksdb.a` as a linker script, because link order matters and an archive does not
+/// define one:
 ///
-/// - Each object has its own copy of the functions defined in headers. The linker keeps the first, which must be the
-///   optimised copy.
-/// - The linker sees this library after all crates, including `lz4-sys`, and GNU ld does not rescan earlier libraries.
+/// - Each object has its own copy of the functions defined in headers. The linker keeps the first,
+///   which must be the optimised copy.
+/// - The linker sees this library after all crates, including `lz4-sys`, and GNU ld does not rescan
+///   earlier libraries.
 fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
-    // Omit the directories, which are on the search path anyway, so that the target directory can be moved. Quote the
-    // names, because GNU ld would drop a leading digit.
+    // Omit the directories, which are on the search path anyway, so that the target directory can
+    // be moved. Quote the names, because GNU ld would drop a leading digit.
     let objects = hot.iter().chain(cold).filter_map(|file| file.file_name());
     let script: String = objects
         .chain(["liblz4.a".as_ref()])
@@ -340,8 +349,8 @@ fn sources(package: &Path) -> Result<Vec<Source>, String> {
         .collect()
 }
 
-/// Splits the sources into parts of about `part_bytes`. Adjacent sources stay together, since they include the same
-/// headers.
+/// Splits the sources into parts of about `part_bytes`. Adjacent sources stay together, since they
+/// include the same headers.
 fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
     let total = bytes(&sources);
     let parts = ((total + part_bytes / 2) / part_bytes).max(1);
@@ -355,7 +364,8 @@ fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
     split
 }
 
-/// Mirrors the settings of `build_rocksdb` in `librocksdb-sys`'s build script, for Linux with the `lz4` feature.
+/// Mirrors the settings of `build_rocksdb` in `librocksdb-sys`'s build script, for Linux with the
+/// `lz4` feature.
 fn compiler(package: &Path) -> Result<cc::Build, String> {
     let target = variable("TARGET")?;
     if !target.contains("linux") {
@@ -412,8 +422,8 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
                 }
             }
         }
-        // RocksDB detects these instructions at run time, so they need not be target features. Without them, checksums
-        // are 13 times slower.
+        // RocksDB detects these instructions at run time, so they need not be target features.
+        // Without them, checksums are 13 times slower.
         "aarch64" => {
             build.flag("-march=armv8-a+crc+aes+crypto");
         }

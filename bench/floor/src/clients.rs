@@ -1,5 +1,6 @@
-//! The client side of a bare server: responses in the order of each session, and the only state that a workload
-//! depends on, which is the sequential znodes of the lock recipe. Every other request succeeds and changes nothing.
+//! The client side of a bare server: responses in the order of each session, and the only state
+//! that a workload depends on, which is the sequential znodes of the lock recipe. Every other
+//! request succeeds and changes nothing.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
@@ -100,7 +101,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Submits a client's writes, and responds to the reads that no write precedes. A session ends with its connection.
+    /// Submits a client's writes, and responds to the reads that no write precedes. A session ends
+    /// with its connection.
     pub(crate) fn receive(
         &mut self,
         token: usize,
@@ -145,7 +147,8 @@ impl Clients {
         }
     }
 
-    /// Applies a committed write. If its session is at this member, responds to it and to the reads that waited for it.
+    /// Applies a committed write. If its session is at this member, responds to it and to the reads
+    /// that waited for it.
     pub(crate) fn apply(&mut self, session: u64, request: &[u8]) -> Result<()> {
         let (xid, kind, body) = parse(request)?;
         let path = || wire::str_at(body, 0).map(|(path, _)| path);
@@ -220,7 +223,8 @@ impl Clients {
         self.unflushed.clear();
     }
 
-    /// Deletes the oldest sequential znode that matches, and notifies its watcher. Returns whether there was one.
+    /// Deletes the oldest sequential znode that matches, and notifies its watcher. Returns whether
+    /// there was one.
     fn delete_first(&mut self, matches: impl Fn(&Sequential) -> bool) -> bool {
         let at = self.znodes.sequential.iter().position(matches);
         let Some(znode) = at.and_then(|at| self.znodes.sequential.remove(at)) else {
@@ -240,7 +244,8 @@ impl Clients {
     }
 }
 
-/// The client of a session, if it is connected to this member. Schedules a flush, unless output is pending already.
+/// The client of a session, if it is connected to this member. Schedules a flush, unless output is
+/// pending already.
 fn output_to<'a>(
     slots: &'a mut [Option<Client>],
     unflushed: &mut Vec<usize>,

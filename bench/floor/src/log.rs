@@ -1,5 +1,5 @@
-//! The cheapest durable log: one write and one fdatasync per group, into a file whose blocks exist already. The file is
-//! used as a ring, and is never read.
+//! The cheapest durable log: one write and one fdatasync per group, into a file whose blocks exist
+//! already. The file is used as a ring, and is never read.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,9 +1,9 @@
-//! Bare servers: the floor for a workload. They send the messages and do the fdatasyncs that the protocol requires,
-//! and keep next to no state. A real server can only add to that work.
+//! Bare servers: the floor for a workload. They send the messages and do the fdatasyncs that the
+//! protocol requires, and keep next to no state. A real server can only add to that work.
 //!
-//! One thread runs one loop: read all input, send what follows from it, sync all new proposals as one group, and send
-//! what follows from the sync. This module has the sockets and the loop; `replica` decides what to send to other
-//! members, and `clients` what to send to clients.
+//! One thread runs one loop: read all input, send what follows from it, sync all new proposals as
+//! one group, and send what follows from the sync. This module has the sockets and the loop;
+//! `replica` decides what to send to other members, and `clients` what to send to clients.
 
 mod clients;
 mod log;
@@ -87,8 +87,9 @@ struct Server {
     log: Option<Log>,
 }
 
-/// Serves until the process is killed or a link closes. Every znode contains `data`, whatever clients write. Without a
-/// `directory` nothing is written. The client port opens when the ensemble is complete.
+/// Serves until the process is killed or a link closes. Every znode contains `data`, whatever
+/// clients write. Without a `directory` nothing is written. The client port opens when the ensemble
+/// is complete.
 fn serve(address: SocketAddr, role: Role, directory: Option<&Path>, data: &[u8]) -> Result<()> {
     let log = directory.map(Log::create).transpose()?;
     let (member, streams, replica) = match role {

@@ -10,7 +10,8 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn push(&mut self, entry: &[u8]) {
-        // Compacts only when at least half of the buffer is dead, which keeps the cost per byte constant.
+        // Compacts only when at least half of the buffer is dead, which keeps the cost per byte
+        // constant.
         if self.head >= self.bytes.len() - self.head {
             self.bytes.drain(..self.head);
             self.head = 0;

@@ -1,8 +1,9 @@
-//! The broadcast phase of ZAB, without failures. A standalone server is a leader without followers. Knows nothing of
-//! sockets, files, or what a write means.
+//! The broadcast phase of ZAB, without failures. A standalone server is a leader without followers.
+//! Knows nothing of sockets, files, or what a write means.
 //!
-//! A packet has a length, a type, a zxid and padding. In a REQUEST and a PROPOSAL, the session and the client's request
-//! follow. The padding makes each packet as long as Java's `QuorumPacket` for a setData.
+//! A packet has a length, a type, a zxid and padding. In a REQUEST and a PROPOSAL, the session and
+//! the client's request follow. The padding makes each packet as long as Java's `QuorumPacket` for
+//! a setData.
 
 use anyhow::{Context, Result, bail};
 use ferrokeeper_bench::wire;
@@ -37,7 +38,8 @@ pub(crate) struct Replica {
     role: Role,
     /// Unsent packets, for each link.
     outboxes: Vec<Vec<u8>>,
-    /// The link of the latest REQUEST. A client waits behind that link, so its packets are sent first.
+    /// The link of the latest REQUEST. A client waits behind that link, so its packets are sent
+    /// first.
     urgent_link: usize,
     /// The proposals after `durable`, as they go to the log.
     group: Vec<u8>,
@@ -122,7 +124,8 @@ impl Replica {
         }
     }
 
-    /// Passes the session and the request of each write to `each`, once the write is committed and durable here.
+    /// Passes the session and the request of each write to `each`, once the write is committed and
+    /// durable here.
     pub(crate) fn apply(&mut self, mut each: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
         while self.applied < self.committed.min(self.durable) {
             self.applied += 1;

@@ -1,4 +1,5 @@
-//! Measures how reads scale with threads, without sockets, and prints a table in Markdown. See `bench/README.md`.
+//! Measures how reads scale with threads, without sockets, and prints a table in Markdown. See
+//! `bench/README.md`.
 
 mod reader;
 mod server;
@@ -89,7 +90,8 @@ fn main() {
     );
 }
 
-/// Calls `measure` while `count` idle threads exist that have served reads, and therefore own metric cells.
+/// Calls `measure` while `count` idle threads exist that have served reads, and therefore own
+/// metric cells.
 fn after_other_threads(count: usize, load: Load, measure: impl FnOnce()) {
     let server = server();
     let barrier = Barrier::new(count + 1);
@@ -140,7 +142,8 @@ fn write_percentiles(rounds: &[Round]) -> Option<String> {
     Some(format!("{}; {}", at(50)?, at(90)?))
 }
 
-/// Divides the threads among new servers. If the load has a writer, the first thread serves that too.
+/// Divides the threads among new servers. If the load has a writer, the first thread serves that
+/// too.
 fn measure(threads: usize, servers: usize, load: Load, time: Duration) -> Measurement {
     let servers = Vec::from_iter((0..servers).map(|_| server()));
     let start = Barrier::new(threads);

@@ -102,7 +102,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Removes the watches of a popular path as a change would, and the others as the end of their connection would.
+    /// Removes the watches of a popular path as a change would, and the others as the end of their
+    /// connection would.
     fn remove_watches(&self) {
         let watches = &mut self.server.connections().watchers().watches;
         match self.load.paths {

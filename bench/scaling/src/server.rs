@@ -1,4 +1,5 @@
-//! A server without ports, and connections that pass requests to that server as an I/O thread would.
+//! A server without ports, and connections that pass requests to that server as an I/O thread
+//! would.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

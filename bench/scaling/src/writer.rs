@@ -1,5 +1,6 @@
-//! A client that changes the leaves while others read them. The client shares a reader's thread, because with a third
-//! busy thread on two cores its latency would be that of the kernel's scheduler.
+//! A client that changes the leaves while others read them. The client shares a reader's thread,
+//! because with a third busy thread on two cores its latency would be that of the kernel's
+//! scheduler.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -14,11 +15,12 @@ use storage::StorageConfig;
 
 use crate::server::{Connection, DATA, LEAVES, leaf, request};
 
-/// The batches of reads for each write. A prime, so that writes meet every phase of a reader's pass.
+/// The batches of reads for each write. A prime, so that writes meet every phase of a reader's
+/// pass.
 const BATCHES_PER_WRITE: usize = 37;
 
-/// Gives the server a log without fsync, and runs `read`, which calls its argument after each batch. Returns the result,
-/// and the latency of each write.
+/// Gives the server a log without fsync, and runs `read`, which calls its argument after each
+/// batch. Returns the result, and the latency of each write.
 pub(crate) fn beside<T>(
     server: &Pipeline,
     read: impl FnOnce(&mut dyn FnMut()) -> T,

@@ -1,5 +1,5 @@
-//! A packet capture for `ferrokeeper trial`. Each response belongs to its request, no byte is delivered twice, and each
-//! connection's last message closes it.
+//! A packet capture for `ferrokeeper trial`. Each response belongs to its request, no byte is
+//! delivered twice, and each connection's last message closes it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! However a stream is chunked, both decoders yield the same frames, and no frame exceeds the limit.
+//! However a stream is chunked, both decoders yield the same frames, and no frame exceeds the
+//! limit.
 
 use bytes::BytesMut;
 use jute::Buffer;

@@ -1,5 +1,6 @@
-//! A transaction log, Java's or ours. Whatever is read from the log is in order, and the rest of the file is classified:
-//! zeros are never damage, and a complete entry with a wrong checksum is never taken for the end.
+//! A transaction log, Java's or ours. Whatever is read from the log is in order, and the rest of
+//! the file is classified: zeros are never damage, and a complete entry with a wrong checksum is
+//! never taken for the end.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -76,7 +77,8 @@ fn checksum(txn: &[u8]) -> [u8; 8] {
     u64::from(adler2::adler32_slice(txn)).to_be_bytes()
 }
 
-/// The offset and the transaction of each entry: a checksum, a length, the transaction and one more byte.
+/// The offset and the transaction of each entry: a checksum, a length, the transaction and one more
+/// byte.
 pub(crate) fn entries(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut next = HEADER_BYTES;
     std::iter::from_fn(move || {

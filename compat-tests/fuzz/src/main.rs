@@ -1,7 +1,7 @@
 //! All fuzz targets in one program, so that it is linked once. See `../run`.
 //!
-//! `FUZZ_TARGET` names the target, or is `list`. If `FUZZ_SEEDS` names a directory, the target's seeds are written
-//! there before libFuzzer starts.
+//! `FUZZ_TARGET` names the target, or is `list`. If `FUZZ_SEEDS` names a directory, the target's
+//! seeds are written there before libFuzzer starts.
 
 #![no_main]
 
@@ -80,8 +80,8 @@ fn write_seeds(target: &Target, directory: &Path) -> io::Result<()> {
     fs::write(directory.join("list"), paths.join(","))
 }
 
-/// Makes a large allocation a finding: inputs have a few KiB, so a length in the input was trusted. libFuzzer's own
-/// limit works only with a sanitizer.
+/// Makes a large allocation a finding: inputs have a few KiB, so a length in the input was trusted.
+/// libFuzzer's own limit works only with a sanitizer.
 struct Bounded;
 
 const ALLOCATION_BYTES_MAX: usize = 4 << 20;
@@ -89,7 +89,8 @@ const ALLOCATION_BYTES_MAX: usize = 4 << 20;
 #[global_allocator]
 static ALLOCATOR: Bounded = Bounded;
 
-// SAFETY: every block comes from `System` and returns there. A panic does not unwind: libFuzzer's hook aborts.
+// SAFETY: every block comes from `System` and returns there. A panic does not unwind: libFuzzer's
+// hook aborts.
 unsafe impl GlobalAlloc for Bounded {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // Printing a backtrace needs larger blocks.
@@ -108,7 +109,8 @@ unsafe impl GlobalAlloc for Bounded {
     }
 }
 
-/// Replaces the C library's function, from which the standard `HashMap` takes its seed: a run must be repeatable.
+/// Replaces the C library's function, from which the standard `HashMap` takes its seed: a run must
+/// be repeatable.
 ///
 /// # Safety
 /// `buffer` is valid for writing `len` bytes.

@@ -1,4 +1,5 @@
-//! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder panic.
+//! However a stream is chunked, it yields the same quorum packets, and no payload makes a decoder
+//! panic.
 
 use base::ids::Zxid;
 use bytes::BytesMut;
@@ -12,7 +13,8 @@ use proto::quorum::{
 
 const LENGTH_MAX: usize = 1024;
 
-/// The packets of `stream` if it arrives in pieces of `piece_len` bytes, and whether an error ended them.
+/// The packets of `stream` if it arrives in pieces of `piece_len` bytes, and whether an error ended
+/// them.
 fn receive(stream: &[u8], piece_len: usize) -> (Vec<QuorumPacket>, bool) {
     let mut received = BytesMut::new();
     let mut progress = Progress::default();

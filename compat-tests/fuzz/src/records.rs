@@ -1,4 +1,5 @@
-//! Decodes arbitrary bytes as every protocol record. Decoding must not panic, and a decoded record must round-trip.
+//! Decodes arbitrary bytes as every protocol record. Decoding must not panic, and a decoded record
+//! must round-trip.
 
 use proto::{client, quorum, txn};
 
@@ -7,7 +8,8 @@ use crate::seeds::golden;
 #[path = "../../../src/proto/tests/records/list.rs"]
 mod list;
 
-/// Whether `encoded` may contain the surrogates of a character above U+FFFF, which Java writes but does not read back.
+/// Whether `encoded` may contain the surrogates of a character above U+FFFF, which Java writes but
+/// does not read back.
 fn has_surrogates(encoded: &[u8]) -> bool {
     let mut pairs = encoded.windows(2);
     pairs.any(|pair| pair[0] == 0xed && pair[1] >= 0xa0)

@@ -1,5 +1,6 @@
-//! A client's requests, served from a tree. Every write becomes a transaction that a follower accepts, and that has the
-//! effect which the leader predicted. The resulting tree can be sent to a learner.
+//! A client's requests, served from a tree. Every write becomes a transaction that a follower
+//! accepts, and that has the effect which the leader predicted. The resulting tree can be sent to a
+//! learner.
 //!
 //! A request is an opcode and a record.
 

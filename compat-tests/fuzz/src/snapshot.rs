@@ -1,4 +1,5 @@
-//! Snapshots, as a file and as the stream from a leader. A tree that was accepted can be passed on to a learner.
+//! Snapshots, as a file and as the stream from a leader. A tree that was accepted can be passed on
+//! to a learner.
 //!
 //! The first byte of the input is the length of the pieces in which the rest arrives.
 

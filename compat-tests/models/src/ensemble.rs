@@ -1,13 +1,14 @@
-//! Three voters with elections, crashes, lost messages, accidents of volumes, backlogs, early commits, and a write that
-//! is resent.
+//! Three voters with elections, crashes, lost messages, accidents of volumes, backlogs, early
+//! commits, and a write that is resent.
 //!
-//! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and calls the real rules:
-//! the quorum, the order of votes, who is stale, foreign or a successor, and where a log is cut. A message takes effect
-//! in one step or never. So an election with its discovery is one step, which a deposed leader need not hear of. The
-//! simulators interleave the packets within such steps.
+//! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and
+//! calls the real rules: the quorum, the order of votes, who is stale, foreign or a successor, and
+//! where a log is cut. A message takes effect in one step or never. So an election with its
+//! discovery is one step, which a deposed leader need not hear of. The simulators interleave the
+//! packets within such steps.
 //!
-//! A commit counts as applied everywhere, whatever the disks hold. A follower's backlog is then a message in flight, and
-//! only the leader's backlog needs state.
+//! A commit counts as applied everywhere, whatever the disks hold. A follower's backlog is then a
+//! message in flight, and only the leader's backlog needs state.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Trailer};
@@ -133,7 +134,8 @@ enum Role {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Leader {
-    /// Lengths of the log. `None` before the acknowledgement of NEWLEADER, and before the leader serves.
+    /// Lengths of the log. `None` before the acknowledgement of NEWLEADER, and before the leader
+    /// serves.
     acked: [Option<usize>; 3],
     committed: Option<usize>,
     /// While the disk stalls: how much of the log is durable.
@@ -167,11 +169,13 @@ enum Write {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    /// These members hear each other, and this one asks for their promises: after a vote, or as a named successor.
+    /// These members hear each other, and this one asks for their promises: after a vote, or as a
+    /// named successor.
     Elect(usize, &'static [usize]),
     /// The first member finds the second one leading.
     Join(usize, usize),
-    /// The leader's next TRUNC, history or proposal reaches this member's disk, and the leader gets the acknowledgement.
+    /// The leader's next TRUNC, history or proposal reaches this member's disk, and the leader gets
+    /// the acknowledgement.
     Replicate(usize),
     Propose(usize, Kind),
     Commit(usize),
@@ -424,7 +428,8 @@ impl Ensemble {
         require(
             member.role == Role::Looking && member.accepted <= epoch && !self.stays_out(member),
         )?;
-        // A member that has just started has no old notifications, and so finds only a leader that has a quorum.
+        // A member that has just started has no old notifications, and so finds only a leader that
+        // has a quorum.
         let follows = |other| state.leader_of(other).is_some_and(|(of, _)| of == leader);
         require(member.volume == Volume::Intact || self.is_quorum(follows))?;
         let leader = state.members[leader].leader()?;
@@ -584,7 +589,8 @@ impl Ensemble {
         state.set_role(at, Role::Looking);
     }
 
-    /// What a client of this member would see after a sync, if the sync can complete without the third member.
+    /// What a client of this member would see after a sync, if the sync can complete without the
+    /// third member.
     fn after_sync<'a>(&self, state: &'a State, at: usize) -> Option<&'a [Txn]> {
         require(state.members[at].role == Role::Following || self.is(Wrong::SyncWithoutPartner))?;
         let (of, leader) = state.leader_of(at)?;

@@ -1,7 +1,8 @@
 //! Two empty newcomers, and a third voter on their list that may have data, and may not list them.
 //!
-//! A run ends with the first election, where the model in `ensemble` begins. Time is abstract: a newcomer's wait can run
-//! out only while the third voter is down. The order of votes, and which of them have a history, are the real rules.
+//! A run ends with the first election, where the model in `ensemble` begins. Time is abstract: a
+//! newcomer's wait can run out only while the third voter is down. The order of votes, and which of
+//! them have a history, are the real rules.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use stateright::{Model, Property};
@@ -60,7 +61,8 @@ enum Data {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    /// The third voter stops, or starts with other files. A forgery is a start, a response and a stop.
+    /// The third voter stops, or starts with other files. A forgery is a start, a response and a
+    /// stop.
     Replace(Option<Third>),
     Respond(usize),
     TimeOut(usize),

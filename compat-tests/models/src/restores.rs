@@ -1,7 +1,8 @@
 //! All voters are restored from copies of one history, and start in any order.
 //!
-//! The running members hear each other between two starts, and elect a leader if they can. Java's first quorum elects its
-//! newest copy. The model calls the real rules for staleness and rank. `ensemble` has the epochs and the crashes.
+//! The running members hear each other between two starts, and elect a leader if they can. Java's
+//! first quorum elects its newest copy. The model calls the real rules for staleness and rank.
+//! `ensemble` has the epochs and the crashes.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use stateright::{Model, Property};
@@ -29,7 +30,8 @@ enum Wrong {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Files {
     end: Zxid,
-    /// The directory `ferrokeeper` shows that the member had more. One that was copied or deleted shows nothing.
+    /// The directory `ferrokeeper` shows that the member had more. One that was copied or deleted
+    /// shows nothing.
     is_set_back: bool,
     /// The position that the record has for the other voters.
     position: Zxid,
@@ -57,7 +59,8 @@ impl State {
         self.lost.iter().filter(|is_lost| !**is_lost).count()
     }
 
-    /// Whether somebody knows who has had data. A member that was set back has forgotten that, until it is told.
+    /// Whether somebody knows who has had data. A member that was set back has forgotten that,
+    /// until it is told.
     fn has_witness(&self) -> bool {
         self.lost.contains(&true) || self.running.iter().any(|files| !files.is_set_back)
     }
@@ -98,7 +101,8 @@ impl Restores {
 
 impl Model for Restores {
     type State = State;
-    /// A voter starts from these files. If true, a member that is restored later has shown them to be old.
+    /// A voter starts from these files. If true, a member that is restored later has shown them to
+    /// be old.
     type Action = (Files, bool);
 
     fn init_states(&self) -> Vec<State> {
@@ -162,7 +166,8 @@ impl Model for Restores {
             Property::<Self>::always(NO_NEEDLESS_WAIT, |model, state| {
                 state.intact() < model.quorum() || state.elected.is_some()
             }),
-            // The absent voters may be intact, and may have committed a write together with the lost ones.
+            // The absent voters may be intact, and may have committed a write together with the
+            // lost ones.
             Property::<Self>::always(PROTECTED, |model, state| {
                 let absent = model.voters - state.running.len();
                 let members = state.running.iter().zip(&state.lost);

@@ -1,11 +1,14 @@
-//! Three voters whose volumes go back in time, with or without a sign of that, while elections and writes go on.
+//! Three voters whose volumes go back in time, with or without a sign of that, while elections and
+//! writes go on.
 //!
-//! The model calls the real rules for timelines and for the rank of histories. Each transaction also names the election
-//! that it came from, which the members cannot see, so the model knows when equal zxids name different writes.
+//! The model calls the real rules for timelines and for the rank of histories. Each transaction
+//! also names the election that it came from, which the members cannot see, so the model knows when
+//! equal zxids name different writes.
 //!
-//! An election is one step, which ends the previous leader (A5). Any quorum may hold one at any time, and may ignore the
-//! third voter. That covers all timers, so no promise here depends on one. A fault decides freely whether its member
-//! counts as lost, which covers all that witnesses may know.
+//! An election is one step, which ends the previous leader (A5). Any quorum may hold one at any
+//! time, and may ignore the third voter. That covers all timers, so no promise here depends on one.
+//! A fault decides freely whether its member counts as lost, which covers all that witnesses may
+//! know.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
@@ -27,7 +30,8 @@ const LEARNER_STAYS: &str = "a learner that crashes is not foreign to its leader
 enum Wrong {
     /// Members keep no timelines, as in Java.
     NoTimelines,
-    /// Not a rule but A5: a member whose log is older than its epoch file has a witness, and so does not vote.
+    /// Not a rule but A5: a member whose log is older than its epoch file has a witness, and so
+    /// does not vote.
     CutWithoutWitness,
     EmptyEpochIsEvidence,
     HistoryBeforeTimeline,
@@ -155,7 +159,8 @@ impl Disk {
         (vote::rank(end, self.is_lost(), ServerId(0)), self.last())
     }
 
-    /// The log after a synchronisation. DIFF and TRUNC go by zxids alone, and a lost member gets a snapshot.
+    /// The log after a synchronisation. DIFF and TRUNC go by zxids alone, and a lost member gets a
+    /// snapshot.
     fn synchronised_with(&self, leader: &[Txn]) -> Vec<Txn> {
         let known = leader.partition_point(|txn| txn.zxid <= self.last());
         let floor = leader[..known].last().map(|txn| txn.zxid);

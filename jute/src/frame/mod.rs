@@ -1,7 +1,7 @@
 //! Length-prefixed frames: a four-byte length, then that many bytes.
 //!
-//! [`split`] is for a read loop that owns its buffer; `FrameCodec` is for a client that reads responses one at a
-//! time. Both validate the length before allocating.
+//! [`split`] is for a read loop that owns its buffer; `FrameCodec` is for a client that reads
+//! responses one at a time. Both validate the length before allocating.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! The interface for operators and their tools: four-letter commands, the AdminServer with its dashboard, and the
-//! Prometheus port.
+//! The interface for operators and their tools: four-letter commands, the AdminServer with its
+//! dashboard, and the Prometheus port.
 //!
 //! Each module may use only those above it:
 //!
@@ -40,7 +40,8 @@ pub use ports::metrics::open as open_metrics_port;
 pub use status::Status;
 use status::self_check::PAUSE_FOR_MEMBERS;
 
-/// Responds, on the current runtime, to administrative requests and to other members' queries and relayed requests.
+/// Responds, on the current runtime, to administrative requests and to other members' queries and
+/// relayed requests.
 pub fn serve(status: &Arc<Status>) {
     if let Some(member) = &status.member {
         status

@@ -1,8 +1,8 @@
-//! The choice between IPv4 and IPv6, for a host name that has addresses of both families. Corresponds to the JDK's
-//! `java.net.preferIPv4Stack` and `java.net.preferIPv6Addresses`.
+//! The choice between IPv4 and IPv6, for a host name that has addresses of both families.
+//! Corresponds to the JDK's `java.net.preferIPv4Stack` and `java.net.preferIPv6Addresses`.
 //!
-//! Java uses only the first address of a name. We fall back to the other family, because a member that prefers that family
-//! may listen only there.
+//! Java uses only the first address of a name. We fall back to the other family, because a member
+//! that prefers that family may listen only there.
 
 use std::net::SocketAddr;
 
@@ -19,8 +19,8 @@ pub enum PreferredFamily {
 }
 
 impl PreferredFamily {
-    /// Splits the addresses of a name into the family to use first, and the other one. Each keeps the resolver's order.
-    /// The first part is empty only if there is no address.
+    /// Splits the addresses of a name into the family to use first, and the other one. Each keeps
+    /// the resolver's order. The first part is empty only if there is no address.
     pub fn split(self, addresses: &[SocketAddr]) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let is_ipv6_first = match self {
             Self::Ipv4 | Self::Ipv4Only => addresses.iter().all(SocketAddr::is_ipv6),

@@ -1,7 +1,8 @@
 //! Atomic replacement of small files: a crash leaves either the old content or the new.
 //!
-//! `replace` writes and syncs a temporary file, renames that over the old file and syncs the directory. On return, the
-//! new content survives a power failure. Corresponds to Java's `AtomicFileOutputStream`.
+//! `replace` writes and syncs a temporary file, renames that over the old file and syncs the
+//! directory. On return, the new content survives a power failure. Corresponds to Java's
+//! `AtomicFileOutputStream`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,8 +16,8 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write(path, content, |_| Ok(()))
 }
 
-/// Like [`replace`]. The new file gets the permissions of `like`, because it may hold the same secrets.
-/// Root also passes on the owner, who could otherwise not read the file.
+/// Like [`replace`]. The new file gets the permissions of `like`, because it may hold the same
+/// secrets. Root also passes on the owner, who could otherwise not read the file.
 pub fn replace_as(path: &Path, content: &[u8], like: &Path) -> io::Result<()> {
     let like = fs::metadata(like)?;
     write(path, content, |file| {
@@ -59,8 +60,8 @@ fn write(
     sync_parent(path)
 }
 
-/// Whether a file has another hard link. Such a file must be replaced and not changed, because either name may belong to
-/// a running server, and the other to its backup.
+/// Whether a file has another hard link. Such a file must be replaced and not changed, because
+/// either name may belong to a running server, and the other to its backup.
 pub fn is_linked(path: &Path) -> bool {
     path.metadata()
         .is_ok_and(|file| file.is_file() && file.nlink() > 1)
@@ -102,7 +103,8 @@ pub fn sync_directory(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a link, a lock or the fsync of a directory has failed because the file system has no such operation.
+/// Whether a link, a lock or the fsync of a directory has failed because the file system has no
+/// such operation.
 pub fn is_unsupported(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),

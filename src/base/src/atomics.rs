@@ -1,7 +1,8 @@
 //! The atomics through which the server's threads coordinate.
 //!
-//! Tests and the simulator can preempt a thread before each operation on one of these. A deployed server has the plain
-//! atomics of the standard library. Metrics, and flags that only announce a stop, use those in every build.
+//! Tests and the simulator can preempt a thread before each operation on one of these. A deployed
+//! server has the plain atomics of the standard library. Metrics, and flags that only announce a
+//! stop, use those in every build.
 
 pub use std::sync::atomic::Ordering;
 #[cfg(not(any(test, feature = "testing")))]

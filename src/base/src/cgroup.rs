@@ -1,4 +1,5 @@
-//! Reads the memory limits of the cgroups that contain this process, such as those of a service or container.
+//! Reads the memory limits of the cgroups that contain this process, such as those of a service or
+//! container.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,8 @@ impl Cgroup {
         self.read(self.names.limit, "")
     }
 
-    /// What the group's processes leave of the limit. The kernel can drop the page cache, so that counts as free.
+    /// What the group's processes leave of the limit. The kernel can drop the page cache, so that
+    /// counts as free.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let rows = self.names.cache.iter();
         let cache = rows.filter_map(|row| self.read("memory.stat", row)).sum();

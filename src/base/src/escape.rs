@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Writes untrusted text. Escapes control characters, so that the text cannot forge a log line or control a terminal.
-/// Tabs are kept, because audit records contain them.
+/// Writes untrusted text. Escapes control characters, so that the text cannot forge a log line or
+/// control a terminal. Tabs are kept, because audit records contain them.
 pub fn one_line(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     let mut rest = text;
     while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {

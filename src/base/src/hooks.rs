@@ -1,4 +1,5 @@
-//! The few hooks through which the simulator observes a server. Without the feature `testing` they compile to nothing.
+//! The few hooks through which the simulator observes a server. Without the feature `testing` they
+//! compile to nothing.
 
 use std::any::Any;
 use std::fmt::Display;
@@ -49,7 +50,8 @@ pub fn started(handles: &dyn Any) {
     }
 }
 
-/// Tells the simulator that the server is about to apply a transaction to a tree that is at the zxid `after`.
+/// Tells the simulator that the server is about to apply a transaction to a tree that is at the
+/// zxid `after`.
 #[inline]
 pub fn applies(after: Zxid, txn: &[u8]) {
     if let Some(simulator) = simulator() {
@@ -65,7 +67,8 @@ pub fn exits(why: &dyn Display) {
     }
 }
 
-/// A size or count that some simulations scale down, so that a little data fills buffers, files and snapshots.
+/// A size or count that some simulations scale down, so that a little data fills buffers, files and
+/// snapshots.
 #[inline]
 pub fn scaled(size: usize) -> usize {
     simulator().map_or(size, |simulator| simulator.scaled(size))
@@ -77,7 +80,8 @@ pub fn scaled_tree(bytes: usize) -> usize {
     simulator().map_or(bytes, |simulator| simulator.scaled_tree(bytes))
 }
 
-/// Whether other servers run in this process. If so, the server must not change process-wide memory or priorities.
+/// Whether other servers run in this process. If so, the server must not change process-wide memory
+/// or priorities.
 #[inline]
 pub fn shares_process() -> bool {
     simulator().is_some_and(Simulator::shares_process)
@@ -105,8 +109,9 @@ pub(crate) fn feigns_contention() -> bool {
     simulator().is_some_and(Simulator::feigns_contention)
 }
 
-/// Charges the calling thread simulated time for work of this estimated duration. Computation takes no simulated time
-/// by itself, so without these calls no time slice would ever end. Locks may be held.
+/// Charges the calling thread simulated time for work of this estimated duration. Computation takes
+/// no simulated time by itself, so without these calls no time slice would ever end. Locks may be
+/// held.
 #[inline]
 pub fn charge(time: impl FnOnce() -> Duration) {
     if let Some(simulator) = simulator() {
@@ -114,7 +119,8 @@ pub fn charge(time: impl FnOnce() -> Duration) {
     }
 }
 
-/// Reports that the server has taken a rare branch. The simulator counts these by name, to show what its seeds cover.
+/// Reports that the server has taken a rare branch. The simulator counts these by name, to show
+/// what its seeds cover.
 #[inline]
 pub fn reached(name: &'static str) {
     if let Some(simulator) = simulator() {

@@ -1,4 +1,5 @@
-//! Newtypes for numbers that must not be mixed up. On the wire and in JSON, each is its plain number.
+//! Newtypes for numbers that must not be mixed up. On the wire and in JSON, each is its plain
+//! number.
 
 use std::fmt;
 
@@ -12,8 +13,8 @@ pub fn parse_hex(text: &str) -> Option<i64> {
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
 }
 
-/// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
-/// layout.
+/// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this
+/// file knows the layout.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -54,8 +55,9 @@ impl Zxid {
         Zxid(self.0 - 1)
     }
 
-    /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
-    /// counter overflows, a standalone server continues with the next number instead of starting a new epoch.
+    /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a
+    /// later epoch. When the counter overflows, a standalone server continues with the next number
+    /// instead of starting a new epoch.
     pub fn follows(self, last: Zxid) -> bool {
         let is_next = last.0.checked_add(1) == Some(self.0);
         let begins_later_epoch = self.epoch() > last.epoch() && self.counter() == 1;
@@ -106,8 +108,8 @@ impl AtomicZxid {
         Zxid(self.0.fetch_max(zxid.0, order))
     }
 
-    /// Atomically replaces the zxid with the result of `change`. Calls `change` again if another thread has stored a
-    /// zxid meanwhile.
+    /// Atomically replaces the zxid with the result of `change`. Calls `change` again if another
+    /// thread has stored a zxid meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Zxid) -> Zxid) {
         let change = |bits| Some(change(Zxid(bits)).0);
         let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
@@ -152,8 +154,9 @@ impl SessionId {
         (self.0 >> 56) as u8
     }
 
-    /// Parses a session id as hexadecimal, with or without `0x`, or else as decimal. Kazoo and Java's AdminServer show
-    /// decimal ids, which are negative or too long to be taken for hexadecimal.
+    /// Parses a session id as hexadecimal, with or without `0x`, or else as decimal. Kazoo and
+    /// Java's AdminServer show decimal ids, which are negative or too long to be taken for
+    /// hexadecimal.
     pub fn parse(text: &str) -> Option<SessionId> {
         parse_hex(text).or_else(|| text.parse().ok()).map(SessionId)
     }

@@ -17,7 +17,8 @@ impl fmt::Display for Double {
             return f.write_str(if value > 0.0 { "Infinity" } else { "-Infinity" });
         }
 
-        // Rust's debug format keeps one digit after the point. Outside this range Java uses an exponent.
+        // Rust's debug format keeps one digit after the point. Outside this range Java uses an
+        // exponent.
         if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
             return write!(f, "{value:?}");
         }
@@ -36,8 +37,8 @@ pub fn average(sum: i64, count: u64) -> f64 {
     }
 
     let average = sum as f64 / count as f64;
-    // A double is an exact tie between two four-decimal numbers only if it is a multiple of 1/32. Rust would round such
-    // ties to even.
+    // A double is an exact tie between two four-decimal numbers only if it is a multiple of 1/32.
+    // Rust would round such ties to even.
     let thirty_seconds = average * 32.0;
     if thirty_seconds.fract() == 0.0 && thirty_seconds.abs() < 1e15 {
         let hundred_thousandths = thirty_seconds.abs() as i128 * 3125;
@@ -54,7 +55,8 @@ pub struct Address(pub SocketAddr);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Java 14 and later put IPv6 addresses in brackets, but monitoring tools expect the form without.
+        // Java 14 and later put IPv6 addresses in brackets, but monitoring tools expect the form
+        // without.
         write!(f, "/{}:{}", ip(self.0.ip()), self.0.port())
     }
 }

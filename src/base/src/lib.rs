@@ -1,5 +1,6 @@
-//! What every other crate may use: identifiers, clocks, ranked locks, the memory budget, and the simulator's hooks.
-//! This crate does not know what a server records, or how it processes a request.
+//! What every other crate may use: identifiers, clocks, ranked locks, the memory budget, and the
+//! simulator's hooks. This crate does not know what a server records, or how it processes a
+//! request.
 
 pub mod address_family;
 pub mod atomic_file;

@@ -1,9 +1,9 @@
-//! The server's locks, and their order. No other crate of the server depends on parking_lot, so every lock comes from
-//! here.
+//! The server's locks, and their order. No other crate of the server depends on parking_lot, so
+//! every lock comes from here.
 //!
-//! A lock from `new` or `default` is a **leaf**: its holder waits for no other lock. Every other lock is created from a
-//! [`Rank`]. Tests and the simulator assert the order whenever a thread takes a lock. A deployed server has the plain
-//! locks of parking_lot.
+//! A lock from `new` or `default` is a **leaf**: its holder waits for no other lock. Every other
+//! lock is created from a [`Rank`]. Tests and the simulator assert the order whenever a thread
+//! takes a lock. A deployed server has the plain locks of parking_lot.
 
 #[cfg(not(any(test, feature = "testing")))]
 pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -13,15 +13,18 @@ pub use crate::testing::locks::{
     Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
 
-/// The lock order. A thread may wait for a lock only if that lock is listed after all locks that the thread holds. So no
-/// thread waits for a second lock of one rank. `try_lock` cannot deadlock, and is allowed in any order.
+/// The lock order. A thread may wait for a lock only if that lock is listed after all locks that
+/// the thread holds. So no thread waits for a second lock of one rank. `try_lock` cannot deadlock,
+/// and is allowed in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// The state of a monitor that inspects the server: the scan for large znodes, and the dashboard's request counts.
+    /// The state of a monitor that inspects the server: the scan for large znodes, and the
+    /// dashboard's request counts.
     Monitor,
     /// Sync's log. The holder is the log writer.
     Log,
-    /// The member's combining lock. The holder does the work that `zab` has left for after the core is released.
+    /// The member's combining lock. The holder does the work that `zab` has left for after the core
+    /// is released.
     Combiner,
     /// The member's core, around `zab::Peer`.
     Core,
@@ -32,9 +35,10 @@ pub enum Rank {
     Connection,
     /// Prep's queue.
     Prep,
-    /// The table of connections and watches. The one exception to the order: under the tree's write lock, finalize takes
-    /// connections under this lock. The tree's lock keeps the two orders apart, so a thread that takes this lock under
-    /// a connection or under prep must hold the tree's lock too.
+    /// The table of connections and watches. The one exception to the order: under the tree's write
+    /// lock, finalize takes connections under this lock. The tree's lock keeps the two orders
+    /// apart, so a thread that takes this lock under a connection or under prep must hold the
+    /// tree's lock too.
     Watchers,
     /// The forwarder's requests that wait for the leader.
     Forwarder,

@@ -1,15 +1,18 @@
-//! The memory budget of one server: one total, divided into accounts for everything that can be large.
+//! The memory budget of one server: one total, divided into accounts for everything that can be
+//! large.
 //!
-//! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so watches may use all
-//! that the tree does not, and the accounts for buffers divide what neither uses. Those limits shrink as the tree and
-//! the watches grow, and at every size the sum is at most 90 % of the total. The rest is mostly for the pages that the
-//! allocator keeps for each thread. Those cannot be counted, so the budget limits the number of threads instead.
+//! Each account has a guaranteed share of the total. Most trees are far smaller than their share,
+//! so watches may use all that the tree does not, and the accounts for buffers divide what neither
+//! uses. Those limits shrink as the tree and the watches grow, and at every size the sum is at most
+//! 90 % of the total. The rest is mostly for the pages that the allocator keeps for each thread.
+//! Those cannot be counted, so the budget limits the number of threads instead.
 //!
 //! An account only counts. Its owner reacts when the account is exhausted, and records that with
-//! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed, requests wait.
+//! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed,
+//! requests wait.
 //!
-//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. That
-//! only raises an alarm. Java has no such budget: its heap overflows.
+//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and
+//! shrinks late. That only raises an alarm. Java has no such budget: its heap overflows.
 
 use std::fs;
 use std::sync::Arc;
@@ -20,7 +23,8 @@ use crate::cgroup::{self, Cgroup};
 /// The granularity of [`Reservation::resize_in_steps`].
 pub const STEP_BYTES: usize = 64 << 10;
 
-/// An account's guaranteed percentage of the total, and its percentage of what its lenders do not use.
+/// An account's guaranteed percentage of the total, and its percentage of what its lenders do not
+/// use.
 #[derive(Clone, Copy)]
 struct Share(usize, usize);
 
@@ -35,8 +39,8 @@ const ROCKSDB: Share = Share(5, 0);
 
 /// The percentage of the total for the threads that handle requests and transactions.
 const THREADS_PERCENT: usize = 10;
-/// What the allocator keeps for such a thread under writes of 50 to 500 kB, as measured: partly used pages of up to 4 MiB
-/// for each size. Small values cost far less.
+/// What the allocator keeps for such a thread under writes of 50 to 500 kB, as measured: partly
+/// used pages of up to 4 MiB for each size. Small values cost far less.
 pub const THREAD_BYTES: usize = 24 << 20;
 
 const _: () = {
@@ -102,7 +106,8 @@ impl MemoryBudget {
         }
     }
 
-    /// A budget that is never exhausted. A test can replace single accounts with [`Account::with_limit`].
+    /// A budget that is never exhausted. A test can replace single accounts with
+    /// [`Account::with_limit`].
     pub fn unlimited() -> MemoryBudget {
         MemoryBudget::new(usize::MAX / 4)
     }
@@ -131,8 +136,8 @@ impl MemoryBudget {
 #[derive(Clone, Debug)]
 pub struct Account(Arc<Counters>);
 
-/// The usage and the limits of one account. Aligned to a cache line, so that a busy account does not slow down the
-/// readers of another.
+/// The usage and the limits of one account. Aligned to a cache line, so that a busy account does
+/// not slow down the readers of another.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Counters {
@@ -179,7 +184,8 @@ impl Account {
         used > self.guaranteed() && used > self.limit()
     }
 
-    /// Charges memory that is already allocated or cannot be refused. The owner checks [`Account::is_exceeded`].
+    /// Charges memory that is already allocated or cannot be refused. The owner checks
+    /// [`Account::is_exceeded`].
     pub fn reserve(&self, bytes: usize) -> Reservation {
         let mut reservation = Reservation {
             account: self.clone(),
@@ -201,8 +207,8 @@ impl Account {
 
 /// Bytes that are charged to an account until the reservation is dropped.
 ///
-/// Creating a reservation costs atomic operations. On the request path, keep one with the buffer and resize it in
-/// steps.
+/// Creating a reservation costs atomic operations. On the request path, keep one with the buffer
+/// and resize it in steps.
 #[derive(Debug)]
 #[must_use = "the bytes are returned when the reservation is dropped"]
 pub struct Reservation {
@@ -221,7 +227,8 @@ impl Reservation {
         &self.account
     }
 
-    /// Changes the charge to `bytes`, even beyond the limit. Touches no shared memory if the charge is unchanged.
+    /// Changes the charge to `bytes`, even beyond the limit. Touches no shared memory if the charge
+    /// is unchanged.
     #[inline]
     pub fn resize(&mut self, bytes: usize) {
         if bytes != self.bytes {
@@ -229,7 +236,8 @@ impl Reservation {
         }
     }
 
-    /// Like [`Reservation::resize`], rounded down to a multiple of [`STEP_BYTES`], so that most calls change nothing.
+    /// Like [`Reservation::resize`], rounded down to a multiple of [`STEP_BYTES`], so that most
+    /// calls change nothing.
     #[inline]
     pub fn resize_in_steps(&mut self, bytes: usize) {
         self.resize(bytes - bytes % STEP_BYTES);
@@ -256,16 +264,16 @@ impl Drop for Reservation {
     }
 }
 
-/// The memory that this process may use: the machine's, or the cgroup limit if that is lower. `None` if both are
-/// unknown.
+/// The memory that this process may use: the machine's, or the cgroup limit if that is lower.
+/// `None` if both are unknown.
 pub fn available_bytes() -> Option<u64> {
     let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
     let cgroup = cgroup::lowest(Cgroup::limit_bytes);
     machine.into_iter().chain(cgroup).min()
 }
 
-/// The memory that no process uses yet: of the machine, or below a cgroup's limit if that is less. The page cache counts
-/// as free. `None` if both are unknown.
+/// The memory that no process uses yet: of the machine, or below a cgroup's limit if that is less.
+/// The page cache counts as free. `None` if both are unknown.
 pub fn free_bytes() -> Option<u64> {
     let machine =
         crate::proc_file::number("/proc/meminfo", "MemAvailable:", 0).map(|kib| kib << 10);
@@ -273,7 +281,8 @@ pub fn free_bytes() -> Option<u64> {
     machine.into_iter().chain(cgroup).min()
 }
 
-/// The memory that this process holds, without mapped files, which the kernel can drop. `None` if unknown.
+/// The memory that this process holds, without mapped files, which the kernel can drop. `None` if
+/// unknown.
 pub fn held_bytes() -> Option<u64> {
     crate::proc_file::number("/proc/self/status", "RssAnon:", 0)?.checked_mul(1024)
 }

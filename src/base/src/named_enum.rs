@@ -1,9 +1,10 @@
 //! Closed sets whose members have names in text: commands, roles, states.
 //!
-//! One small macro replaces `strum`: it gives each variant one name, for serde too, and needs no further procedural
-//! macro.
+//! One small macro replaces `strum`: it gives each variant one name, for serde too, and needs no
+//! further procedural macro.
 
-/// Defines an enum whose variants are displayed, parsed and serialised by their names, and ordered as declared.
+/// Defines an enum whose variants are displayed, parsed and serialised by their names, and ordered
+/// as declared.
 #[macro_export]
 macro_rules! named_enum {
     (

@@ -1,5 +1,5 @@
-//! Points in time, with one type for each clock, so that mixing clocks does not compile. A length of time is a
-//! [`Duration`].
+//! Points in time, with one type for each clock, so that mixing clocks does not compile. A length
+//! of time is a [`Duration`].
 //!
 //! | Type | Clock | Used for |
 //! |---|---|---|
@@ -7,9 +7,9 @@
 //! | [`SessionTime`] | monotonic, since the pipeline started | the expiry of sessions, and leases |
 //! | [`PeerTime`] | monotonic, with the same zero | the timers of ZAB |
 //!
-//! Unlike an [`Instant`] or the types of `jiff`, which formats the dates, these are plain numbers of milliseconds: a
-//! state machine takes them as arguments, a model constructs them, and an atomic stores them. All arithmetic saturates,
-//! because a time may come from a peer or a file.
+//! Unlike an [`Instant`] or the types of `jiff`, which formats the dates, these are plain numbers
+//! of milliseconds: a state machine takes them as arguments, a model constructs them, and an atomic
+//! stores them. All arithmetic saturates, because a time may come from a peer or a file.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -65,8 +65,8 @@ impl WallTime {
         self.0 / 1000
     }
 
-    /// The milliseconds since `earlier`. Negative if `earlier` is later: the clock was set back, or is another
-    /// machine's.
+    /// The milliseconds since `earlier`. Negative if `earlier` is later: the clock was set back, or
+    /// is another machine's.
     #[inline]
     pub fn millis_since(self, earlier: WallTime) -> i64 {
         self.0.saturating_sub(earlier.0)
@@ -160,8 +160,8 @@ impl<C> AtomicTime<C> {
         exchanged.is_ok()
     }
 
-    /// Atomically replaces the time with the result of `change`. Calls `change` again if another thread has stored a
-    /// time meanwhile.
+    /// Atomically replaces the time with the result of `change`. Calls `change` again if another
+    /// thread has stored a time meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Time<C>) -> Time<C>) {
         let change = |count| Some(change(Time::from_millis(count)).0);
         let _ = self.0.fetch_update(order, Ordering::Relaxed, change);

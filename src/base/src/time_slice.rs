@@ -4,10 +4,12 @@
 
 use std::time::{Duration, Instant};
 
-/// The clock is read once in this many steps, because most steps take less time than a few reads of the clock.
+/// The clock is read once in this many steps, because most steps take less time than a few reads of
+/// the clock.
 const STEPS_PER_CLOCK_READ: u32 = 8;
 
-/// A period after which the work must yield. The slice is checked between steps, so the last step may overrun it.
+/// A period after which the work must yield. The slice is checked between steps, so the last step
+/// may overrun it.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeSlice {
     ends: Instant,
@@ -35,8 +37,8 @@ impl TimeSlice {
         Instant::now() >= self.ends
     }
 
-    /// Counts one of many small steps, and returns whether the slice is over. Reads the clock only every few steps, and
-    /// after a step that `was_long`.
+    /// Counts one of many small steps, and returns whether the slice is over. Reads the clock only
+    /// every few steps, and after a step that `was_long`.
     #[inline]
     pub fn is_over_after_step(&mut self, was_long: bool) -> bool {
         self.steps = (self.steps + 1) % STEPS_PER_CLOCK_READ;

@@ -39,7 +39,8 @@ impl WallTime {
     }
 }
 
-/// The machine's time zone, or UTC in an image without zone files. Read once, so that no later log line waits for a disk.
+/// The machine's time zone, or UTC in an image without zone files. Read once, so that no later log
+/// line waits for a disk.
 pub fn local_zone() -> TimeZone {
     static ZONE: LazyLock<TimeZone> =
         LazyLock::new(|| TimeZone::try_system().unwrap_or(TimeZone::UTC));
@@ -54,7 +55,8 @@ pub fn utc_seconds(text: &[u8]) -> Option<i64> {
         return None;
     }
 
-    // A certificate that never expires names the last second of 9999, which is too late for a `Timestamp`.
+    // A certificate that never expires names the last second of 9999, which is too late for a
+    // `Timestamp`.
     let time = DateTime::strptime("%Y%m%d%H%M%S", digits).ok()?;
     Some(time.duration_since(date(1970, 1, 1).into()).as_secs())
 }

@@ -1,7 +1,7 @@
 //! Pairs the requests of one connection with their responses.
 //!
-//! Exchanges come out in the order of the requests. Java's responses to authentication overtake earlier ones, but the
-//! new identity counts only for later requests.
+//! Exchanges come out in the order of the requests. Java's responses to authentication overtake
+//! earlier ones, but the new identity counts only for later requests.
 
 use std::collections::VecDeque;
 use std::mem;

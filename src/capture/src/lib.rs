@@ -1,8 +1,8 @@
 //! Reads the client protocol from a packet capture.
 //!
-//! `packets` finds the TCP segments in a file, `stream` joins those of one direction into frames, and `conversation`
-//! pairs requests with responses. A capture may begin in the middle of a connection, and may lack, repeat or reorder
-//! packets. This crate knows no tree.
+//! `packets` finds the TCP segments in a file, `stream` joins those of one direction into frames,
+//! and `conversation` pairs requests with responses. A capture may begin in the middle of a
+//! connection, and may lack, repeat or reorder packets. This crate knows no tree.
 
 #![forbid(unsafe_code)]
 

@@ -64,7 +64,8 @@ impl<'r> Packets<'r> {
         self.reader.consumed() as u64
     }
 
-    /// Reads the next TCP segment. A file may end within a packet, because tcpdump is still running or was killed.
+    /// Reads the next TCP segment. A file may end within a packet, because tcpdump is still running
+    /// or was killed.
     pub fn next_segment(&mut self) -> Result<Option<Segment>, CaptureError> {
         loop {
             let position = self.reader.consumed();

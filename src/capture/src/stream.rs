@@ -1,7 +1,8 @@
 //! Joins the segments of one direction of a connection into frames.
 //!
-//! Missing bytes may still be retransmitted. They are a gap once the receiver has acknowledged them. After a gap, and
-//! at the start of a capture, reading resumes at the first segment that consists of whole frames.
+//! Missing bytes may still be retransmitted. They are a gap once the receiver has acknowledged
+//! them. After a gap, and at the start of a capture, reading resumes at the first segment that
+//! consists of whole frames.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use storage::StorageError;
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
-/// A task that fails again after this long, without a success in between, raises its alarm. A passing shortage does not.
+/// A task that fails again after this long, without a success in between, raises its alarm. A
+/// passing shortage does not.
 const FAILING_MAX: Duration = Duration::from_secs(20);
 
 /// The alarm of one task.

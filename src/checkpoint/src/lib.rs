@@ -1,24 +1,27 @@
-//! Writes the live tree to disk, on a background thread and while requests continue. This crate knows no connection and
-//! no stage. Request threads do none of its work, and never wait longer than it takes to copy a few znodes.
+//! Writes the live tree to disk, on a background thread and while requests continue. This crate
+//! knows no connection and no stage. Request threads do none of its work, and never wait longer
+//! than it takes to copy a few znodes.
 //!
-//! A **checkpoint** brings the state in RocksDB up to date with the changes as of one zxid. The frequency depends on how
-//! much a restart would have to replay: a checkpoint is due when the log has grown enough since the last one, so that
-//! frequently changed znodes are written only once.
+//! A **checkpoint** brings the state in RocksDB up to date with the changes as of one zxid. The
+//! frequency depends on how much a restart would have to replay: a checkpoint is due when the log
+//! has grown enough since the last one, so that frequently changed znodes are written only once.
 //!
-//! A **snapshot** is the whole tree in Java's format. One follows each start, and later ones are rare. Snapshots come from
-//! the live tree, so they are fuzzy like Java's and do not depend on the state. Only a snapshot lets the log be purged, so
-//! the disk budget reserves space for the next one. On a tight disk, old history and the state are deleted.
+//! A **snapshot** is the whole tree in Java's format. One follows each start, and later ones are
+//! rare. Snapshots come from the live tree, so they are fuzzy like Java's and do not depend on the
+//! state. Only a snapshot lets the log be purged, so the disk budget reserves space for the next
+//! one. On a tight disk, old history and the state are deleted.
 //!
-//! A start ignores a state that is older than the newest snapshot, so a checkpoint normally accompanies each snapshot. If
-//! most of a large tree has changed, that checkpoint would cost more than the snapshot, and save no replay. The snapshot
-//! then **supersedes** the state, and the next checkpoint that is due writes a new state. So under sustained writes
-//! snapshots and checkpoints take turns, and nothing is compacted.
+//! A start ignores a state that is older than the newest snapshot, so a checkpoint normally
+//! accompanies each snapshot. If most of a large tree has changed, that checkpoint would cost more
+//! than the snapshot, and save no replay. The snapshot then **supersedes** the state, and the next
+//! checkpoint that is due writes a new state. So under sustained writes snapshots and checkpoints
+//! take turns, and nothing is compacted.
 //!
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
-//! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the log or an I/O error in a
-//! write stops the server: see [`storage::warn_or_exit`]. Snapshots, checkpoints and purges that keep failing raise
-//! an alarm.
+//! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the
+//! log or an I/O error in a write stops the server: see [`storage::warn_or_exit`]. Snapshots,
+//! checkpoints and purges that keep failing raise an alarm.
 
 #![forbid(unsafe_code)]
 
@@ -52,25 +55,29 @@ use storage::{
 };
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 
-/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the stored tree: such
-/// a log takes about as long to replay as the tree takes to load, or to write.
+/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of
+/// the stored tree: such a log takes about as long to replay as the tree takes to load, or to
+/// write.
 const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
-/// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the tree, up to
-/// `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values. Large multis then replay longer.
+/// With fewer transactions than this, the threshold is `FEW_TXNS_FACTOR` times the size of the
+/// tree, up to `FEW_TXNS_LOG_BYTES`, so that checkpoints add little to the cost of large values.
+/// Large multis then replay longer.
 const FEW_TXNS: i64 = 10_000;
 const FEW_TXNS_FACTOR: u64 = 32;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(60);
-/// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST` without writes.
+/// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST`
+/// without writes.
 const LOOK: Duration = Duration::from_millis(250);
 const LOOK_AT_REST: Duration = Duration::from_secs(1);
 /// A snapshot never supersedes the state of a smaller tree, whose checkpoints are cheap.
 const SUPERSEDED_BYTES_MIN: usize = 8 << 20;
 /// How often the thread looks for files that have vanished.
 const CHECK_FILES: Duration = Duration::from_secs(2);
-/// After failed work, and between the snapshots that settings ask for, the disk rests this many times as long as that took.
+/// After failed work, and between the snapshots that settings ask for, the disk rests this many
+/// times as long as that took.
 const REST_FACTOR: u32 = 9;
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// Znodes marked per acquisition of the tree's lock, before a checkpoint of the whole tree.
@@ -78,17 +85,20 @@ const MARKED_AT_ONCE: u32 = 4096;
 const LOG_POLL: Duration = Duration::from_millis(5);
 /// Znodes copied per acquisition of the tree's lock.
 const NODES_AT_ONCE: usize = 64;
-/// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept until the server is
-/// idle. Every table is compacted with the others later, so larger checkpoints use larger tables.
+/// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept
+/// until the server is idle. Every table is compacted with the others later, so larger checkpoints
+/// use larger tables.
 const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
 /// Within those bounds, a table is 1/`TABLE_PART` of the tree's size.
 const TABLE_PART: u64 = 16;
 /// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account.
 const TABLE_MEMORY_PART: usize = 4;
-/// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory account.
+/// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory
+/// account.
 const CHANGES_PART: usize = 32;
 
-/// A checkpoint alternates between working and sleeping for this long, until it has run for `RESTING_MAX`.
+/// A checkpoint alternates between working and sleeping for this long, until it has run for
+/// `RESTING_MAX`.
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
 const RESTING_MAX: Duration = Duration::from_secs(20);
 
@@ -167,8 +177,8 @@ pub fn channel() -> (Arc<Checkpoints>, StopReceiver) {
 }
 
 impl Checkpoints {
-    /// Requests a final checkpoint. Call after the last transaction of a clean shutdown, so that the next start has
-    /// nothing to replay.
+    /// Requests a final checkpoint. Call after the last transaction of a clean shutdown, so that
+    /// the next start has nothing to replay.
     pub fn make_last(&self) {
         // The background thread may have exited after an error, which it has already reported.
         let _ = self.stop.send(());
@@ -190,7 +200,8 @@ impl Checkpoints {
 }
 
 impl Checkpointer<'_> {
-    /// The background thread: writes checkpoints and snapshots, and removes the files that are no longer needed.
+    /// The background thread: writes checkpoints and snapshots, and removes the files that are no
+    /// longer needed.
     pub fn run(&self, stop: &StopReceiver, policy: Policy) -> Result<(), StorageError> {
         lower_background_priority();
         let files = self.state.files();
@@ -218,7 +229,8 @@ impl Checkpointer<'_> {
         Ok(())
     }
 
-    /// Writes the snapshot after which a start needs no log. Purges nothing, like the snapshot after a start.
+    /// Writes the snapshot after which a start needs no log. Purges nothing, like the snapshot
+    /// after a start.
     fn write_final_snapshot(&self) -> Result<(), StorageError> {
         let files = self.state.files();
         let tree = self.context.tree.read();
@@ -383,8 +395,8 @@ impl Checkpointer<'_> {
         None
     }
 
-    /// Begins an image of all that the state lacks, and returns the number of installs too. `None` if the tree is being
-    /// replaced.
+    /// Begins an image of all that the state lacks, and returns the number of installs too. `None`
+    /// if the tree is being replaced.
     fn begin_image(&self, pace: &mut Pace<'_>) -> Option<(Image, u64)> {
         let installs = self.context.installs();
         let mut unmarked = Some(0);
@@ -472,8 +484,8 @@ impl Checkpointer<'_> {
         }
     }
 
-    /// Waits until `zxid` is durable, because a member's tree may be ahead of its log. Returns `false` if the tree was
-    /// replaced in the meantime.
+    /// Waits until `zxid` is durable, because a member's tree may be ahead of its log. Returns
+    /// `false` if the tree was replaced in the meantime.
     fn await_log(&self, zxid: Zxid, installs: u64) -> bool {
         while self.log.last_zxid() < zxid && self.context.installs() == installs {
             std::thread::sleep(LOG_POLL);
@@ -607,7 +619,8 @@ fn retry_time(began: Instant) -> Instant {
     Instant::now() + CHECK_FILES.max(began.elapsed() * REST_FACTOR)
 }
 
-/// The growth of the log at which a checkpoint is due, if that growth consists of `txns` transactions.
+/// The growth of the log at which a checkpoint is due, if that growth consists of `txns`
+/// transactions.
 fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
     let bytes = tree_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1);
     if txns < FEW_TXNS {
@@ -660,8 +673,8 @@ impl Due {
     }
 }
 
-/// Slows background work down, because requests have priority. Sleeps as long as the work took, until
-/// `RESTING_MAX` has passed or the server stops.
+/// Slows background work down, because requests have priority. Sleeps as long as the work took,
+/// until `RESTING_MAX` has passed or the server stops.
 struct Pace<'a> {
     worked: Duration,
     began: Instant,

@@ -1,5 +1,6 @@
-//! Tracks the age of log entries for time-based retention. Entries written since startup are aged by the monotonic
-//! clock. Timestamps in the log may have been wrong for a while, so they are used only for older entries.
+//! Tracks the age of log entries for time-based retention. Entries written since startup are aged
+//! by the monotonic clock. Timestamps in the log may have been wrong for a while, so they are used
+//! only for older entries.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -17,8 +18,8 @@ impl Ages {
         Ages([(now, last)].into())
     }
 
-    /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last zxid. `by_time`
-    /// computes the result from the timestamps in the log.
+    /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last
+    /// zxid. `by_time` computes the result from the timestamps in the log.
     pub(crate) fn outdated(
         &mut self,
         age: Duration,

@@ -11,8 +11,8 @@ pub struct TtlsDisabled {
     others: usize,
 }
 
-/// Fails if the tree has TTL znodes while `extendedTypesEnabled` is off. Such a znode looks like an ephemeral of an
-/// unknown session and would be removed, which is what Java's server does.
+/// Fails if the tree has TTL znodes while `extendedTypesEnabled` is off. Such a znode looks like an
+/// ephemeral of an unknown session and would be removed, which is what Java's server does.
 pub fn check_types(tree: &Tree) -> Result<(), TtlsDisabled> {
     let orphans = tree.orphans().into_iter();
     let mut ttls = orphans.filter(|id| Kind::is_ttl(tree.node(*id).owner));
@@ -25,7 +25,8 @@ pub fn check_types(tree: &Tree) -> Result<(), TtlsDisabled> {
     })
 }
 
-/// Removes ephemerals that have no session, since nothing else would ever delete them. Returns whether there were any.
+/// Removes ephemerals that have no session, since nothing else would ever delete them. Returns
+/// whether there were any.
 pub fn remove_orphans(tree: &mut Tree) -> bool {
     let orphans = tree.orphans();
     if orphans.is_empty() {

@@ -7,9 +7,10 @@ use storage::{Install, Log, StateStore, StorageError, release_memory};
 
 use crate::recovery;
 
-/// Replaces this server's tree, on disk and in memory, with the tree staged in `install`. Runs on the log writer;
-/// the old tree stays readable until the last step. A member may still be applying transactions that were committed
-/// before it lost its leader. After an error the process must stop.
+/// Replaces this server's tree, on disk and in memory, with the tree staged in `install`. Runs on
+/// the log writer; the old tree stays readable until the last step. A member may still be applying
+/// transactions that were committed before it lost its leader. After an error the process must
+/// stop.
 pub fn install(
     context: &Context,
     state: &StateStore,
@@ -29,8 +30,9 @@ pub fn install(
     Ok(())
 }
 
-/// Frees the tree to make space for a snapshot, and leaves a placeholder. The stores keep everything up to `committed`.
-/// Runs on the log writer, and is followed by [`install`] or [`reload_tree`].
+/// Frees the tree to make space for a snapshot, and leaves a placeholder. The stores keep
+/// everything up to `committed`. Runs on the log writer, and is followed by [`install`] or
+/// [`reload_tree`].
 pub fn release_tree(context: &Context, state: &StateStore, committed: Zxid) {
     let old = {
         let _no_delivery = context.applying.lock();
@@ -45,8 +47,8 @@ pub fn release_tree(context: &Context, state: &StateStore, committed: Zxid) {
     release_memory();
 }
 
-/// Undoes [`release_tree`] by loading the state and replaying the log, as a restart would. `is_fuzzy`: see
-/// [`storage::Epochs::is_fuzzy_at`]. After an error the process must stop.
+/// Undoes [`release_tree`] by loading the state and replaying the log, as a restart would.
+/// `is_fuzzy`: see [`storage::Epochs::is_fuzzy_at`]. After an error the process must stop.
 pub fn reload_tree(
     context: &Context,
     state: &StateStore,

@@ -1,5 +1,6 @@
-//! Keeps `version-2` complete and bounded: writes snapshots, purges old files, and writes again what has vanished.
-//! Corresponds to the snapshot thread of Java's `SyncRequestProcessor`, and to `DatadirCleanupManager`.
+//! Keeps `version-2` complete and bounded: writes snapshots, purges old files, and writes again
+//! what has vanished. Corresponds to the snapshot thread of Java's `SyncRequestProcessor`, and to
+//! `DatadirCleanupManager`.
 
 use std::time::{Duration, Instant};
 
@@ -63,8 +64,9 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
-    /// When the daily snapshot is due: a day after the first write that no snapshot covers. Uses the monotonic clock,
-    /// because each such snapshot purges, and a wrong wall clock would erase the history.
+    /// When the daily snapshot is due: a day after the first write that no snapshot covers. Uses
+    /// the monotonic clock, because each such snapshot purges, and a wrong wall clock would erase
+    /// the history.
     pub(super) daily_at: Instant,
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
@@ -117,7 +119,8 @@ impl<'a> Snapshots<'a> {
         self.free_space();
     }
 
-    /// Writes a snapshot if one is due, and purges what that has made obsolete. Fails only if the log does.
+    /// Writes a snapshot if one is due, and purges what that has made obsolete. Fails only if the
+    /// log does.
     pub(super) fn advance(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let log_generation = self.checkpointer.log.generation();
         let lost = self.lost_file()?;
@@ -142,12 +145,14 @@ impl<'a> Snapshots<'a> {
                 Err(error) => self.snapshot_alarm.note_failure(error, Instant::now()),
             }
 
-            // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a hopeless attempt.
+            // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a
+            // hopeless attempt.
             if written.is_err() && !self.checkpointer.context.disk_space.is_low() {
                 self.retry_at = retry_time(began);
             }
 
-            // A few restarts must not purge the history from which an operator would undo a mistake.
+            // A few restarts must not purge the history from which an operator would undo a
+            // mistake.
             if attempt("write a snapshot", written) && due == Some(AfterSnapshot::Purge) {
                 let purged = self.apply_retention(log_generation);
                 if self.attempt_purge(purged) {
@@ -156,7 +161,8 @@ impl<'a> Snapshots<'a> {
                 self.free_space();
             }
 
-            // The snapshot has used up its reservation. Renewing that before the purge could reject writes.
+            // The snapshot has used up its reservation. Renewing that before the purge could reject
+            // writes.
             self.checkpointer.reserve_snapshot();
             self.free_space();
         } else {
@@ -208,7 +214,8 @@ impl<'a> Snapshots<'a> {
         }
     }
 
-    /// A file of the log that cannot be read, once the tree has all its transactions. Fails if the tree needs the file.
+    /// A file of the log that cannot be read, once the tree has all its transactions. Fails if the
+    /// tree needs the file.
     fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
         let Checkpointer { log, may_purge, .. } = self.checkpointer;
         let Some(lost) = log.lost_file()? else {
@@ -244,7 +251,8 @@ impl<'a> Snapshots<'a> {
         Ok((up_to == lost.last).then_some(lost))
     }
 
-    /// Whether the snapshot after a start is due. Java writes one too, so operators delete the logs after a restart.
+    /// Whether the snapshot after a start is due. Java writes one too, so operators delete the logs
+    /// after a restart.
     fn is_first_due(&self) -> bool {
         self.files.newest_snapshot() < Some(self.policy.log_end_at_start)
             && self.applied() >= self.policy.log_end_at_start
@@ -298,7 +306,8 @@ impl<'a> Snapshots<'a> {
             return Ok(false);
         };
 
-        // A start ignores a state that is older than the newest snapshot. An empty state takes long, and can wait.
+        // A start ignores a state that is older than the newest snapshot. An empty state takes
+        // long, and can wait.
         if !self.checkpointer.state.is_empty() && !self.checkpointer.is_state_worth_replacing() {
             self.checkpointer.checkpoint(batch, Pace::new(self.stop));
         }
@@ -348,7 +357,8 @@ impl<'a> Snapshots<'a> {
             }
 
             if !more {
-                // The copy may have changes up to `end`, and a snapshot must not be ahead of the log.
+                // The copy may have changes up to `end`, and a snapshot must not be ahead of the
+                // log.
                 return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
             }
             if !is_urgent {
@@ -360,8 +370,8 @@ impl<'a> Snapshots<'a> {
         }
     }
 
-    /// Purges the snapshots and logs that the policy no longer needs, unless the log was truncated or replaced after
-    /// `log_generation` was read.
+    /// Purges the snapshots and logs that the policy no longer needs, unless the log was truncated
+    /// or replaced after `log_generation` was read.
     fn apply_retention(&mut self, log_generation: u64) -> Result<(), StorageError> {
         let log = self.checkpointer.log;
         let outdated = match self.policy.retained_age {
@@ -393,7 +403,8 @@ impl<'a> Snapshots<'a> {
         Ok(())
     }
 
-    /// Does nothing while a learner needs that part of the log, unless the alternative is to reject writes.
+    /// Does nothing while a learner needs that part of the log, unless the alternative is to reject
+    /// writes.
     fn purge(
         &self,
         oldest_kept: Zxid,

@@ -1,4 +1,5 @@
-//! The client's blocking calls, one method for each operation. Paths are validated first, as in Java's client.
+//! The client's blocking calls, one method for each operation. Paths are validated first, as in
+//! Java's client.
 
 use std::time::Duration;
 
@@ -72,7 +73,8 @@ impl Client {
         self.send(op, jute::to_vec(&body), None, read)
     }
 
-    /// Sends exists, getData or getChildren, whose requests have the same fields. `path` includes the chroot.
+    /// Sends exists, getData or getChildren, whose requests have the same fields. `path` includes
+    /// the chroot.
     pub(super) fn read<T>(
         &self,
         op: OpCode,
@@ -150,8 +152,8 @@ impl Client {
         response.wait_at(given)
     }
 
-    /// Returns the first `limit` names after `after`, sorted, and whether there are more. Falls back to fetching the
-    /// whole list if the server does not support paging.
+    /// Returns the first `limit` names after `after`, sorted, and whether there are more. Falls
+    /// back to fetching the whole list if the server does not support paging.
     pub(crate) fn get_children_page(
         &self,
         path: &str,
@@ -298,7 +300,8 @@ impl Client {
         Ok(record(&self.admin(command, &jute::to_vec(request)?)?)?)
     }
 
-    /// Does not wait for the response. If the server rejects the credentials, the client ends in `ClientState::AuthFailed`.
+    /// Does not wait for the response. If the server rejects the credentials, the client ends in
+    /// `ClientState::AuthFailed`.
     pub fn add_auth(&self, scheme: &str, auth: &[u8]) {
         let request = AuthPacket {
             kind: 0,

@@ -1,4 +1,5 @@
-//! Parses `host:port,host:port/chroot` or `dns-srv://name/chroot`. Corresponds to Java's `ConnectStringParser`.
+//! Parses `host:port,host:port/chroot` or `dns-srv://name/chroot`. Corresponds to Java's
+//! `ConnectStringParser`.
 
 use crate::{path, srv};
 

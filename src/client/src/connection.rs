@@ -1,4 +1,5 @@
-//! One connection to a server: TCP connect, optional TLS handshake, session handshake, then frames in both directions.
+//! One connection to a server: TCP connect, optional TLS handshake, session handshake, then frames
+//! in both directions.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -66,8 +67,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Tries all addresses of a host within `limit`, starting with `first` if it is among them. `last` is the address
-    /// of the previous connection, and is updated on success.
+    /// Tries all addresses of a host within `limit`, starting with `first` if it is among them.
+    /// `last` is the address of the previous connection, and is updated on success.
     pub(super) async fn dial(
         (host, port): &(String, u16),
         limit: Duration,
@@ -138,7 +139,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Resolves when the read timeout expires, counted from the last bytes received before this call.
+    /// Resolves when the read timeout expires, counted from the last bytes received before this
+    /// call.
     pub(super) fn silence(&self) -> impl Future<Output = io::Error> + use<> {
         let last_received = self.last_received;
         let limit = self.read_timeout;
@@ -205,8 +207,9 @@ pub(super) async fn read_write_address(
     try_each(addresses.collect(), limit, None, &mut None, ask).await
 }
 
-/// Gives each address an equal share of `limit`, because one may drop packets, or accept connections without serving.
-/// Addresses keep the resolver's order, except that `first` is tried first and the one just lost is tried last.
+/// Gives each address an equal share of `limit`, because one may drop packets, or accept
+/// connections without serving. Addresses keep the resolver's order, except that `first` is tried
+/// first and the one just lost is tried last.
 async fn try_each<T, F: Future<Output = io::Result<T>>>(
     mut addresses: Vec<SocketAddr>,
     limit: Duration,
@@ -224,7 +227,8 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
                 *last = Some(address);
                 return Ok(connected);
             }
-            // An error from a server that was reached is more informative than a failure to connect.
+            // An error from a server that was reached is more informative than a failure to
+            // connect.
             Err(_) if four_letter::reached_server(&failed) => {}
             Err(why) => failed = why,
         }
@@ -237,8 +241,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Returns a connection with this session timeout, and the server's end of it. Pauses the tokio clock, so time then
-    /// advances only while all tasks are idle.
+    /// Returns a connection with this session timeout, and the server's end of it. Pauses the tokio
+    /// clock, so time then advances only while all tasks are idle.
     async fn pair(timeout_ms: i32) -> (Connection, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -1,5 +1,5 @@
-//! Sends four-letter commands to a server. Also uses them to diagnose why a server accepts connections but grants no
-//! session.
+//! Sends four-letter commands to a server. Also uses them to diagnose why a server accepts
+//! connections but grants no session.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -77,7 +77,8 @@ pub fn dial(address: (&str, u16)) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-/// Whether the error means that a server accepted the connection, and then closed it, sent nothing, or sent garbage.
+/// Whether the error means that a server accepted the connection, and then closed it, sent nothing,
+/// or sent garbage.
 pub fn reached_server(error: &io::Error) -> bool {
     use io::ErrorKind::*;
     matches!(
@@ -97,8 +98,8 @@ pub fn remedy(error: &io::Error) -> Option<&'static str> {
     }
 }
 
-/// Explains why a server accepted the connection but granted no session, and what to do about it. Returns `None` if the
-/// cause is unknown. `by_tls` is whether the failed attempt used TLS.
+/// Explains why a server accepted the connection but granted no session, and what to do about it.
+/// Returns `None` if the cause is unknown. `by_tls` is whether the failed attempt used TLS.
 pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<String> {
     let answer = ask_for_bytes(address, Command::Srvr.encode()).ok()?;
     if answer.starts_with(&TLS_ALERT) {

@@ -1,8 +1,8 @@
-//! Closes all sessions of the process before a signal ends the process. Otherwise each session would keep its ephemeral
-//! znodes until its timeout, and then be on record as expired.
+//! Closes all sessions of the process before a signal ends the process. Otherwise each session
+//! would keep its ephemeral znodes until its timeout, and then be on record as expired.
 //!
-//! A session that is closed in this way never answers its callers again. So the callers report no errors and open no
-//! new sessions, and need no code for signals.
+//! A session that is closed in this way never answers its callers again. So the callers report no
+//! errors and open no new sessions, and need no code for signals.
 
 use std::io;
 use std::sync::LazyLock;
@@ -21,7 +21,8 @@ pub(crate) fn subscribe() -> watch::Receiver<bool> {
     IS_INTERRUPTED.subscribe()
 }
 
-/// Call once, before the first session. A signal that the parent process has set to be ignored stays ignored.
+/// Call once, before the first session. A signal that the parent process has set to be ignored
+/// stays ignored.
 pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -36,7 +37,8 @@ pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
         let mut received = signal(SignalKind::from_raw(number))?;
         tokio::spawn(async move {
             received.recv().await;
-            // A second signal ends the process at once. SAFETY: the default action is no handler of ours.
+            // A second signal ends the process at once. SAFETY: the default action is no handler of
+            // ours.
             unsafe { libc::signal(number, libc::SIG_DFL) };
 
             IS_INTERRUPTED.send_replace(true);

@@ -1,10 +1,11 @@
-//! A client for any ZooKeeper server: a session that survives reconnects, blocking calls, and events. Used by the shell
-//! (`crate::shell`) and the tools, not by the server.
+//! A client for any ZooKeeper server: a session that survives reconnects, blocking calls, and
+//! events. Used by the shell (`crate::shell`) and the tools, not by the server.
 //!
-//! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and `ClientCnxn`.
+//! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and
+//! `ClientCnxn`.
 //!
-//! The crate `zookeeper-client` is not used, because the shell and the tools need every operation of the server, and
-//! our administrative requests.
+//! The crate `zookeeper-client` is not used, because the shell and the tools need every operation
+//! of the server, and our administrative requests.
 
 pub mod acl;
 mod calls;
@@ -180,7 +181,8 @@ impl Client {
         *self.shared.session_id.lock()
     }
 
-    /// Describes the last connection failure, if any. If that server was reachable, probes it for the cause.
+    /// Describes the last connection failure, if any. If that server was reachable, probes it for
+    /// the cause.
     pub fn last_failure(&self) -> Option<String> {
         let ConnectFailure { why, reached } = self.shared.last_failure.lock().clone()?;
         let Some((host, port)) = reached else {

@@ -1,5 +1,5 @@
-//! Validates paths before they are sent. The messages match Java's, because users see them. Corresponds to Java's
-//! `PathUtils`.
+//! Validates paths before they are sent. The messages match Java's, because users see them.
+//! Corresponds to Java's `PathUtils`.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {

@@ -1,5 +1,5 @@
-//! Calls that return before their response arrives, for tools that touch many znodes. The caller bounds the number of
-//! outstanding requests, and has validated the paths.
+//! Calls that return before their response arrives, for tools that touch many znodes. The caller
+//! bounds the number of outstanding requests, and has validated the paths.
 
 use base::time::AsMillis;
 use proto::additions::raise::{Number, RaiseRequest, Versions};
@@ -134,8 +134,8 @@ impl Client {
         self.send(OpCode::MULTI, encode_multi(writes), None, first_error)
     }
 
-    /// Sends writes that take effect atomically. A single write is not wrapped in a multi, whose headers could take a
-    /// large znode over `jute.maxbuffer`.
+    /// Sends writes that take effect atomically. A single write is not wrapped in a multi, whose
+    /// headers could take a large znode over `jute.maxbuffer`.
     pub fn begin_write_all(&self, mut writes: Vec<Write>) -> PendingWrites {
         let is_single = writes.len() == 1;
         let response = if is_single {
@@ -182,7 +182,8 @@ fn encode_multi(writes: Vec<Write>) -> Encoded {
     Ok(body)
 }
 
-/// The response to a failed multi has only error entries, and those before the failed operation have the code OK.
+/// The response to a failed multi has only error entries, and those before the failed operation
+/// have the code OK.
 fn first_error(mut response: &[u8]) -> Result<Option<WriteError>, jute::Error> {
     let mut index = 0;
     loop {

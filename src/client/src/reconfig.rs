@@ -1,4 +1,5 @@
-//! Explains the result of a reconfiguration. A refusal has only an error code, so the leader's checks are repeated.
+//! Explains the result of a reconfiguration. A refusal has only an error code, so the leader's
+//! checks are repeated.
 
 use std::io;
 
@@ -52,7 +53,8 @@ impl Change<'_> {
     }
 }
 
-/// The voters in a request's list whose client port accepts no connection from here, each with the error.
+/// The voters in a request's list whose client port accepts no connection from here, each with the
+/// error.
 pub(crate) fn unreachable_voters(list: &str) -> Vec<(ServerId, io::Error)> {
     let named = Membership::part(&list.replace(',', "\n")).unwrap_or_default();
     let failure = |voter: &ServerLine| {

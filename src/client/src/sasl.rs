@@ -1,7 +1,8 @@
-//! Client-side SASL, configured like Java's client through properties and a JAAS file. DIGEST-MD5 or Kerberos.
-//! Corresponds to Java's `ZooKeeperSaslClient` and the SASL part of `ZKClientConfig`.
+//! Client-side SASL, configured like Java's client through properties and a JAAS file. DIGEST-MD5
+//! or Kerberos. Corresponds to Java's `ZooKeeperSaslClient` and the SASL part of `ZKClientConfig`.
 //!
-//! Unlike Java, the client fails if the JAAS section is unusable, instead of connecting without authentication.
+//! Unlike Java, the client fails if the JAAS section is unusable, instead of connecting without
+//! authentication.
 
 use std::io;
 use std::path::Path;
@@ -45,7 +46,8 @@ pub enum Mechanism {
 pub struct KerberosLogin {
     initiator: Initiator,
     server: ServiceName,
-    /// Whether the server's principal has the name from reverse DNS, or the name in the connect string.
+    /// Whether the server's principal has the name from reverse DNS, or the name in the connect
+    /// string.
     canonicalizes: bool,
 }
 
@@ -83,7 +85,8 @@ enum LoginError {
     Kerberos(#[from] kerberos::Error),
 }
 
-/// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
+/// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS`
+/// to server and client.
 pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileError> {
     let named = properties.get("sasl.clientconfig");
     let path = match properties.get(FILE).filter(|path| !path.is_empty()) {
@@ -142,7 +145,8 @@ fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLog
     })
 }
 
-/// Call before the process starts a thread, because the GSSAPI library is configured through the environment.
+/// Call before the process starts a thread, because the GSSAPI library is configured through the
+/// environment.
 pub fn select_krb5_conf(properties: &Properties) -> Result<(), kerberos::Error> {
     let conf = properties.get(KRB5_CONF).map(Path::new);
     conf.map_or(Ok(()), kerberos::select_config)
@@ -221,7 +225,8 @@ async fn by_password(
     Ok(reply.check(&answer)?)
 }
 
-/// Sends a token and returns the server's token. No other request is outstanding, so the next frame is the response.
+/// Sends a token and returns the server's token. No other request is outstanding, so the next frame
+/// is the response.
 async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<u8>, Failure> {
     let token = Buffer::from(token);
     let request = jute::to_vec(&GetSaslRequest { token })?;

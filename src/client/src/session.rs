@@ -1,5 +1,6 @@
-//! The session task, which owns the connection: tries the servers in turn until one accepts the session, sends
-//! requests, and reconnects when the connection is lost. Corresponds to Java's `ClientCnxn.SendThread`.
+//! The session task, which owns the connection: tries the servers in turn until one accepts the
+//! session, sends requests, and reconnects when the connection is lost. Corresponds to Java's
+//! `ClientCnxn.SendThread`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -26,10 +27,11 @@ const PING: i32 = -2;
 const AUTH: i32 = -4;
 const SET_WATCHES: i32 = -8;
 
-/// Backoff after all servers have failed, or after a connection was lost before it was ready for requests.
+/// Backoff after all servers have failed, or after a connection was lost before it was ready for
+/// requests.
 const PAUSE: Duration = Duration::from_millis(500);
-/// While connected to a read-only server: the interval between probes for a read-write server, and each probe's
-/// timeout.
+/// While connected to a read-only server: the interval between probes for a read-write server, and
+/// each probe's timeout.
 const RW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
@@ -43,7 +45,8 @@ pub(super) struct Session {
     next: usize,
     /// The address of the last connection.
     address: Option<SocketAddr>,
-    /// The address at which the next server just reported read-write mode. The host's other addresses may be read-only.
+    /// The address at which the next server just reported read-write mode. The host's other
+    /// addresses may be read-only.
     writer: Option<SocketAddr>,
     xids: Xids,
     /// Outstanding requests, in the order sent.
@@ -126,7 +129,8 @@ impl Session {
         self.emit_state(event);
         self.fail_sent(code);
 
-        // Dropping the queue would strand a request that is just being added, and its caller would wait forever.
+        // Dropping the queue would strand a request that is just being added, and its caller would
+        // wait forever.
         self.requests.close();
         while let Some(request) = self.requests.recv().await {
             self.complete(request, Err(code));
@@ -164,8 +168,8 @@ impl Session {
             connection.hang_up();
             match end {
                 End::Lost(why) => {
-                    // Backs off if the connection was lost during setup. This is how old servers reject a SASL
-                    // password.
+                    // Backs off if the connection was lost during setup. This is how old servers
+                    // reject a SASL password.
                     should_back_off = *shared.state.lock() == ClientState::Connecting;
                     self.record_failure(why, None);
                     self.set(ClientState::Connecting);
@@ -225,7 +229,8 @@ impl Session {
         }
     }
 
-    /// Re-resolves the servers of a `dns-srv://` connect string. Keeps the known servers if the lookup fails.
+    /// Re-resolves the servers of a `dns-srv://` connect string. Keeps the known servers if the
+    /// lookup fails.
     async fn look_up_again(&mut self) {
         let Some(name) = self.options.servers.service.clone() else {
             return;
@@ -277,8 +282,8 @@ impl Session {
         }
 
         self.granted = handshake.timeout;
-        // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
-        // server once it has a quorum.
+        // A session created on a read-only server cannot be resumed: no other server knows it, and
+        // neither does that server once it has a quorum.
         if !handshake.read_only {
             self.identity.id = handshake.id;
             self.identity.password = handshake.password;
@@ -354,7 +359,8 @@ impl Session {
         }
     }
 
-    /// SASL goes first, because the server authorizes all later requests against the resulting identity.
+    /// SASL goes first, because the server authorizes all later requests against the resulting
+    /// identity.
     async fn authenticate(&mut self, connection: &mut Connection) -> Result<(), End> {
         let Some(login) = &self.options.login else {
             return Ok(());

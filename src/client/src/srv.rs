@@ -1,6 +1,6 @@
-//! Resolves servers from DNS SRV records. The query goes through the C library, so `resolv.conf` applies as it does to
-//! host names; `hickory-resolver` would be a second resolver with its own configuration. Priorities and weights are
-//! ignored. Corresponds to Java's `DnsSrvHostProvider`.
+//! Resolves servers from DNS SRV records. The query goes through the C library, so `resolv.conf`
+//! applies as it does to host names; `hickory-resolver` would be a second resolver with its own
+//! configuration. Priorities and weights are ignored. Corresponds to Java's `DnsSrvHostProvider`.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 
@@ -21,10 +21,11 @@ pub(crate) fn look_up(name: &str) -> Result<Vec<(String, u16)>, &'static str> {
 
 type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
 
-/// Looks up `res_search` at run time. Before glibc 2.34 the symbol had another name and was in another library, and one
-/// binary must run with both.
+/// Looks up `res_search` at run time. Before glibc 2.34 the symbol had another name and was in
+/// another library, and one binary must run with both.
 fn search() -> Option<Search> {
-    // SAFETY: the names are NUL-terminated, both symbols have that signature, and the library is never closed.
+    // SAFETY: the names are NUL-terminated, both symbols have that signature, and the library is
+    // never closed.
     unsafe {
         let mut found = libc::dlsym(libc::RTLD_DEFAULT, c"res_search".as_ptr());
         if found.is_null() {
@@ -112,7 +113,8 @@ fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
 mod tests {
     use super::*;
 
-    /// A response for `zk.test`: a CNAME, a compressed target, an uncompressed target, and the "no service" target `.`.
+    /// A response for `zk.test`: a CNAME, a compressed target, an uncompressed target, and the "no
+    /// service" target `.`.
     const RESPONSE: &[u8] = b"\0\0\x81\x80\0\x01\0\x04\0\0\0\0\x02zk\x04test\0\0\x21\0\x01\
         \xc0\x0c\0\x05\0\x01\0\0\0\0\0\x02\xc0\x0f\
         \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x0a\0\0\0\0\x08\x85\x01a\xc0\x0c\

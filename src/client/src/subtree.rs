@@ -1,5 +1,6 @@
-//! Creates, deletes and walks subtrees. If the server has ClickHouse Keeper's extensions, one request deletes or lists a
-//! subtree. Otherwise, and if the subtree is partly inaccessible or too large, the client goes znode by znode.
+//! Creates, deletes and walks subtrees. If the server has ClickHouse Keeper's extensions, one
+//! request deletes or lists a subtree. Otherwise, and if the subtree is partly inaccessible or too
+//! large, the client goes znode by znode.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -24,7 +25,8 @@ pub(crate) const SESSION_ERRORS: [ErrorCode; 3] = [
 ];
 
 impl Client {
-    /// Looks for the nearest existing ancestor from below, because creating one that exists may fail for lack of rights.
+    /// Looks for the nearest existing ancestor from below, because creating one that exists may
+    /// fail for lack of rights.
     pub fn create_parents(&self, path: &str) -> Call<()> {
         let kind = CreateKind::default();
         let create = |end: usize| match self.create(&path[..end], Some(&[]), &acl::open(), kind) {
@@ -46,8 +48,8 @@ impl Client {
         missing.into_iter().rev().try_for_each(create)
     }
 
-    /// Deletes a subtree, with `batch` deletes per multi. Returns the number of znodes, or `None` if the server
-    /// refused some multi.
+    /// Deletes a subtree, with `batch` deletes per multi. Returns the number of znodes, or `None`
+    /// if the server refused some multi.
     pub fn delete_all(&self, root: &str, batch: Option<i32>) -> Call<Option<usize>> {
         if batch.is_none()
             && let Some(count) = self.delete_tree(root)?
@@ -109,7 +111,8 @@ impl Client {
         Ok(tree)
     }
 
-    /// Visits a znode, then its children in name order, then the descendants of each child. This is zkCli.sh's order.
+    /// Visits a znode, then its children in name order, then the descendants of each child. This is
+    /// zkCli.sh's order.
     pub fn visit<E: From<CallError>>(
         &self,
         root: &str,
@@ -149,7 +152,8 @@ impl Client {
 
     /// Returns the number of znodes deleted, or `None` if one request cannot do that.
     fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
-        // Recursive removal is limited in size, and so has no flag. It comes with the recursive listing.
+        // Recursive removal is limited in size, and so has no flag. It comes with the recursive
+        // listing.
         if !self.has(Flag::ListRecursive) {
             return Ok(None);
         }

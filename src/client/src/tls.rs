@@ -1,5 +1,6 @@
-//! Client-side TLS, configured like Java's client through properties from `-D`, `CLIENT_JVMFLAGS` or the
-//! `-client-configuration` file. Corresponds to Java's `ZKClientConfig` and `ClientX509Util`.
+//! Client-side TLS, configured like Java's client through properties from `-D`, `CLIENT_JVMFLAGS`
+//! or the `-client-configuration` file. Corresponds to Java's `ZKClientConfig` and
+//! `ClientX509Util`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,7 +84,8 @@ impl ClientTls {
         })))
     }
 
-    /// A client configuration for connecting to the server that these settings belong to, at any address.
+    /// A client configuration for connecting to the server that these settings belong to, at any
+    /// address.
     pub fn of_server(settings: &Tls) -> Result<ClientTls, StoreError> {
         Ok(ClientTls {
             config: context::for_own_server(settings)?,
@@ -91,8 +93,8 @@ impl ClientTls {
         })
     }
 
-    /// A client configuration for the other members of the ensemble that these settings belong to. Without a trust
-    /// store only members with the same certificate can be verified.
+    /// A client configuration for the other members of the ensemble that these settings belong to.
+    /// Without a trust store only members with the same certificate can be verified.
     pub fn of_members(settings: &Tls) -> Result<ClientTls, StoreError> {
         let Some(trust_store) = &settings.trust_store else {
             return ClientTls::of_server(settings);
@@ -108,7 +110,8 @@ impl ClientTls {
         })
     }
 
-    /// The same configuration without hostname verification. The server's certificate must still be trusted.
+    /// The same configuration without hostname verification. The server's certificate must still be
+    /// trusted.
     pub fn for_any_host(&self) -> ClientTls {
         ClientTls {
             config: self.config.clone(),

@@ -1,5 +1,5 @@
-//! The client's watches: which events to deliver, and which watches to re-register after a reconnect. Corresponds to
-//! Java's `ZKWatchManager`.
+//! The client's watches: which events to deliver, and which watches to re-register after a
+//! reconnect. Corresponds to Java's `ZKWatchManager`.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +43,8 @@ impl Watches {
         &mut self.sets[kind as usize]
     }
 
-    /// Updates the watches when a request completes. Returns an event for each kind of watch removed. A removal that
-    /// matches no watch fails with `NO_WATCHER`.
+    /// Updates the watches when a request completes. Returns an event for each kind of watch
+    /// removed. A removal that matches no watch fails with `NO_WATCHER`.
     pub(crate) fn answered(
         &mut self,
         registration: Registration,
@@ -87,7 +87,8 @@ impl Watches {
         Ok(Vec::new())
     }
 
-    /// Returns whether the event matches a watch of this client, and removes matching one-shot watches.
+    /// Returns whether the event matches a watch of this client, and removes matching one-shot
+    /// watches.
     pub(crate) fn fire(&mut self, kind: EventType, path: &str) -> bool {
         let once: &[WatchKind] = match kind {
             EventType::NODE_CREATED | EventType::NODE_DATA_CHANGED => {

@@ -1,5 +1,5 @@
-//! Errors and findings from reading a configuration: where a setting came from, what is wrong with it, and what the
-//! operator should know. Logging is left to the caller.
+//! Errors and findings from reading a configuration: where a setting came from, what is wrong with
+//! it, and what the operator should know. Logging is left to the caller.
 //!
 //! Corresponds to Java's `QuorumPeerConfig.ConfigException` and the log output of that parser.
 
@@ -117,7 +117,8 @@ impl Diagnostics {
         errors.any(|error| error.key.as_deref().is_some_and(&keys))
     }
 
-    /// Turns the errors from this index on into warnings of `consequence`. Returns whether there were any.
+    /// Turns the errors from this index on into warnings of `consequence`. Returns whether there
+    /// were any.
     pub(crate) fn tolerate(&mut self, first: usize, consequence: &str) -> bool {
         let errors = self.errors.split_off(first);
         for error in &errors {

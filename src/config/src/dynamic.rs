@@ -1,6 +1,6 @@
-//! The files that a reconfiguration writes next to zoo.cfg: the committed membership, the proposed membership, and
-//! zoo.cfg itself, which points to the committed file. If zoo.cfg cannot be replaced, the first two go in dataDir, and
-//! the newest committed file applies without a pointer.
+//! The files that a reconfiguration writes next to zoo.cfg: the committed membership, the proposed
+//! membership, and zoo.cfg itself, which points to the committed file. If zoo.cfg cannot be
+//! replaced, the first two go in dataDir, and the newest committed file applies without a pointer.
 //!
 //! Pure functions generate the contents; [`DynamicFiles`] replaces the files. Corresponds to Java's
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
@@ -31,7 +31,8 @@ impl FoundFiles {
         self.in_data_dir.as_deref().or(self.named.as_deref())
     }
 
-    /// The version of the file that zoo.cfg names. A file in dataDir needs at least this version to be in force.
+    /// The version of the file that zoo.cfg names. A file in dataDir needs at least this version to
+    /// be in force.
     pub fn named_version(&self) -> Zxid {
         let named = self.named.as_ref();
         named.map_or(Zxid::ZERO, |file| version_of(&file.to_string_lossy()))
@@ -44,8 +45,8 @@ pub fn committed_text(members: &Membership) -> String {
     members.file_lines().join("\n")
 }
 
-/// The contents of the proposed membership file, `zoo.cfg.dynamic.next`. Includes the version, which the file name
-/// lacks.
+/// The contents of the proposed membership file, `zoo.cfg.dynamic.next`. Includes the version,
+/// which the file name lacks.
 fn proposed_text(members: &Membership) -> String {
     let mut lines = members.file_lines();
     lines.push(format!("version={:x}", members.version));
@@ -54,8 +55,8 @@ fn proposed_text(members: &Membership) -> String {
     lines.join("\n")
 }
 
-/// zoo.cfg without the settings that moved to the dynamic file. Comments are lost, as in Java. `own` holds this
-/// server's lines: a client address set in any of them is removed from zoo.cfg.
+/// zoo.cfg without the settings that moved to the dynamic file. Comments are lost, as in Java.
+/// `own` holds this server's lines: a client address set in any of them is removed from zoo.cfg.
 fn static_text(entries: &[PropertyEntry], dynamic_file: &str, own: &[ServerLine]) -> String {
     let kept = entries.iter().filter(|entry| !is_moved(&entry.key, own));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
@@ -87,7 +88,8 @@ pub fn with_members(entries: &[PropertyEntry], members: &Membership) -> String {
     format!("{}{}\n", properties::write(kept), committed_text(members))
 }
 
-/// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
+/// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have
+/// version 0.
 pub(super) fn version_of(file_name: &str) -> Zxid {
     let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);
     suffix.and_then(Zxid::from_hex).unwrap_or(Zxid::ZERO)
@@ -108,7 +110,8 @@ fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, Zxid)> {
     files_in_data_dir(data_dir, "")
 }
 
-/// The membership files in `data_dir` that have been in force at some time, in this history or in a discarded one.
+/// The membership files in `data_dir` that have been in force at some time, in this history or in a
+/// discarded one.
 pub(super) fn ever_in_data_dir(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
     let all = all_in_data_dir(data_dir).chain(files_in_data_dir(data_dir, DISCARDED));
     all.map(|(file, _)| file)
@@ -128,8 +131,8 @@ fn files_in_data_dir(
 
 /// Takes the membership files in `data_dir` out of force, except that of version `kept`.
 ///
-/// The files are only renamed, because they show which client ports a reconfiguration has closed. The newest goes last,
-/// so that a crash puts no older list in force.
+/// The files are only renamed, because they show which client ports a reconfiguration has closed.
+/// The newest goes last, so that a crash puts no older list in force.
 pub fn discard_in_data_dir(data_dir: &Path, kept: Option<Zxid>) -> io::Result<()> {
     atomic_file::remove(&proposed_file(&in_data_dir(data_dir)))?;
 
@@ -178,21 +181,22 @@ impl DynamicFiles {
             .with_added_extension(format!("dynamic.{version:x}"))
     }
 
-    /// Backs up zoo.cfg as the operator wrote it. Call at startup if reconfiguration is enabled and there is no dynamic
-    /// file yet.
+    /// Backs up zoo.cfg as the operator wrote it. Call at startup if reconfiguration is enabled and
+    /// there is no dynamic file yet.
     pub fn back_up(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
         atomic_file::replace_as(&self.base.with_added_extension("bak"), &text, &self.base)
     }
 
-    /// Tests whether zoo.cfg can be replaced, by rewriting it unchanged. Fails in a read-only directory, and for a
-    /// single file mounted into a container.
+    /// Tests whether zoo.cfg can be replaced, by rewriting it unchanged. Fails in a read-only
+    /// directory, and for a single file mounted into a container.
     pub fn try_to_replace(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
         atomic_file::replace_as(&self.base, &text, &self.base)
     }
 
-    /// Persists a proposed membership, which may have been committed by the time the server restarts.
+    /// Persists a proposed membership, which may have been committed by the time the server
+    /// restarts.
     pub fn write_proposed(&self, members: &Membership) -> io::Result<()> {
         atomic_file::replace(
             &proposed_file(&self.base),
@@ -200,14 +204,15 @@ impl DynamicFiles {
         )
     }
 
-    /// Persists this server's own line, which is needed to start with a membership that omits this server (not yet
-    /// added, or removed). The server then follows without a vote.
+    /// Persists this server's own line, which is needed to start with a membership that omits this
+    /// server (not yet added, or removed). The server then follows without a vote.
     pub fn write_own(&self, own: &ServerLine) -> io::Result<()> {
         atomic_file::replace(&own_file(&self.base), own.to_string().as_bytes())
     }
 
-    /// Persists the committed membership, and deletes the proposed membership file unless the proposal is newer.
-    /// `seen_version` is the version of the newest proposal; `earlier` is this server's previous line.
+    /// Persists the committed membership, and deletes the proposed membership file unless the
+    /// proposal is newer. `seen_version` is the version of the newest proposal; `earlier` is this
+    /// server's previous line.
     pub fn write_committed(
         &self,
         members: &Membership,
@@ -224,7 +229,8 @@ impl DynamicFiles {
             atomic_file::replace(&file, text.as_bytes())?;
         }
 
-        // The proposal is removed last, so that a crash in between does not lose the new membership.
+        // The proposal is removed last, so that a crash in between does not lose the new
+        // membership.
         if seen_version <= members.version {
             atomic_file::remove(&proposed_file(&self.base))?;
         }
@@ -352,7 +358,8 @@ mod tests {
             None,
             "zoo.cfg has no dynamic file yet"
         );
-        // A single voter is not an ensemble, so this is an initial configuration and the proposed one does not matter.
+        // A single voter is not an ensemble, so this is an initial configuration and the proposed
+        // one does not matter.
         let alone = Membership {
             version: Zxid(0x1_0000_0000),
             .."server.1=a:1:2;a:2181".parse().unwrap()

@@ -1,5 +1,6 @@
-//! What a configuration leads to. `Config::load` lists the findings about the text, and `server::findings` those about this
-//! machine. Callers decide by a finding's impact, and never by its wording.
+//! What a configuration leads to. `Config::load` lists the findings about the text, and
+//! `server::findings` those about this machine. Callers decide by a finding's impact, and never by
+//! its wording.
 
 use std::fmt;
 
@@ -8,7 +9,8 @@ pub struct Finding {
     pub impact: Impact,
     /// Names the file or the setting, and never has the value of a secret.
     pub text: String,
-    /// The line of the configuration, if the finding is about one. The text then begins with that location.
+    /// The line of the configuration, if the finding is about one. The text then begins with that
+    /// location.
     pub line: Option<u32>,
 }
 
@@ -22,15 +24,18 @@ pub enum Impact {
     /// Logged as a warning, but asks nothing of an operator who comes from Java with the same file.
     Harmless,
     Warning,
-    /// A line has no effect. The text quotes the key, which may be a password that has slipped onto its own line.
+    /// A line has no effect. The text quotes the key, which may be a password that has slipped onto
+    /// its own line.
     UnknownKey,
     /// This process cannot tell, for a reason that would not hinder a new server.
     Unchecked,
     /// The server runs, and refuses clients that have valid credentials.
     RefusesLogins,
-    /// The start needs something that this process cannot reach. Another user or another machine may have it.
+    /// The start needs something that this process cannot reach. Another user or another machine
+    /// may have it.
     Unavailable,
-    /// The server runs, but members with the same configuration refuse it, at least if they run Java.
+    /// The server runs, but members with the same configuration refuse it, at least if they run
+    /// Java.
     CannotJoin,
     CannotStart,
 }

@@ -1,10 +1,12 @@
-//! Reads zoo.cfg and its companion files into a validated [`Config`]. A server runs on the `Config` of its start, which
-//! is passed down as an argument. Only its [`Reloadable`] part changes afterwards (`reload`).
+//! Reads zoo.cfg and its companion files into a validated [`Config`]. A server runs on the `Config`
+//! of its start, which is passed down as an argument. Only its [`Reloadable`] part changes
+//! afterwards (`reload`).
 //!
-//! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using the table in `keys`),
-//! and settings become a `Config` (`build`). Only `load`, `dynamic` and `service` touch files; nothing here logs, reads the
-//! environment or resolves host names. Corresponds to Java's `QuorumPeerConfig`, `ServerConfig` and the system
-//! properties that Java classes read directly.
+//! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using
+//! the table in `keys`), and settings become a `Config` (`build`). Only `load`, `dynamic` and
+//! `service` touch files; nothing here logs, reads the environment or resolves host names.
+//! Corresponds to Java's `QuorumPeerConfig`, `ServerConfig` and the system properties that Java
+//! classes read directly.
 
 #![forbid(unsafe_code)]
 
@@ -52,8 +54,8 @@ pub use tls::{
 /// A configuration, and findings for the operator.
 pub type Loaded = (Config, Vec<Finding>);
 
-/// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java; settings that Java
-/// disables with -1, and durations that it disables with 0, are `None`.
+/// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java;
+/// settings that Java disables with -1, and durations that it disables with 0, are `None`.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub source: ConfigSource,
@@ -95,13 +97,15 @@ pub struct Config {
     pub global_outstanding_limit: u32,
     /// `jute.maxbuffer`: the longest frame accepted from a client.
     pub frame_bytes_max: u32,
-    /// Added to `frame_bytes_max` for data that the server itself adds: see [`Config::field_bytes_max`].
+    /// Added to `frame_bytes_max` for data that the server itself adds: see
+    /// [`Config::field_bytes_max`].
     pub frame_bytes_extra: u32,
 
     pub force_sync: bool,
     pub group_commit: GroupCommitSettings,
     pub fsync_warning_threshold: Duration,
-    /// `autopurge.purgeInterval`: how long older snapshots and logs are kept, while there is disk space; `None`: forever.
+    /// `autopurge.purgeInterval`: how long older snapshots and logs are kept, while there is disk
+    /// space; `None`: forever.
     pub log_retention: Option<Duration>,
     /// The number of transactions that a log purge retains, for learners that lag only slightly.
     pub retained_txns_min: u32,
@@ -126,17 +130,19 @@ pub struct Config {
 
     /// Adds `isro` to the whitelist, and lets a partitioned server serve read-only clients.
     pub read_only_mode: bool,
-    /// Sessions start as local sessions. Never on a standalone server, which does not replicate sessions anyway.
+    /// Sessions start as local sessions. Never on a standalone server, which does not replicate
+    /// sessions anyway.
     pub local_sessions: bool,
     pub reconfig_enabled: bool,
     pub standalone_enabled: bool,
     /// From `myid`.
     pub server_id: Option<ServerId>,
     pub membership: Membership,
-    /// If `membership` omits this server: the server's line from the last configuration that had one.
+    /// If `membership` omits this server: the server's line from the last configuration that had
+    /// one.
     pub unlisted: Option<ServerLine>,
-    /// The membership that was proposed when the server stopped. The proposal may have been committed since, so it
-    /// counts if its version is higher.
+    /// The membership that was proposed when the server stopped. The proposal may have been
+    /// committed since, so it counts if its version is higher.
     pub last_seen: Option<Membership>,
     pub ensemble: Ensemble,
 
@@ -157,8 +163,8 @@ pub struct ConfigSource {
     pub path: Option<PathBuf>,
     /// The complete text of the file, for the admin command `initial_configuration`.
     pub text: String,
-    /// The settings that would be system properties in Java, for the admin command `system_properties`. Passwords are
-    /// hidden.
+    /// The settings that would be system properties in Java, for the admin command
+    /// `system_properties`. Passwords are hidden.
     pub properties: Vec<(String, String)>,
     pub dynamic_files: dynamic::FoundFiles,
     settings: settings::Settings,
@@ -206,7 +212,8 @@ pub struct Auth {
     pub session_keys: SessionKeyFiles,
 }
 
-/// The files with the secrets for session passwords. `None` stands for ZooKeeper's passwords, which need no secret.
+/// The files with the secrets for session passwords. `None` stands for ZooKeeper's passwords, which
+/// need no secret.
 #[derive(Debug, Clone)]
 pub struct SessionKeyFiles {
     pub issue: Option<PathBuf>,
@@ -215,8 +222,9 @@ pub struct SessionKeyFiles {
 }
 
 impl SessionKeyFiles {
-    /// The value of such a setting, for messages. A value that is as long as a key, and does not look like a path, may
-    /// be the key itself. A Base64 key can begin with a slash, so a value that may be Base64 is hidden too.
+    /// The value of such a setting, for messages. A value that is as long as a key, and does not
+    /// look like a path, may be the key itself. A Base64 key can begin with a slash, so a value
+    /// that may be Base64 is hidden too.
     pub fn redacted(value: &str) -> &str {
         const KEY_BYTES_MIN: usize = 32;
         // Two in five characters of a random key are capital letters. A path has few.
@@ -290,7 +298,8 @@ pub struct ConnectionThrottleSettings {
 pub struct LargeRequestSettings {
     /// Longer requests count as large; `usize::MAX`: none does.
     pub threshold_bytes: usize,
-    /// Limit on the total size of in-flight large requests. A request that exceeds the limit closes its connection.
+    /// Limit on the total size of in-flight large requests. A request that exceeds the limit closes
+    /// its connection.
     pub in_flight_bytes_max: usize,
 }
 
@@ -306,15 +315,16 @@ pub struct MultiRead {
 pub struct Ensemble {
     pub init_limit_ticks: u32,
     pub sync_limit_ticks: u32,
-    /// `election.failureTimeoutMs`: after this long without a response, a Ferrokeeper member counts as failed.
+    /// `election.failureTimeoutMs`: after this long without a response, a Ferrokeeper member counts
+    /// as failed.
     pub failure_timeout: Duration,
     /// `earlyCommits`: a follower that forms a quorum with the leader commits after its own fsync.
     pub early_commits: bool,
-    /// The zxid counter at which an epoch ends. Where `testingonly.initialZxid` makes Java's epochs begin later, ours end
-    /// that much earlier, because the log allows no gap.
+    /// The zxid counter at which an epoch ends. Where `testingonly.initialZxid` makes Java's epochs
+    /// begin later, ours end that much earlier, because the log allows no gap.
     pub counter_end: u32,
-    /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
-    /// member, as in ZooKeeper.
+    /// `election.seamless`. If false, an election closes all client connections and only
+    /// `syncLimit` detects a silent member, as in ZooKeeper.
     pub seamless_elections: bool,
     /// `connectToLearnerMasterLimit`, or else `initLimit`.
     pub connect_limit: Duration,
@@ -327,11 +337,12 @@ pub struct Ensemble {
     pub dynamic_config_file: Option<PathBuf>,
     /// Always sync learners with a snapshot, even if a diff would do.
     pub always_snapshot: bool,
-    /// Limits on concurrent snapshot syncs and diff syncs. An observer over the limit has to reconnect later.
+    /// Limits on concurrent snapshot syncs and diff syncs. An observer over the limit has to
+    /// reconnect later.
     pub snapshot_syncs_max: u32,
     pub diff_syncs_max: u32,
-    /// A leader that has waited longer than this for epochs gives up when one of its voters starts looking again;
-    /// `None`: the leader keeps waiting.
+    /// A leader that has waited longer than this for epochs gives up when one of its voters starts
+    /// looking again; `None`: the leader keeps waiting.
     pub epoch_wait_max: Option<Duration>,
     /// Observers wait for the log to reach the disk, as voters must.
     pub observer_sync_enabled: bool,
@@ -339,7 +350,8 @@ pub struct Ensemble {
     pub ack_logging_frequency: i32,
     /// Whether a server may have several addresses. If so, all of them are sent to other servers.
     pub multiple_addresses: bool,
-    /// How long to wait for the first of several addresses to respond; `None`: the addresses are tried in sequence.
+    /// How long to wait for the first of several addresses to respond; `None`: the addresses are
+    /// tried in sequence.
     pub reachability_check: Option<Duration>,
     pub election: ElectionPort,
     /// The delay between attempts to connect to a leader, which may not be listening yet.
@@ -358,7 +370,8 @@ pub struct ElectionPort {
     pub tcp_keepalive: bool,
     /// The number of bind attempts, one per second; 0: no limit.
     pub bind_attempts_max: u32,
-    /// An unanswered vote is resent after the minimum interval, then with backoff up to the maximum.
+    /// An unanswered vote is resent after the minimum interval, then with backoff up to the
+    /// maximum.
     pub notification_min: Duration,
     pub notification_max: Duration,
 }
@@ -490,7 +503,8 @@ impl Config {
         self.admin.is_explicit && !self.is_distributed()
     }
 
-    /// Whether the quorum and election ports refuse a peer that has neither a SASL login nor a certificate.
+    /// Whether the quorum and election ports refuse a peer that has neither a SASL login nor a
+    /// certificate.
     pub fn authenticates_members(&self) -> bool {
         let needs_login = |sasl: &QuorumSasl| sasl.server_requires;
         let needs_certificate =

@@ -1,7 +1,7 @@
 //! Reads the files that make up a configuration: zoo.cfg, the dynamic file it names, and myid.
 //!
-//! Apart from `dynamic` and `service`, no other part of `config` does disk I/O. Corresponds to Java's `QuorumPeerConfig.parse` and
-//! `VerifyingFileFactory`.
+//! Apart from `dynamic` and `service`, no other part of `config` does disk I/O. Corresponds to
+//! Java's `QuorumPeerConfig.parse` and `VerifyingFileFactory`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,15 +25,18 @@ pub struct SourceFile {
 pub struct Sources {
     pub zoo_cfg: SourceFile,
     pub dynamic: Option<SourceFile>,
-    /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg may be stale.
+    /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in
+    /// zoo.cfg may be stale.
     pub is_dynamic_in_data_dir: bool,
     /// If `is_dynamic_in_data_dir`, the dynamic file that zoo.cfg names.
     pub overruled: Option<SourceFile>,
     /// If `is_dynamic_in_data_dir`, the other dynamic files in dataDir.
     pub earlier: Vec<SourceFile>,
-    /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
+    /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic
+    /// file.
     pub next: Option<SourceFile>,
-    /// This server's own line, `<zoo.cfg>.dynamic.own`. Only used if the dynamic file does not list this server.
+    /// This server's own line, `<zoo.cfg>.dynamic.own`. Only used if the dynamic file does not list
+    /// this server.
     pub own: Option<SourceFile>,
     /// `<dataDir>/myid`, if there is one.
     pub my_id: Option<SourceFile>,
@@ -62,7 +65,8 @@ pub(crate) fn read(
     mut missing: impl FnMut(ConfigError) -> Result<(), ConfigError>,
 ) -> Result<Sources, ConfigError> {
     let zoo_cfg = read_file(path)?;
-    // If zoo.cfg cannot be parsed, no other files are read, and `from_sources` reports the error with its line number.
+    // If zoo.cfg cannot be parsed, no other files are read, and `from_sources` reports the error
+    // with its line number.
     let entries = properties::parse(&zoo_cfg.bytes).unwrap_or_default();
     let last = |key: &str| {
         let entry = entries.iter().rfind(|entry| entry.key == key)?;

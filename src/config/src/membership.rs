@@ -1,7 +1,7 @@
 //! Parses the `server.N`, `group.G` and `weight.N` lines into a `Membership`.
 //!
-//! Must not decide whether this server takes part. Corresponds to Java's `QuorumMaj`, `QuorumHierarchical` and the
-//! checks in `QuorumPeerConfig.parseDynamicConfig`.
+//! Must not decide whether this server takes part. Corresponds to Java's `QuorumMaj`,
+//! `QuorumHierarchical` and the checks in `QuorumPeerConfig.parseDynamicConfig`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,8 @@ pub fn is_membership_key(key: &str) -> bool {
 
 /// Parses the three kinds of lines. Invalid lines are reported and skipped.
 pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
-    // Java reads the system property in one place and the zoo.cfg key in another. Here either works.
+    // Java reads the system property in one place and the zoo.cfg key in another. Here either
+    // works.
     let multiple_addresses = r.boolean("multiAddress.enabled", false);
     let groups = lines("group.", r, |_, value| {
         let expected = "server numbers joined by colons, as in 1:2:3";
@@ -91,7 +92,8 @@ fn check_groups(membership: &Membership, r: &mut Reader<'_>) {
     }
 }
 
-/// The checks that Java runs on the whole membership before choosing between standalone and ensemble mode.
+/// The checks that Java runs on the whole membership before choosing between standalone and
+/// ensemble mode.
 fn check(membership: &Membership, standalone_enabled: bool, diagnostics: &mut Diagnostics) {
     let voters = membership.voters().count();
     let has_observers = membership.observers().next().is_some();

@@ -1,9 +1,11 @@
 //! Parses Java `.properties` text into entries with line numbers.
 //!
-//! Knows nothing of ZooKeeper's keys. Corresponds to `java.util.Properties` (`load`), with one difference: a file that
-//! is valid UTF-8 is read as UTF-8. Java would read it as ISO-8859-1, but no key depends on that.
+//! Knows nothing of ZooKeeper's keys. Corresponds to `java.util.Properties` (`load`), with one
+//! difference: a file that is valid UTF-8 is read as UTF-8. Java would read it as ISO-8859-1, but
+//! no key depends on that.
 //!
-//! The crate `java-properties` is not used, because each diagnostic needs a line number and Java's exact rules.
+//! The crate `java-properties` is not used, because each diagnostic needs a line number and Java's
+//! exact rules.
 
 use std::fmt::Write as _;
 
@@ -22,8 +24,8 @@ pub struct MalformedEscape {
     pub line: u32,
 }
 
-/// Parses all entries. Duplicates are kept, and the last one wins. Keys and values are trimmed, as ZooKeeper does after
-/// loading them.
+/// Parses all entries. Duplicates are kept, and the last one wins. Keys and values are trimmed, as
+/// ZooKeeper does after loading them.
 pub fn parse(bytes: &[u8]) -> Result<Vec<PropertyEntry>, MalformedEscape> {
     let entry = |(line, text): (u32, String)| {
         let (key, value) = split_key(&text);
@@ -59,7 +61,8 @@ fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// Joins continued lines, and drops comments and blank lines. Each result has the number of its first line.
+/// Joins continued lines, and drops comments and blank lines. Each result has the number of its
+/// first line.
 fn logical_lines(text: &str) -> Vec<(u32, String)> {
     let mut lines = Vec::new();
     let mut joined = String::new();
@@ -69,7 +72,8 @@ fn logical_lines(text: &str) -> Vec<(u32, String)> {
     let text = text.replace("\r\n", "\n") + "\n";
     for (number, line) in (1..=u32::MAX).zip(text.split(['\n', '\r'])) {
         let part = line.trim_start_matches(is_blank);
-        // A continuation line that looks like a comment is not one, unless the logical line is still empty.
+        // A continuation line that looks like a comment is not one, unless the logical line is
+        // still empty.
         if joined.is_empty() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;

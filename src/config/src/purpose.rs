@@ -1,7 +1,7 @@
 //! What a configuration is loaded for, which decides the errors that matter.
 //!
-//! A tool may lack the JVM flags of the server's service. Then many settings are invalid for the tool, although the server
-//! runs with them. Java's tools read no zoo.cfg.
+//! A tool may lack the JVM flags of the server's service. Then many settings are invalid for the
+//! tool, although the server runs with them. Java's tools read no zoo.cfg.
 
 use crate::build::cluster::MY_ID;
 use crate::{Config, ConfigError, is_membership_key};
@@ -10,13 +10,15 @@ use crate::{Config, ConfigError, is_membership_key};
 pub enum Purpose {
     /// Running the server, or predicting its start.
     Server,
-    /// Using the server's files, or finding its client ports. Settings with an error have their default.
+    /// Using the server's files, or finding its client ports. Settings with an error have their
+    /// default.
     Files,
     /// As `Files`, and also connecting to the election ports of the other members.
     Members,
 }
 
-/// The keys that say where the files are, who the members are, and on which ports the server listens.
+/// The keys that say where the files are, who the members are, and on which ports the server
+/// listens.
 const OF_FILES: [&str; 10] = [
     "dataDir",
     "dataLogDir",
@@ -49,7 +51,8 @@ impl Purpose {
 }
 
 impl ConfigError {
-    /// Whether the error is about TLS or logins, which ZooKeeper's sites often complete with JVM flags.
+    /// Whether the error is about TLS or logins, which ZooKeeper's sites often complete with JVM
+    /// flags.
     pub fn may_lack_flag(&self) -> bool {
         self.key.as_deref().is_some_and(|key| {
             let protects_clients = matches!(key, "secureClientPort" | "client.portUnification")

@@ -1,5 +1,5 @@
-//! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
-//! to anybody.
+//! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer
+//! shows the passwords to anybody.
 
 use crate::keys::{self, Reload};
 use crate::properties;
@@ -9,8 +9,8 @@ const HIDDEN: &str = "<hidden>";
 
 /// The file's text with the values of secret keys redacted.
 ///
-/// A key may be escaped or span several lines. If parsing the redacted text still finds a secret, or a stray line,
-/// only the parsed entries are shown.
+/// A key may be escaped or span several lines. If parsing the redacted text still finds a secret,
+/// or a stray line, only the parsed entries are shown.
 pub(super) fn text(text: &str) -> String {
     let shown = line_by_line(text);
     let entries = |text: &str| properties::parse(text.as_bytes()).unwrap_or_default();
@@ -70,7 +70,8 @@ fn line_by_line(text: &str) -> String {
     out
 }
 
-/// Whether a key's value must never be printed. The name decides, so that unknown and misspelled keys are covered too.
+/// Whether a key's value must never be printed. The name decides, so that unknown and misspelled
+/// keys are covered too.
 pub(super) fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     !key.ends_with("passwordpath")
@@ -79,8 +80,8 @@ pub(super) fn is_secret(key: &str) -> bool {
             .any(|word| key.contains(word))
 }
 
-/// Whether an entry is a lone word that resembles no key, such as a password or a session key on a line of its own.
-/// The padding of Base64 reads as a separator and a value.
+/// Whether an entry is a lone word that resembles no key, such as a password or a session key on a
+/// line of its own. The padding of Base64 reads as a separator and a value.
 pub(super) fn is_stray(key: &str, value: &str) -> bool {
     matches!(value, "" | "=") && keys::find(key).is_none() && keys::nearest(key).is_none()
 }

@@ -1,8 +1,8 @@
-//! Decides what a running server takes from a changed zoo.cfg. The table of keys says which settings can be reloaded.
-//! Java has no counterpart, apart from a few setters in JMX.
+//! Decides what a running server takes from a changed zoo.cfg. The table of keys says which
+//! settings can be reloaded. Java has no counterpart, apart from a few setters in JMX.
 //!
-//! The file may be half-written, and such a file is often valid. So a reload opens nothing because a key is missing,
-//! and does not replace an invalid value with the default, as a start does.
+//! The file may be half-written, and such a file is often valid. So a reload opens nothing because
+//! a key is missing, and does not replace an invalid value with the default, as a start does.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +25,8 @@ pub struct Reloadable {
     pub connections_max: u32,
     /// Includes the commands that are always allowed.
     pub four_letter_whitelist: BTreeSet<Command>,
-    /// A connection must authenticate with one of these schemes, which are in lower case. Empty: no enforcement.
+    /// A connection must authenticate with one of these schemes, which are in lower case. Empty: no
+    /// enforcement.
     pub enforced_schemes: Arc<[String]>,
     /// `super:<base64 of the hash>`
     pub super_digest: Option<Secret>,
@@ -106,7 +107,8 @@ impl Config {
         changes.iter().map(|one| one.key.to_owned()).collect()
     }
 
-    /// The keys whose values in `on_disk` only a restart would apply, without those that reconfigurations maintain.
+    /// The keys whose values in `on_disk` only a restart would apply, without those that
+    /// reconfigurations maintain.
     pub fn keys_awaiting_restart(&self, on_disk: &Config) -> BTreeSet<String> {
         let own = [self, on_disk].into_iter().filter_map(Config::own_line);
         let own = Vec::from_iter(own.cloned());

@@ -47,8 +47,9 @@ pub fn check(
         as_a_member(sources, &settings, properties, &mut missing)
     });
 
-    // Whether a server has run here, and this process is its user or root. What this process cannot reach, the server
-    // then cannot reach either. Anywhere else, the file may be meant for another machine or another user.
+    // Whether a server has run here, and this process is its user or root. What this process cannot
+    // reach, the server then cannot reach either. Anywhere else, the file may be meant for another
+    // machine or another user.
     let mut is_in_servers_place = false;
     let mut findings = match loaded {
         Ok((config, findings)) => {
@@ -160,7 +161,8 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
     Report { text, is_valid }
 }
 
-/// Checks a file that all members share. If myid is missing, the file is checked as the first member.
+/// Checks a file that all members share. If myid is missing, the file is checked as the first
+/// member.
 fn as_a_member(
     mut sources: Sources,
     settings: &Settings,

@@ -1,5 +1,5 @@
-//! Finds the differences between a running member and its files whose effect no self-check can predict. Pure. The table
-//! of keys says how each setting is checked. Java has no counterpart.
+//! Finds the differences between a running member and its files whose effect no self-check can
+//! predict. Pure. The table of keys says how each setting is checked. Java has no counterpart.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,9 @@ use crate::keys::Restart;
 use crate::{Config, Membership};
 
 impl Config {
-    /// The keys of the lines in `on_disk` that differ from this running configuration in a way that is not checked.
-    /// `members` is the membership in force, which a reconfiguration may have changed since the start.
+    /// The keys of the lines in `on_disk` that differ from this running configuration in a way that
+    /// is not checked. `members` is the membership in force, which a reconfiguration may have
+    /// changed since the start.
     pub fn unverified_changes(&self, members: &Membership, on_disk: &Config) -> BTreeSet<String> {
         let mut keys = changed_members(members, &on_disk.membership);
         for change in self.source.changes_to(&on_disk.source) {
@@ -29,7 +30,8 @@ impl Config {
     }
 }
 
-/// The keys of the lines that differ. Client addresses do not count, because each member binds its own.
+/// The keys of the lines that differ. Client addresses do not count, because each member binds its
+/// own.
 fn changed_members(old: &Membership, new: &Membership) -> BTreeSet<String> {
     let lines = |members: &Membership| {
         let mut members = members.clone();

@@ -1,4 +1,5 @@
-//! SASL settings: the JAAS file, which parties must authenticate, and the mapping of Kerberos principals to ids.
+//! SASL settings: the JAAS file, which parties must authenticate, and the mapping of Kerberos
+//! principals to ids.
 
 use std::path::PathBuf;
 
@@ -10,15 +11,17 @@ pub struct Sasl {
     pub jaas_file: Option<PathBuf>,
     /// The JAAS section with the client accounts.
     pub clients_section: String,
-    /// SASL is enforced for clients, or the section was named explicitly. Missing accounts then cause a warning.
+    /// SASL is enforced for clients, or the section was named explicitly. Missing accounts then
+    /// cause a warning.
     pub is_expected_of_clients: bool,
     /// Overrides the JAAS file's password for `super`.
     pub super_password: Option<Secret>,
     pub kerberos: Kerberos,
     /// `None`: members do not authenticate to one another.
     pub members: Option<QuorumSasl>,
-    /// `fips-mode`, if set. Only an explicit `true` refuses DIGEST-MD5. ZooKeeper 3.9.6 and later refuse DIGEST-MD5 by
-    /// default, which would break installations that migrate from older releases.
+    /// `fips-mode`, if set. Only an explicit `true` refuses DIGEST-MD5. ZooKeeper 3.9.6 and later
+    /// refuse DIGEST-MD5 by default, which would break installations that migrate from older
+    /// releases.
     pub fips: Option<bool>,
 }
 

@@ -1,8 +1,10 @@
-//! Finds the JVM flags that a server gets from its service, for a tool that runs outside of that service, as under `sudo`.
+//! Finds the JVM flags that a server gets from its service, for a tool that runs outside of that
+//! service, as under `sudo`.
 //!
-//! The files are parsed and never executed, because the tool may run as root. So only plain assignments count, and
-//! [`ServiceFlags::unknown`] names the files that may set more. A server never calls this: it has its environment.
-//! Corresponds to the files that `zkEnv.sh`, Debian's init script and systemd read.
+//! The files are parsed and never executed, because the tool may run as root. So only plain
+//! assignments count, and [`ServiceFlags::unknown`] names the files that may set more. A server
+//! never calls this: it has its environment. Corresponds to the files that `zkEnv.sh`, Debian's
+//! init script and systemd read.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -121,7 +123,8 @@ impl ServiceFlags {
     }
 }
 
-/// The `-D` flags in these variables, and the number of words that may be such a flag but are unknown.
+/// The `-D` flags in these variables, and the number of words that may be such a flag but are
+/// unknown.
 fn definitions(variables: &Variables, names: &[&str]) -> (Vec<String>, usize) {
     let words = names
         .iter()
@@ -231,7 +234,8 @@ fn statement(
     words
 }
 
-/// Reads an expansion that begins with `first`. Only `$NAME`, `${NAME}` and `${NAME:-}` have a known value.
+/// Reads an expansion that begins with `first`. Only `$NAME`, `${NAME}` and `${NAME:-}` have a
+/// known value.
 fn expand(first: char, input: &mut Peekable<Chars<'_>>, variables: &Variables) -> String {
     let name = if first == '`' {
         while input.next().is_some_and(|next| next != '`') {}

@@ -1,8 +1,8 @@
-//! Merges the keys and values of all sources into one value per known key, with its origin. Reports each key that is
-//! unknown, misspelled, rejected or without effect.
+//! Merges the keys and values of all sources into one value per known key, with its origin. Reports
+//! each key that is unknown, misspelled, rejected or without effect.
 //!
-//! Knows spellings and precedence, but not what a value means. Corresponds to the dispatch in Java's
-//! `QuorumPeerConfig.parseProperties`: the file takes precedence over system properties.
+//! Knows spellings and precedence, but not what a value means. Corresponds to the dispatch in
+//! Java's `QuorumPeerConfig.parseProperties`: the file takes precedence over system properties.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -244,7 +244,8 @@ fn unknown(what: &str, spelling: &str) -> String {
     }
 }
 
-/// Properties of the JVM and its libraries. They are ignored without a warning, because nobody expects an effect here.
+/// Properties of the JVM and its libraries. They are ignored without a warning, because nobody
+/// expects an effect here.
 const JVM_NAMES: &[&str] = &[
     "java.",
     "javax.",
@@ -280,12 +281,13 @@ fn unknown_property(property: &str) -> Option<String> {
     })
 }
 
-/// Reads typed values. An invalid value is an error if Java parses the key strictly. Where Java falls back to the
-/// default, so does this reader, with a warning.
+/// Reads typed values. An invalid value is an error if Java parses the key strictly. Where Java
+/// falls back to the default, so does this reader, with a warning.
 pub(crate) struct Reader<'a> {
     pub settings: &'a Settings,
     pub diagnostics: &'a mut Diagnostics,
-    /// All names that were read, with their defaults. Tests find unread keys here, and generate the reference.
+    /// All names that were read, with their defaults. Tests find unread keys here, and generate the
+    /// reference.
     #[cfg(test)]
     pub asked: BTreeMap<String, Option<String>>,
 }
@@ -375,7 +377,8 @@ impl<'a> Reader<'a> {
         self.duration(name, default, POSITIVE)
     }
 
-    /// Reads a timeout. 0 and a negative number mean none, and count as Java's longest, which is 24 days.
+    /// Reads a timeout. 0 and a negative number mean none, and count as Java's longest, which is 24
+    /// days.
     pub(crate) fn timeout(&mut self, name: &str, default: i64) -> Duration {
         let timeout = self.duration_unless_zero(name, default, INT);
         timeout.unwrap_or(millis(i32::MAX))

@@ -1,27 +1,31 @@
-//! Java system properties as passed to a ZooKeeper process: `-Dkey=value` arguments, and variables with JVM flags.
+//! Java system properties as passed to a ZooKeeper process: `-Dkey=value` arguments, and variables
+//! with JVM flags.
 //!
-//! Knows no keys and does not read the environment: the caller passes in the strings. Corresponds to the part of
-//! `zkEnv.sh` that builds the java command line.
+//! Knows no keys and does not read the environment: the caller passes in the strings. Corresponds
+//! to the part of `zkEnv.sh` that builds the java command line.
 
 use std::collections::BTreeMap;
 
 use crate::ServiceFlags;
 
-/// Every JVM reads the first two, and Apache's scripts pass on the others. Later ones win, as in Java.
+/// Every JVM reads the first two, and Apache's scripts pass on the others. Later ones win, as in
+/// Java.
 pub(crate) const READ: [&str; 4] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "SERVER_JVMFLAGS",
     "JVMFLAGS",
 ];
-/// Only the scripts of Debian, Puppet or Kafka pass these on. They may as well be meant for another program.
+/// Only the scripts of Debian, Puppet or Kafka pass these on. They may as well be meant for another
+/// program.
 const UNREAD: [&str; 3] = ["JAVA_OPTS", "KAFKA_OPTS", "EXTRA_ARGS"];
 
 /// Values by property name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SystemProperties {
     values: BTreeMap<String, String>,
-    /// The flags that have no effect, although a Java server may have obeyed them, with their variables.
+    /// The flags that have no effect, although a Java server may have obeyed them, with their
+    /// variables.
     pub(crate) dropped: Vec<(&'static str, String)>,
 }
 
@@ -93,7 +97,8 @@ pub(crate) fn definition(flag: &str) -> Option<(String, String)> {
     (!name.is_empty()).then(|| (name.to_owned(), value.trim().to_owned()))
 }
 
-/// The flags in a variable. The JVM removes quotes from its own variables, and a shell script does not.
+/// The flags in a variable. The JVM removes quotes from its own variables, and a shell script does
+/// not.
 pub fn split_flags(name: &str, text: &str) -> Vec<String> {
     let mut flags = Vec::new();
     let mut flag = String::new();

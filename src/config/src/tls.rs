@@ -29,8 +29,8 @@ pub struct Tls {
     pub crl: bool,
     /// How long a unified port waits for the first bytes, which distinguish TLS from plaintext.
     pub detection_timeout: Duration,
-    /// Whether clients can resume TLS sessions without resending their certificate. Off for quorum connections, which
-    /// are long-lived, so resumption would only cost time.
+    /// Whether clients can resume TLS sessions without resending their certificate. Off for quorum
+    /// connections, which are long-lived, so resumption would only cost time.
     pub resumes: bool,
     /// Changed stores are loaded without a restart.
     pub reload: bool,
@@ -55,7 +55,8 @@ pub struct TlsStore {
     /// A file that contains the password.
     pub password_path: Option<PathBuf>,
     pub format: StoreFormat,
-    /// Only for the tools' `--key`: a PEM file with the private key, if `path` has only the certificates.
+    /// Only for the tools' `--key`: a PEM file with the private key, if `path` has only the
+    /// certificates.
     pub key_path: Option<PathBuf>,
 }
 
@@ -83,11 +84,13 @@ pub enum ClientAuth {
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     pub tls: Tls,
-    /// No port uses TLS until a reconfiguration adds one, so the server starts even if the stores are unusable.
+    /// No port uses TLS until a reconfiguration adds one, so the server starts even if the stores
+    /// are unusable.
     pub is_spare: bool,
     /// `client.portUnification`: the plaintext port also accepts TLS.
     pub unified: bool,
-    /// The maximum number of concurrent handshakes; further connections are closed. `None`: no limit.
+    /// The maximum number of concurrent handshakes; further connections are closed. `None`: no
+    /// limit.
     pub handshakes_max: Option<u32>,
     /// Close connections before the handshake while the server is not serving clients.
     pub early_drop: bool,

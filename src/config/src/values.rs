@@ -10,8 +10,8 @@ use nom::combinator::{all_consuming, map_opt, opt, value};
 use nom::sequence::preceded;
 use nom::{IResult, Parser};
 
-/// A decimal number with an optional sign, or a hexadecimal one after `0x`, as the documentation writes
-/// `jute.maxbuffer`.
+/// A decimal number with an optional sign, or a hexadecimal one after `0x`, as the documentation
+/// writes `jute.maxbuffer`.
 pub(crate) fn integer(text: &str) -> Option<i64> {
     complete(signed, text)
 }
@@ -21,7 +21,8 @@ pub(crate) fn hours_or_duration_ms(text: &str) -> Option<i64> {
     complete(duration, text)
 }
 
-/// Parses a number of bytes with an optional binary unit: `k m g` as in Java's `-Xmx`, or `Ki Mi Gi` as in Kubernetes.
+/// Parses a number of bytes with an optional binary unit: `k m g` as in Java's `-Xmx`, or
+/// `Ki Mi Gi` as in Kubernetes.
 pub fn size_bytes(text: &str) -> Option<u64> {
     let shift = alt((
         value(10, tag_no_case("k")),

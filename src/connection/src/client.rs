@@ -1,4 +1,5 @@
-//! One client connection, without its socket: what the connection's task and the applying thread share.
+//! One client connection, without its socket: what the connection's task and the applying thread
+//! share.
 //!
 //! ```text
 //! receive buffer ---> request queue ---> send buffer ---> socket
@@ -6,7 +7,8 @@
 //!                 +----------------------+  a read with nothing before it
 //! ```
 //!
-//! The tree's lock is taken before a connection's state. No thread holds the states of two connections at once.
+//! The tree's lock is taken before a connection's state. No thread holds the states of two
+//! connections at once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,7 +70,8 @@ pub struct Oversized {
 pub(crate) struct Waits {
     /// Why the request at the front of the receive buffer waits, and since when.
     pub input: Option<(Cause, Instant)>,
-    /// The bytes sent when the socket was last found full, and when that was. No time once the stall is recorded.
+    /// The bytes sent when the socket was last found full, and when that was. No time once the
+    /// stall is recorded.
     pub output: (u64, Option<Instant>),
 }
 
@@ -88,7 +91,8 @@ pub struct ClientState {
     replaces: Option<ConnId>,
     /// The last zxid that the client had seen when it connected.
     zxid_seen: Zxid,
-    /// A response has carried this server's zxid. Until then, responses to setWatches repeat `zxid_seen`.
+    /// A response has carried this server's zxid. Until then, responses to setWatches repeat
+    /// `zxid_seen`.
     has_sent_zxid: bool,
     /// Only grows, and not beyond [`IDS_BYTES_MAX`].
     ids: Arc<[Id]>,
@@ -109,8 +113,8 @@ pub struct ClientState {
     pub oversized: Option<Oversized>,
 }
 
-/// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check compares against all of
-/// them, and a learner forwards them with every write.
+/// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check
+/// compares against all of them, and a learner forwards them with every write.
 const IDS_BYTES_MAX: usize = 16 << 10;
 
 /// How long to wait for the peer to close after the last response.
@@ -125,7 +129,8 @@ pub struct Client {
     /// When the client last sent something.
     heard_at: AtomicTime<Sessions>,
     pub stats: ClientStats,
-    /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's format.
+    /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's
+    /// format.
     pub is_extended: AtomicBool,
     /// `enforce.auth.schemes` as of the connection's start, so that a reload closes no connection.
     pub enforced_schemes: Arc<[String]>,
@@ -150,8 +155,8 @@ pub enum Next {
     Hold,
     /// The handshake waits: the task must have the pipeline poll it.
     Handshake,
-    /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
-    /// could lose the last response.
+    /// All output is sent; wait for the peer to close. Closing first with unread input would reset
+    /// the connection and could lose the last response.
     AwaitEnd,
     Close,
 }
@@ -265,14 +270,16 @@ impl Client {
         self.close();
     }
 
-    /// Closes the connection without sending any more output. The requests and the output stay until its task ends.
+    /// Closes the connection without sending any more output. The requests and the output stay
+    /// until its task ends.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.lifecycle = Lifecycle::Closed;
         wake(state);
     }
 
-    /// Calls [`ClientState::kill`], which frees the memory at once, and wakes the connection's task.
+    /// Calls [`ClientState::kill`], which frees the memory at once, and wakes the connection's
+    /// task.
     pub fn kill(&self) {
         let mut state = self.state.lock();
         state.kill();
@@ -298,8 +305,8 @@ impl Client {
         state.close_after_output();
     }
 
-    /// Tells the connection's task what to do next, and registers its waker. `has_unread`: the task holds unconsumed
-    /// input.
+    /// Tells the connection's task what to do next, and registers its waker. `has_unread`: the task
+    /// holds unconsumed input.
     pub fn next(&self, waker: &Waker, has_unread: bool) -> Next {
         let mut state = self.state.lock();
         if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
@@ -346,16 +353,17 @@ impl Client {
         next
     }
 
-    /// Sends on after a full socket has become writable. Returns false if the socket filled up again.
+    /// Sends on after a full socket has become writable. Returns false if the socket filled up
+    /// again.
     pub fn flush_rest(&self) -> bool {
         self.state.lock().output.set_writable();
         self.flush();
         self.state.lock().output.status() != SendStatus::Full
     }
 
-    /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
-    /// its session timeout instead. Others get `patience` to send their handshake or, when closing, to read more of the
-    /// remaining responses.
+    /// Whether the connection has been idle for too long. Called periodically. An established
+    /// connection is covered by its session timeout instead. Others get `patience` to send their
+    /// handshake or, when closing, to read more of the remaining responses.
     pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
         let is_finishing = state.lifecycle == Lifecycle::Finishing;
@@ -372,7 +380,8 @@ impl Client {
         self.state.lock().blocked = Some(blocked);
     }
 
-    /// Records that memory is reserved for a large request, and that the client must now send the body.
+    /// Records that memory is reserved for a large request, and that the client must now send the
+    /// body.
     pub fn begin_transfer(&self) {
         let mut state = self.state.lock();
         state.blocked = None;
@@ -391,7 +400,8 @@ impl Client {
         self.state.lock().transfer = None;
     }
 
-    /// Whether the client holds input memory and makes no progress, through its own fault. Called periodically.
+    /// Whether the client holds input memory and makes no progress, through its own fault. Called
+    /// periodically.
     pub fn is_transfer_stalled(&self, now: SessionTime) -> bool {
         let state = &mut *self.state.lock();
         let waits_for_server = state.output.status() != SendStatus::Full
@@ -414,8 +424,8 @@ impl Client {
         self.state.lock().blocked
     }
 
-    /// Whether the server is not reading this connection because its requests are waiting, through no fault of the
-    /// client.
+    /// Whether the server is not reading this connection because its requests are waiting, through
+    /// no fault of the client.
     pub fn is_kept_waiting(&self) -> bool {
         self.state.lock().keeps_waiting()
     }
@@ -424,8 +434,8 @@ impl Client {
         self.state.lock().phase
     }
 
-    /// Sends pending output, unless another thread is sending or the member's lease has run out. Wakes the connection's
-    /// task if output remains.
+    /// Sends pending output, unless another thread is sending or the member's lease has run out.
+    /// Wakes the connection's task if output remains.
     pub fn flush(&self) {
         let mut state = self.state.lock();
         if !state.output.begin_flush() && !state.is_closed() {
@@ -457,7 +467,8 @@ impl Client {
                 return;
             };
 
-            // The system call runs without the lock. The next iteration sends what other threads append meanwhile.
+            // The system call runs without the lock. The next iteration sends what other threads
+            // append meanwhile.
             drop(state);
             let sent = segments.send(&*self.sink, last);
             state = self.state.lock();
@@ -529,7 +540,8 @@ impl ClientState {
         self.phase
     }
 
-    /// Records the connect request. No other request is processed until the connection is established.
+    /// Records the connect request. No other request is processed until the connection is
+    /// established.
     pub fn begin_handshake(&mut self, pending: PendingHandshake) {
         self.phase = Phase::Connecting;
         self.handshake = Some(Box::new(pending));
@@ -547,13 +559,15 @@ impl ClientState {
         (self.queue.is_empty() && self.is_open()).then_some(*pending)
     }
 
-    /// Has the connection's task start the handshake again. No response from the leader may be outstanding.
+    /// Has the connection's task start the handshake again. No response from the leader may be
+    /// outstanding.
     pub fn repeat_handshake(&mut self) {
         self.drop_queue();
         self.wake();
     }
 
-    /// Repeats a handshake that the leader has contested. Closes the connection instead if the client may have given up.
+    /// Repeats a handshake that the leader has contested. Closes the connection instead if the
+    /// client may have given up.
     pub fn contest_handshake(&mut self) {
         match &mut self.handshake {
             Some(pending) if !pending.may_be_abandoned() => {
@@ -607,7 +621,8 @@ impl ClientState {
         &self.ids
     }
 
-    /// Adds the identities that are new. Returns false, and adds none, if the connection would have too many.
+    /// Adds the identities that are new. Returns false, and adds none, if the connection would have
+    /// too many.
     pub fn try_add_ids(&mut self, proved: &[Id]) -> bool {
         let is_new = |id: &&Id| !self.ids.contains(id);
         let all = || self.ids.iter().chain(proved.iter().filter(is_new));
@@ -620,17 +635,18 @@ impl ClientState {
         true
     }
 
-    /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
-    /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
+    /// The zxid for a response that has no transaction. Java's learners reject a client that has
+    /// seen the start of an epoch without transactions, so that zxid is sent only to a client that
+    /// has already seen it elsewhere.
     #[inline]
     pub fn response_zxid(&mut self, tree: &Tree) -> Zxid {
         self.has_sent_zxid = true;
         tree.applied_zxid().max(self.zxid_seen)
     }
 
-    /// The zxid for a response to setWatches. A client that reconnects sends its watches first, in several packets. If
-    /// one is refused, the next attempt must compare that packet's watches with the same zxid, so these responses do
-    /// not advance the client's zxid.
+    /// The zxid for a response to setWatches. A client that reconnects sends its watches first, in
+    /// several packets. If one is refused, the next attempt must compare that packet's watches with
+    /// the same zxid, so these responses do not advance the client's zxid.
     pub fn set_watches_zxid(&mut self, tree: &Tree) -> Zxid {
         if self.has_sent_zxid {
             self.response_zxid(tree)
@@ -663,7 +679,8 @@ impl ClientState {
         self.waits.input.is_some()
     }
 
-    /// Records that the lease has run out. If the gate holds the connection, returns when that was first recorded.
+    /// Records that the lease has run out. If the gate holds the connection, returns when that was
+    /// first recorded.
     pub fn note_lapsed_lease(&mut self, now: SessionTime) -> Option<SessionTime> {
         let is_held = self.blocked == Some(Blocked::Quorum);
         is_held.then(|| *self.lease_lapsed_at.get_or_insert(now))
@@ -710,10 +727,12 @@ impl ClientState {
         self.is_open() && !self.queue.ends_with_close()
     }
 
-    /// Whether the connection's own requests and output allow another request. `has_unread`: input is waiting.
+    /// Whether the connection's own requests and output allow another request. `has_unread`: input
+    /// is waiting.
     #[inline]
     pub(crate) fn check_backpressure(&self, has_unread: bool) -> Result<(), Blocked> {
-        // Clients almost never send while their session is being created, so usually the task need not be woken.
+        // Clients almost never send while their session is being created, so usually the task need
+        // not be woken.
         let is_connecting = self.phase == Phase::Connecting && has_unread;
         let is_backpressured = self.output.is_backpressured(self.queue.read_bytes());
 
@@ -745,8 +764,8 @@ impl ClientState {
         }
     }
 
-    /// Drops the queued requests. The writes among them still take effect, and the session's next connection waits for
-    /// them.
+    /// Drops the queued requests. The writes among them still take effect, and the session's next
+    /// connection waits for them.
     fn drop_queue(&mut self) {
         if let Some(session) = &self.session
             && self.queue.has_writes()

@@ -1,8 +1,9 @@
 //! Describes connections for the [`ClientLog`], and finds out why a connection fell silent.
 //!
-//! A frozen process and a dead network are equally silent, but the kernel of a frozen process still acknowledges
-//! packets. So the FIN that ends an expired session's connection doubles as a **probe**: the socket stays open for a
-//! moment, to see whether the FIN is acknowledged. A living session is never probed.
+//! A frozen process and a dead network are equally silent, but the kernel of a frozen process still
+//! acknowledges packets. So the FIN that ends an expired session's connection doubles as a
+//! **probe**: the socket stays open for a moment, to see whether the FIN is acknowledged. A living
+//! session is never probed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,8 @@ struct FinProbe {
 }
 
 impl Disconnects {
-    /// Records the end of a connection. Call before its requests are dropped. `shared` returns the same client.
+    /// Records the end of a connection. Call before its requests are dropped. `shared` returns the
+    /// same client.
     pub(crate) fn record(
         &self,
         log: &ClientLog,

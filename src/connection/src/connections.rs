@@ -43,8 +43,8 @@ pub struct Connections {
     is_overrun: AtomicBool,
 }
 
-/// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
-/// transactions.
+/// Limits the work beyond the estimate for all reads that are queued at the same time. That work
+/// blocks applying transactions.
 const OVERRUNS_BYTES_MAX: usize = 128 << 20;
 
 impl Connections {
@@ -93,7 +93,8 @@ impl Connections {
         client
     }
 
-    /// Closes the connection and detaches the session. `Connections::forget_some` does the remaining cleanup.
+    /// Closes the connection and detaches the session. `Connections::forget_some` does the
+    /// remaining cleanup.
     pub fn leave(&self, client: &Client) {
         let shared = || self.get(client.id);
         let log = &self.context.events.client_log;
@@ -120,18 +121,19 @@ impl Connections {
         self.disconnects.check_probes(log, self.context.now());
     }
 
-    /// Closes a connection that resumed a local session while an earlier connection was closing the session. The new
-    /// connection would get no responses.
+    /// Closes a connection that resumed a local session while an earlier connection was closing the
+    /// session. The new connection would get no responses.
     fn close_latecomer(&self, session: &Session) {
         let client = session.conn().and_then(|conn| self.get(conn));
-        // Spare the connection that sent the close: it accepts no more requests, but must still get its responses.
+        // Spare the connection that sent the close: it accepts no more requests, but must still get
+        // its responses.
         if let Some(client) = client.filter(|client| client.state().takes_requests()) {
             client.close();
         }
     }
 
-    /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each call blocks applying
-    /// transactions.
+    /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each
+    /// call blocks applying transactions.
     pub fn forget_some(&self, client: &Client) -> bool {
         let mut watchers = self.watchers.lock();
         let more = watchers.watches.remove_some(client.id);
@@ -142,8 +144,8 @@ impl Connections {
         more
     }
 
-    /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be faster than a
-    /// periodic check notices.
+    /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be
+    /// faster than a periodic check notices.
     #[inline]
     pub fn evict_displaced_watches(&self) {
         if self.watchers.memory.is_exceeded() {
@@ -200,8 +202,8 @@ impl Connections {
         self.watchers.lock().watches.watchers_of(path, wanted)
     }
 
-    /// Calls `each` for every path with the connections that watch its data. Yields the lock between batches, so that
-    /// watch events are not held up.
+    /// Calls `each` for every path with the connections that watch its data. Yields the lock
+    /// between batches, so that watch events are not held up.
     pub fn each_data_watch(
         &self,
         mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
@@ -222,14 +224,15 @@ impl Connections {
         }
     }
 
-    /// Locks the watches and the table. Hold the lock while applying transactions, so that every watcher sees all events
-    /// in order.
+    /// Locks the watches and the table. Hold the lock while applying transactions, so that every
+    /// watcher sees all events in order.
     #[inline]
     pub fn watchers(&self) -> MutexGuard<'_, Watchers> {
         self.watchers.lock()
     }
 
-    /// Access to the watch table for the reads of this client. Hold the tree's lock while setting a watch.
+    /// Access to the watch table for the reads of this client. Hold the tree's lock while setting a
+    /// watch.
     #[inline]
     pub fn watches(&self, client: &Client) -> impl WatchTable + use<'_> {
         ThreadWatches {
@@ -238,8 +241,8 @@ impl Connections {
         }
     }
 
-    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the read's connection must
-    /// be closed.
+    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the
+    /// read's connection must be closed.
     #[cold]
     pub fn may_overrun(&self, more: usize, came: Instant) -> bool {
         let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
@@ -252,8 +255,8 @@ impl Connections {
         self.is_overrun.load(Ordering::Relaxed)
     }
 
-    /// Evicts slow clients while the output account is exceeded. Call before producing more responses, and without the
-    /// lock of any connection.
+    /// Evicts slow clients while the output account is exceeded. Call before producing more
+    /// responses, and without the lock of any connection.
     #[inline]
     pub fn enforce_response_budget(&self) {
         if self.output.is_exceeded() {

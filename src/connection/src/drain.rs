@@ -1,10 +1,11 @@
-//! Keeps clients away from a member that an operator has drained for maintenance. The member still votes. Java has no
-//! counterpart, apart from closing a share of the connections once.
+//! Keeps clients away from a member that an operator has drained for maintenance. The member still
+//! votes. Java has no counterpart, apart from closing a share of the connections once.
 //!
-//! A drain must not expire a session. Clients try every other address before they try one again, so a session that
-//! comes back after a refusal has found no other server, and is let in.
+//! A drain must not expire a session. Clients try every other address before they try one again, so
+//! a session that comes back after a refusal has found no other server, and is let in.
 //!
-//! Rebalancing sends clients away too, but refuses nobody. A session that comes back is not moved again.
+//! Rebalancing sends clients away too, but refuses nobody. A session that comes back is not moved
+//! again.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use base::time::{SessionTime, millis};
 use proto::additions::drain::TOOL_PASSWORD;
 use proto::client::ConnectRequest;
 
-/// Limits the remembered sessions. At the limit all are forgotten, which costs a returning client one more attempt.
+/// Limits the remembered sessions. At the limit all are forgotten, which costs a returning client
+/// one more attempt.
 const SENT_AWAY_MAX: usize = 8192;
 
 /// Whether this server is drained, and whom it has sent away.
@@ -49,8 +51,8 @@ impl Drain {
         has_changed
     }
 
-    /// Classifies a handshake, or returns `None` if it is refused. Call under the connection's lock, so that a drain that
-    /// begins meanwhile does not miss the connection.
+    /// Classifies a handshake, or returns `None` if it is refused. Call under the connection's
+    /// lock, so that a drain that begins meanwhile does not miss the connection.
     pub fn admit(
         &self,
         request: &ConnectRequest<'_>,
@@ -79,7 +81,8 @@ impl Drain {
         None
     }
 
-    /// Remembers a session that was told to look elsewhere, so that it is let in if it returns in time.
+    /// Remembers a session that was told to look elsewhere, so that it is let in if it returns in
+    /// time.
     pub fn send_away(&self, session: SessionId, until: SessionTime) {
         let mut sent_away = self.sent_away.lock();
         if sent_away.len() == SENT_AWAY_MAX {

@@ -1,6 +1,7 @@
-//! Shared watch events, for a transaction that fires thousands of events at thousands of connections. A copy per
-//! connection would take gigabytes, and reads would be blocked during the copying. So the events are stored once, and
-//! each connection copies out its own in chunks as the socket drains.
+//! Shared watch events, for a transaction that fires thousands of events at thousands of
+//! connections. A copy per connection would take gigabytes, and reads would be blocked during the
+//! copying. So the events are stored once, and each connection copies out its own in chunks as the
+//! socket drains.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,7 +17,8 @@ use hashbrown::{HashMap, HashTable};
 
 use super::xid64;
 
-/// A connection copies about this many bytes at once. If its socket is full, the connection keeps the copy.
+/// A connection copies about this many bytes at once. If its socket is full, the connection keeps
+/// the copy.
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// Collects the events of the transaction that is being applied.

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use base::ids::{SessionId, Zxid};
 
-/// A handshake waits for at most this part of its session timeout, so that the client has time to try all members.
+/// A handshake waits for at most this part of its session timeout, so that the client has time to
+/// try all members.
 const WAIT_DIVISOR: u32 = 10;
 /// Java's client gives a handshake up after its session timeout divided by the number of members.
 const CONNECT_TIMEOUT_DIVISOR: u32 = 5;

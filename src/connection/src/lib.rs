@@ -1,11 +1,13 @@
-//! Client connections without their sockets: what each has queued and has yet to send, and when its next request may
-//! run. Corresponds to Java's `NIOServerCnxn`.
+//! Client connections without their sockets: what each has queued and has yet to send, and when its
+//! next request may run. Corresponds to Java's `NIOServerCnxn`.
 //!
-//! [`Connections`] is the table of all connections, with their watches and the limits that they share. A
-//! [`client::Client`] is one connection. Its [`request_queue`] keeps the responses in request order, and its
-//! [`send_buffer`] holds them until the socket takes them. [`flow`] explains why neither can grow without bound.
+//! [`Connections`] is the table of all connections, with their watches and the limits that they
+//! share. A [`client::Client`] is one connection. Its [`request_queue`] keeps the responses in
+//! request order, and its [`send_buffer`] holds them until the socket takes them. [`flow`] explains
+//! why neither can grow without bound.
 //!
-//! This crate knows no stage: it does not execute a request. [`base::locks::Rank`] gives the lock order.
+//! This crate knows no stage: it does not execute a request. [`base::locks::Rank`] gives the lock
+//! order.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Decides which thread flushes the output produced by applying transactions: the applying thread itself for a few
-//! connections, the connections' I/O threads for many. This module does no I/O.
+//! Decides which thread flushes the output produced by applying transactions: the applying thread
+//! itself for a few connections, the connections' I/O threads for many. This module does no I/O.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -13,8 +13,8 @@ use crate::flow::scheduler::ThreadScheduler;
 /// The applying thread flushes up to this many connections itself, which saves a thread hop.
 const DIRECT_SENDS_MAX: usize = 64;
 
-/// One I/O thread's connections that have output to flush. While the thread is busy with some of them, further output
-/// for the others accumulates and is sent in one go.
+/// One I/O thread's connections that have output to flush. While the thread is busy with some of
+/// them, further output for the others accumulates and is sent in one go.
 #[derive(Default)]
 pub struct Outbox {
     /// The thread's number, from 0.
@@ -49,7 +49,8 @@ impl Outbox {
         }
     }
 
-    /// Moves all waiting connections into `clients`, which must be empty. Pending if there are none.
+    /// Moves all waiting connections into `clients`, which must be empty. Pending if there are
+    /// none.
     pub fn poll_take(&self, cx: &mut Context<'_>, clients: &mut Vec<Arc<Client>>) -> Poll<()> {
         let mut waiting = self.waiting.lock();
         if waiting.clients.is_empty() {

@@ -8,7 +8,8 @@ use proto::client::ReplyHeader;
 /// The length and the header.
 pub const HEAD_BYTES: usize = 20;
 
-/// Appends a reply frame, and returns its size. If `body` returns an error code, the bytes that it wrote are discarded.
+/// Appends a reply frame, and returns its size. If `body` returns an error code, the bytes that it
+/// wrote are discarded.
 #[inline]
 pub fn put_reply(
     out: &mut Vec<u8>,

@@ -5,7 +5,8 @@ use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
 use telemetry::hot_paths::PATH_BYTES_MAX;
 
-/// The path that a request starts with, and whether the request is a write. A multi counts for its first path.
+/// The path that a request starts with, and whether the request is a write. A multi counts for its
+/// first path.
 pub fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
     let mut body = frame;
     let header: RequestHeader = jute::read(&mut body).ok()?;

@@ -1,8 +1,9 @@
 //! A connection's requests whose responses are pending, in request order.
 //!
-//! This is where per-session ordering is enforced. A read with no outstanding write before it is served immediately. A
-//! read behind a write is queued, and is served by the thread that applies that write, before any later transaction is
-//! applied. Queued reads therefore delay all writes of the server, and the queue limits their cost.
+//! This is where per-session ordering is enforced. A read with no outstanding write before it is
+//! served immediately. A read behind a write is queued, and is served by the thread that applies
+//! that write, before any later transaction is applied. Queued reads therefore delay all writes of
+//! the server, and the queue limits their cost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,9 +23,11 @@ use crate::job::Job;
 
 /// A connection with this many pending requests is not read.
 const REQUESTS_MAX: usize = 4096;
-/// Any connection may queue reads of this total cost. More, up to [`OUT_BYTES_HIGH`], is borrowed from admission.
+/// Any connection may queue reads of this total cost. More, up to [`OUT_BYTES_HIGH`], is borrowed
+/// from admission.
 const READ_BYTES_FREE: usize = 128 << 10;
-/// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
+/// Queued reads may cost this many times their allowance. Work beyond that is charged to a
+/// server-wide limit.
 const OVERRUN_TIMES: usize = 8;
 /// The capacity of the resend buffer that an idle and a busy connection retain.
 const IDLE_RESEND_BUFFER_BYTES: usize = 4 << 10;
@@ -47,7 +50,8 @@ pub enum Waiting {
     Read {
         xid: i32,
         op: Read,
-        /// Most reads are short and fit inline, which avoids an allocation that another thread would have to free.
+        /// Most reads are short and fit inline, which avoids an allocation that another thread
+        /// would have to free.
         body: SmallVec<[u8; 64]>,
         ids: Arc<[Id]>,
         since: Instant,
@@ -63,7 +67,8 @@ pub enum Waiting {
         held: HeldPermits,
         synced: bool,
     },
-    /// A fence, which is ordered after the writes of the session's previous connection. Has no response.
+    /// A fence, which is ordered after the writes of the session's previous connection. Has no
+    /// response.
     Fence { number: i32 },
     /// A [job](crate::job). Always the head of the queue, and no request is taken behind it.
     Job { xid: i32, _job: Job },
@@ -84,7 +89,8 @@ pub enum Waiting {
 
 /// How a write was first submitted.
 pub enum Submission {
-    /// To this server's prep, on a leader or a standalone server. The queued transaction holds the request's permits.
+    /// To this server's prep, on a leader or a standalone server. The queued transaction holds the
+    /// request's permits.
     Prepared,
     /// To the leader, on a learner.
     Forwarded(ForwardedWrite),
@@ -92,12 +98,15 @@ pub enum Submission {
 
 /// What a learner keeps of a write until the leader's transaction arrives.
 pub struct ForwardedWrite {
-    /// The number under which the request was forwarded, and which its transaction carries as the cxid.
+    /// The number under which the request was forwarded, and which its transaction carries as the
+    /// cxid.
     pub number: i32,
     pub held: HeldPermits,
-    /// The error to return if the leader rejects the request, for reasons that only this server knows.
+    /// The error to return if the leader rejects the request, for reasons that only this server
+    /// knows.
     pub refused_as: Option<ErrorCode>,
-    /// Set if the queue keeps the request's body for resending: the identities that the request was sent with.
+    /// Set if the queue keeps the request's body for resending: the identities that the request was
+    /// sent with.
     pub resend_ids: Option<Arc<[Id]>>,
 }
 
@@ -152,8 +161,8 @@ impl Waiting {
     }
 }
 
-/// By how much reads that were queued at the same time exceeded their estimated cost. Znodes may grow while a read is
-/// queued.
+/// By how much reads that were queued at the same time exceeded their estimated cost. Znodes may
+/// grow while a read is queued.
 #[derive(Default)]
 pub(crate) struct Overrun {
     bytes: usize,
@@ -183,10 +192,12 @@ pub struct RequestQueue {
     /// Total length of the queued writes, and an upper bound on the length of each.
     write_bytes: usize,
     longest_write_bytes: usize,
-    /// The bodies of the writes that have `resend_ids`, back to back. Admission charges these bytes while a role lasts.
-    /// A suspended queue takes no more requests, so a hold keeps at most what admission had let in.
+    /// The bodies of the writes that have `resend_ids`, back to back. Admission charges these bytes
+    /// while a role lasts. A suspended queue takes no more requests, so a hold keeps at most what
+    /// admission had let in.
     resend_buffer: VecDeque<u8>,
-    /// The writes and syncs are from a role that has ended. No request is added until they are resent or complete.
+    /// The writes and syncs are from a role that has ended. No request is added until they are
+    /// resent or complete.
     is_suspended: bool,
     /// How often the requests were resent since one of them last completed.
     resends: u8,
@@ -293,7 +304,8 @@ impl RequestQueue {
         self.requests.iter()
     }
 
-    /// Takes no more requests until the queued ones are resent or complete. Call when the role ends.
+    /// Takes no more requests until the queued ones are resent or complete. Call when the role
+    /// ends.
     pub fn suspend(&mut self) {
         self.is_suspended = !self.is_empty();
     }
@@ -304,7 +316,8 @@ impl RequestQueue {
         usize::from(self.is_suspended) * self.iter().filter(is_write).count()
     }
 
-    /// The length of the longest request that waits to be resent, and how often the queue was resent in vain.
+    /// The length of the longest request that waits to be resent, and how often the queue was
+    /// resent in vain.
     pub fn longest_suspended(&self) -> Option<(usize, u8)> {
         if !self.is_suspended {
             return None;
@@ -319,8 +332,8 @@ impl RequestQueue {
         Some((longest, self.resends))
     }
 
-    /// Ends a suspension. Returns the requests, each with its buffered body or an empty one. The caller may change the
-    /// numbers and permits of the requests.
+    /// Ends a suspension. Returns the requests, each with its buffered body or an empty one. The
+    /// caller may change the numbers and permits of the requests.
     pub fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
         if !std::mem::take(&mut self.is_suspended) {
             return Vec::new();
@@ -343,7 +356,8 @@ impl RequestQueue {
         requests
     }
 
-    /// If the oldest write of a suspended queue has this number, marks the syncs before that write as complete.
+    /// If the oldest write of a suspended queue has this number, marks the syncs before that write
+    /// as complete.
     pub fn complete_syncs_before(&mut self, write: i32) -> bool {
         let is_write = |request: &Waiting| matches!(request, Waiting::Write { .. });
         let Some(at) = self.requests.iter().position(is_write) else {
@@ -388,8 +402,8 @@ impl RequestQueue {
         true
     }
 
-    /// Returns the bytes to charge for a read of this estimated cost, or `None` if the read is too expensive for the
-    /// applying thread, which may be a link's thread.
+    /// Returns the bytes to charge for a read of this estimated cost, or `None` if the read is too
+    /// expensive for the applying thread, which may be a link's thread.
     #[inline]
     pub fn admit_read(
         &mut self,
@@ -408,8 +422,9 @@ impl RequestQueue {
         Some(bytes)
     }
 
-    /// Extra cost charged to a read because earlier writes may enlarge its response. That is rare, so only a fraction
-    /// is charged: enough that the connection's own writes cannot exhaust its allowance for overruns.
+    /// Extra cost charged to a read because earlier writes may enlarge its response. That is rare,
+    /// so only a fraction is charged: enough that the connection's own writes cannot exhaust its
+    /// allowance for overruns.
     #[inline]
     fn growth_bytes(&self, op: Read) -> usize {
         match op {
@@ -420,8 +435,8 @@ impl RequestQueue {
         }
     }
 
-    /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the total is now beyond
-    /// this connection's allowance.
+    /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the
+    /// total is now beyond this connection's allowance.
     pub fn overruns(&mut self, more: usize, came: Instant) -> bool {
         let allowance = match self.borrowed {
             Some(_) => OUT_BYTES_HIGH,

@@ -2,7 +2,8 @@
 //!
 //! GSSAPI may block, so each of its steps is a [job](crate::job) for the [`SaslPool`].
 //!
-//! Corresponds to Java's `ZooKeeperSaslServer`, `SaslServerCallbackHandler` and `ZooKeeperServer.processSasl`.
+//! Corresponds to Java's `ZooKeeperSaslServer`, `SaslServerCallbackHandler` and
+//! `ZooKeeperServer.processSasl`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ pub type SaslWork = Box<dyn FnOnce() + Send>;
 
 /// A fixed number of threads that may block.
 pub trait SaslPool: Send + Sync {
-    /// Has another thread run `work` for a client at `remote`. Called under the tree's read lock and the client's lock.
+    /// Has another thread run `work` for a client at `remote`. Called under the tree's read lock
+    /// and the client's lock.
     fn submit(&self, remote: IpAddr, work: SaslWork) -> Job;
 }
 
@@ -88,13 +90,14 @@ pub enum Failure {
 }
 
 impl SaslSettings {
-    /// Whether the step for this token may block. A token that is too long is rejected at once, without being queued.
+    /// Whether the step for this token may block. A token that is too long is rejected at once,
+    /// without being queued.
     pub fn may_block(&self, token: &[u8]) -> bool {
         matches!(self.mechanism, Mechanism::Gssapi { .. }) && token.len() <= gssapi::TOKEN_BYTES_MAX
     }
 
-    /// Processes one token. `exchange` is the connection's state: set by the first token, cleared on success or
-    /// failure.
+    /// Processes one token. `exchange` is the connection's state: set by the first token, cleared
+    /// on success or failure.
     pub fn step(&self, exchange: &mut Option<Exchange>, token: &[u8]) -> Step {
         let stepped = match (exchange.take(), &self.mechanism) {
             (Some(Exchange::DigestMd5(server)), Mechanism::DigestMd5(accounts)) => {
@@ -167,7 +170,8 @@ impl SaslSettings {
         ids
     }
 
-    /// The error to send after failed authentication. `None`: no error is sent, and the client stays connected.
+    /// The error to send after failed authentication. `None`: no error is sent, and the client
+    /// stays connected.
     pub fn error_for_failed(&self, enforced_schemes: &[String]) -> Option<ErrorCode> {
         if enforced_schemes.iter().any(|one| one == scheme::SASL) {
             Some(ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH)

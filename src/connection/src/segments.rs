@@ -1,7 +1,8 @@
 //! A queue of unsent bytes, some of which are shared with other connections.
 //!
-//! Responses are encoded into the **tail**, a plain buffer, and usually the tail is all there is. Segments precede the
-//! tail only if the socket was full, or if the output includes shared bytes. They are sent with vectored writes.
+//! Responses are encoded into the **tail**, a plain buffer, and usually the tail is all there is.
+//! Segments precede the tail only if the socket was full, or if the output includes shared bytes.
+//! They are sent with vectored writes.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -154,8 +155,8 @@ impl Segments {
         }
     }
 
-    /// Takes all bytes. Leaves a small spare buffer as the new tail: a thread that responds to many connections would
-    /// otherwise allocate for each.
+    /// Takes all bytes. Leaves a small spare buffer as the new tail: a thread that responds to many
+    /// connections would otherwise allocate for each.
     pub(super) fn take(&mut self) -> Segments {
         let taken = std::mem::take(self);
         self.adopt_spare();
@@ -199,8 +200,8 @@ impl Segments {
         }
     }
 
-    /// Sends and removes bytes until none are left, the socket is full, or it is time to yield. `last`: no bytes will
-    /// follow these.
+    /// Sends and removes bytes until none are left, the socket is full, or it is time to yield.
+    /// `last`: no bytes will follow these.
     pub(crate) fn send(&mut self, sink: &dyn Sink, last: bool) -> io::Result<Progress> {
         let mut progress = Progress::default();
         let mut event_chunks = 0;

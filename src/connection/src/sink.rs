@@ -2,7 +2,8 @@
 
 use std::io::{self, IoSlice};
 
-/// A non-blocking output that any thread may write to. After `WouldBlock` the same bytes are offered again.
+/// A non-blocking output that any thread may write to. After `WouldBlock` the same bytes are
+/// offered again.
 pub trait Sink: Send + Sync {
     /// `last`: these are the final bytes, and [`Sink::end`] follows.
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
@@ -20,7 +21,8 @@ pub trait Sink: Send + Sync {
         0
     }
 
-    /// The part of [`Sink::under_way`] that has not left this machine. `None` unless the transport is TCP.
+    /// The part of [`Sink::under_way`] that has not left this machine. `None` unless the transport
+    /// is TCP.
     fn unsent(&self) -> Option<usize> {
         None
     }

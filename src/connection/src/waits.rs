@@ -1,5 +1,5 @@
-//! Turns the waits of a connection into records of the slow log. Each place where a request can wait is measured on
-//! its own:
+//! Turns the waits of a connection into records of the slow log. Each place where a request can
+//! wait is measured on its own:
 //!
 //! | Place | Measured | Cause |
 //! |---|---|---|
@@ -63,8 +63,8 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Ends and begins waits at the front of the receive buffer. A batch has consumed this much of `input`, and the
-    /// remainder may be blocked.
+    /// Ends and begins waits at the front of the receive buffer. A batch has consumed this much of
+    /// `input`, and the remainder may be blocked.
     #[cold]
     pub fn input(
         &mut self,
@@ -98,7 +98,8 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Records what a closing connection still waits for. `disk_busy` is the age of a log write that has not ended.
+    /// Records what a closing connection still waits for. `disk_busy` is the age of a log write
+    /// that has not ended.
     pub fn close(&mut self, input: &[u8], limits: &Limits, disk_busy: Duration) {
         self.input(input, 0, None, limits);
         if let Some(Waiting::Write {
@@ -109,7 +110,8 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Records a slow batch of frames. An expensive request ends its time slice, so the last one is to blame.
+    /// Records a slow batch of frames. An expensive request ends its time slice, so the last one is
+    /// to blame.
     #[cold]
     pub fn batch(&self, since: Instant, mut frames: &[u8]) {
         while let Ok(Some((_, rest @ [_, ..]))) = jute::frame::split(frames, usize::MAX) {
@@ -120,7 +122,8 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Records a slow write. A rejected write's transaction has no operation or path, so `requested` supplies the operation.
+    /// Records a slow write. A rejected write's transaction has no operation or path, so
+    /// `requested` supplies the operation.
     #[cold]
     pub fn write(&self, since: Instant, requested: Option<Write>, txn: &[u8]) {
         let op = jute::from_slice::<TxnHeader>(txn).map_or(OpCode::ERROR, |header| header.op);
@@ -137,9 +140,9 @@ impl<'a> WaitRecorder<'a> {
         self.queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 
-    /// Records the wait of a write or a sync in the request queue, if that was slow. A local disk that stalled for half
-    /// of the time is a sufficient explanation, even on a member: no quorum of other disks was faster. `disk_busy`: the
-    /// age of a log write that has not ended.
+    /// Records the wait of a write or a sync in the request queue, if that was slow. A local disk
+    /// that stalled for half of the time is a sufficient explanation, even on a member: no quorum
+    /// of other disks was faster. `disk_busy`: the age of a log write that has not ended.
     pub fn queued(&self, since: Instant, request: RequestSummary<'_>, disk_busy: Duration) {
         if !self.is_slow(since) {
             return;
@@ -154,7 +157,8 @@ impl<'a> WaitRecorder<'a> {
         self.record(cause, since, request);
     }
 
-    /// Call periodically. Records a full socket that accepts nothing, with the last operation and the unsent bytes.
+    /// Call periodically. Records a full socket that accepts nothing, with the last operation and
+    /// the unsent bytes.
     pub fn output(&mut self) {
         let output = &self.state.output;
         let (sent_bytes, since) = self.state.waits.output;

@@ -1,15 +1,17 @@
-//! The lock around the watch table, and the queues that let a read set a watch without waiting for that lock.
+//! The lock around the watch table, and the queues that let a read set a watch without waiting for
+//! that lock.
 //!
-//! A read that finds the table locked puts its watch into the queue of its I/O thread. So do the thread's next reads,
-//! until the queue is long enough to be worth moving the table into this core's cache. Without contention nothing is
-//! queued.
+//! A read that finds the table locked puts its watch into the queue of its I/O thread. So do the
+//! thread's next reads, until the queue is long enough to be worth moving the table into this
+//! core's cache. Without contention nothing is queued.
 //!
-//! **[`SharedWatchers::lock`] first merges all queues into the table,** so nobody can tell a queued watch from any other.
-//! A read queues its watch and its response under the tree's read lock, and finalize locks the table under the tree's
-//! write lock. So the first change after the read finds the watch, and the event follows the response.
+//! **[`SharedWatchers::lock`] first merges all queues into the table,** so nobody can tell a queued
+//! watch from any other. A read queues its watch and its response under the tree's read lock, and
+//! finalize locks the table under the tree's write lock. So the first change after the read finds
+//! the watch, and the event follows the response.
 //!
-//! A table for each thread would store a path once for each thread, and a write would have to search them all. Shards by
-//! path would not help a popular path.
+//! A table for each thread would store a path once for each thread, and a write would have to
+//! search them all. Shards by path would not help a popular path.
 
 use std::mem;
 use std::sync::Arc;
@@ -27,13 +29,14 @@ use hashbrown::HashMap;
 
 use crate::client::Client;
 
-/// From this size on, a read merges the queues if the table is free. The queues in use divide the size among them, so
-/// more threads do not leave more work to a write.
+/// From this size on, a read merges the queues if the table is free. The queues in use divide the
+/// size among them, so more threads do not leave more work to a write.
 const MERGE_BYTES: usize = 8 << 10;
 /// From this size on, which is divided likewise, a read waits for the table.
 const WAIT_BYTES: usize = 64 << 10;
-/// Bounds what all queues can add to the table, even if each watch is the first of its connection. The n-th queue to
-/// fill gets 1/n of [`WAIT_BYTES`], so together they hold less than five times that.
+/// Bounds what all queues can add to the table, even if each watch is the first of its connection.
+/// The n-th queue to fill gets 1/n of [`WAIT_BYTES`], so together they hold less than five times
+/// that.
 const QUEUED_GROWTH_MAX: usize = 2 << 20;
 
 const _: () = assert!(IO_THREADS_MAX <= u64::BITS as usize);
@@ -42,8 +45,9 @@ const _: () = assert!(IO_THREADS_MAX <= u64::BITS as usize);
 pub(crate) struct SharedWatchers {
     table: Mutex<Watchers>,
     queues: Box<[OwnCacheLine<Mutex<WatchQueue>>]>,
-    /// A bit for each queue that has watches, so that idle threads cost a write nothing. Relaxed operations suffice:
-    /// the lock of the tree or of the connection orders a read before every thread that must see its watch.
+    /// A bit for each queue that has watches, so that idle threads cost a write nothing. Relaxed
+    /// operations suffice: the lock of the tree or of the connection orders a read before every
+    /// thread that must see its watch.
     marks: OwnCacheLine<AtomicU64>,
     pub memory: Account,
 }
@@ -140,15 +144,16 @@ impl WatchTable for ThreadWatches<'_> {
     }
 }
 
-/// The watches, and the connections to which their events go, under one lock. Aligned, so that a thread that tries the
-/// lock takes no data out of the holder's cache.
+/// The watches, and the connections to which their events go, under one lock. Aligned, so that a
+/// thread that tries the lock takes no data out of the holder's cache.
 #[derive(Default)]
 #[repr(align(128))]
 pub struct Watchers {
     pub watches: Watches,
     pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
     next: u32,
-    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions are being applied.
+    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions
+    /// are being applied.
     pub recipients: Vec<ConnId>,
 }
 

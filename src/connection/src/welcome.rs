@@ -63,7 +63,8 @@ pub fn refuse_session(context: &Context, state: &mut ClientState, terms: Session
     state.finish();
 }
 
-/// Encodes the connect response. Without a session, the response tells the client that its session has expired.
+/// Encodes the connect response. Without a session, the response tells the client that its session
+/// has expired.
 fn put_response(
     context: &Context,
     state: &mut ClientState,

@@ -1,8 +1,9 @@
 //! ClickHouse's 64-bit xids (`use_xid_64`, protocol version 11). Java has no equivalent.
 //!
-//! The protocol differs only in the handshake and in the width of each frame's xid. So both are translated at the edges
-//! of the pipeline, at the cost of a branch for other clients: a request enters under a 32-bit **alias**, and the output
-//! is copied and widened just before it is sent. Responses leave in request order, so a queue maps the aliases back.
+//! The protocol differs only in the handshake and in the width of each frame's xid. So both are
+//! translated at the edges of the pipeline, at the cost of a branch for other clients: a request
+//! enters under a 32-bit **alias**, and the output is copied and widened just before it is sent.
+//! Responses leave in request order, so a queue maps the aliases back.
 
 use std::collections::VecDeque;
 
@@ -16,13 +17,15 @@ pub const EXTRA_BYTES: usize = 4;
 pub const HANDSHAKE_BYTES: usize = HEADER_LEN + 46;
 const VERSION: [u8; 4] = 11i32.to_be_bytes();
 
-/// Whether `input` starts with a handshake for 64-bit xids. Its length prefix leaves out the compression flag.
+/// Whether `input` starts with a handshake for 64-bit xids. Its length prefix leaves out the
+/// compression flag.
 #[inline]
 pub fn is_handshake(input: &[u8]) -> bool {
     matches!(input.split_first_chunk(), Some(([0, 0, 0, 45], rest)) if rest.starts_with(&VERSION))
 }
 
-/// The ordinary connect request within a handshake frame. `None` if the client asks for compression.
+/// The ordinary connect request within a handshake frame. `None` if the client asks for
+/// compression.
 pub fn connect_request(frame: &[u8]) -> Option<Vec<u8>> {
     let (&wants_compression, rest) = frame.get(VERSION.len()..)?.split_first()?;
     (wants_compression == 0).then(|| [&VERSION, rest].concat())
@@ -42,7 +45,8 @@ fn put_prefix(out: &mut Vec<u8>, length: usize, xid: i64) {
     out.extend_from_slice(&xid.to_be_bytes());
 }
 
-/// The 32-bit alias of an xid. Unlike the low half of the xid, the alias is never the xid of a notification.
+/// The 32-bit alias of an xid. Unlike the low half of the xid, the alias is never the xid of a
+/// notification.
 fn alias_of(xid: i64) -> i32 {
     if xid == i64::from(Xid::PING.0) {
         Xid::PING.0
@@ -54,7 +58,8 @@ fn alias_of(xid: i64) -> i32 {
 /// The translation for one connection.
 #[derive(Default)]
 pub struct Xid64 {
-    /// The xids of the requests whose responses are not widened yet. Backpressure bounds those requests.
+    /// The xids of the requests whose responses are not widened yet. Backpressure bounds those
+    /// requests.
     unanswered: VecDeque<i64>,
     /// The connect response has passed.
     is_established: bool,

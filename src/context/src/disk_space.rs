@@ -1,5 +1,5 @@
-//! Tracks how much can still be written before the disk is full. The log writer polls the free space periodically, and
-//! more often as it shrinks. Admitting a request only compares two numbers.
+//! Tracks how much can still be written before the disk is full. The log writer polls the free
+//! space periodically, and more often as it shrinks. Admitting a request only compares two numbers.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_PART: i64 = 16;
 /// An early warning begins below this multiple of the reserve, and ends at twice as much.
 const SCARCE_TIMES: i64 = 8;
-/// A shortage ends when the disk has twice its reserve free, or has not been below the reserve for this long.
+/// A shortage ends when the disk has twice its reserve free, or has not been below the reserve for
+/// this long.
 const RECOVERY: Duration = Duration::from_secs(1);
 
 /// The latest reading of the free disk space, less what has been written since.
@@ -25,7 +26,8 @@ pub struct DiskSpace {
     reserved: AtomicI64,
     poll_below: AtomicI64,
     poll_at: AtomicTime<Sessions>,
-    /// The size of the tree at the last poll, and when the checkpoint thread last reserved space for a snapshot.
+    /// The size of the tree at the last poll, and when the checkpoint thread last reserved space
+    /// for a snapshot.
     tree_bytes: AtomicU64,
     reserved_tree_bytes: AtomicU64,
     on_log_disk: Shortage,
@@ -107,9 +109,10 @@ impl DiskSpace {
         self.left() < 0
     }
 
-    /// Whether to reject this write for lack of disk space. Writes are rejected well before the log becomes unwritable,
-    /// so that acknowledged transactions can still be persisted. Deletes, and new sessions for clients that want to
-    /// delete, may use the reserve. `waiting` is the size of the open group.
+    /// Whether to reject this write for lack of disk space. Writes are rejected well before the log
+    /// becomes unwritable, so that acknowledged transactions can still be persisted. Deletes, and
+    /// new sessions for clients that want to delete, may use the reserve. `waiting` is the size of
+    /// the open group.
     #[inline]
     pub fn refuses(&self, op: Write, body: &[u8], waiting: usize) -> bool {
         let left = self.left().saturating_sub_unsigned(waiting as u64);
@@ -127,8 +130,9 @@ impl DiskSpace {
         }
     }
 
-    /// Whether a session must not resume here, because its fence does not fit. Fences leave the end of the reserve
-    /// alone, so that clients which reconnect in a loop cannot keep a new session from deleting.
+    /// Whether a session must not resume here, because its fence does not fit. Fences leave the end
+    /// of the reserve alone, so that clients which reconnect in a loop cannot keep a new session
+    /// from deleting.
     pub fn refuses_fence(&self, waiting: usize) -> bool {
         const KEPT_BYTES_MAX: i64 = 1 << 20;
         let kept = KEPT_BYTES_MAX.min(self.reserved.load(Ordering::Relaxed) / 4);
@@ -146,8 +150,8 @@ impl DiskSpace {
         self.tree_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Reads the free space. The checkpoint thread may be busy for seconds, and the tree must not outgrow the space for
-    /// its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
+    /// Reads the free space. The checkpoint thread may be busy for seconds, and the tree must not
+    /// outgrow the space for its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
     pub fn poll(
         &self,
         now: SessionTime,
@@ -168,13 +172,15 @@ impl DiskSpace {
         }
     }
 
-    /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
-    /// state disk never blocks deletes: they stay in the log until a snapshot fits.
+    /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a
+    /// separate one. A full state disk never blocks deletes: they stay in the log until a snapshot
+    /// fits.
     pub fn note(&self, now: SessionTime, left: Headroom, for_state: Option<Headroom>) {
         let mut reserved = left.reserved;
         let mut step = poll_step(left);
         if let Some(state) = for_state {
-            // Raise the reserve, so that writes are refused as soon as either disk reaches its own reserve.
+            // Raise the reserve, so that writes are refused as soon as either disk reaches its own
+            // reserve.
             reserved = reserved.max(left.bytes - (state.bytes - state.reserved));
             step = step.min(poll_step(state));
         }
@@ -208,8 +214,8 @@ impl DiskSpace {
     }
 }
 
-/// The remaining bytes and the reserve, both excluding the space set aside for a snapshot. Margins are multiples of
-/// this reserve, so they do not grow with the tree.
+/// The remaining bytes and the reserve, both excluding the space set aside for a snapshot. Margins
+/// are multiples of this reserve, so they do not grow with the tree.
 fn without_snapshot(left: Headroom) -> (i64, i64) {
     (
         left.bytes - left.for_snapshot,
@@ -228,7 +234,8 @@ impl Shortage {
         self.is_low.load(Ordering::Relaxed)
     }
 
-    /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
+    /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has
+    /// just ended.
     fn note(&self, now: SessionTime, left: Headroom, dir: &str) -> bool {
         let (bytes, reserved) = without_snapshot(left);
         self.note_scarcity(bytes, reserved);

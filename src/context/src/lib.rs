@@ -1,7 +1,8 @@
-//! The state that all parts of one server share: the tree, the sessions, the role, the settings and the telemetry.
-//! Corresponds to the fields of Java's `ZooKeeperServer`.
+//! The state that all parts of one server share: the tree, the sessions, the role, the settings and
+//! the telemetry. Corresponds to the fields of Java's `ZooKeeperServer`.
 //!
-//! This crate knows no connection and no stage. So code that holds only a [`Context`] cannot submit a request.
+//! This crate knows no connection and no stage. So code that holds only a [`Context`] cannot submit
+//! a request.
 
 #![forbid(unsafe_code)]
 
@@ -40,11 +41,12 @@ pub struct Context {
     pub tree: RwLock<Tree>,
     /// How often the whole tree was replaced. Changes under the tree's write lock.
     installs: AtomicU64,
-    /// A member holds this lock while it applies transactions. That keeps deliveries in order, and keeps the
-    /// transactions for an old tree from reaching its replacement.
+    /// A member holds this lock while it applies transactions. That keeps deliveries in order, and
+    /// keeps the transactions for an old tree from reaching its replacement.
     pub applying: Mutex<()>,
     pub sessions: Sessions,
-    /// Decides when a global session may expire. The quorum peer steps this state machine, and no request takes the lock.
+    /// Decides when a global session may expire. The quorum peer steps this state machine, and no
+    /// request takes the lock.
     pub leases: Mutex<Leases>,
     pub disk_space: DiskSpace,
     role: CurrentRole,
@@ -132,7 +134,8 @@ impl Context {
         std::mem::replace(locked, new)
     }
 
-    /// How often the tree was replaced. A reader that releases the tree's lock between its steps compares this number.
+    /// How often the tree was replaced. A reader that releases the tree's lock between its steps
+    /// compares this number.
     pub fn installs(&self) -> u64 {
         self.installs.load(Ordering::Relaxed)
     }

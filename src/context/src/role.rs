@@ -1,7 +1,7 @@
 //! The server's current role: standalone, leader, learner, or without a leader.
 //!
-//! The role changes under the tree's write lock and is read under the read lock, so a batch of requests sees a single
-//! role. This module knows nothing about elections.
+//! The role changes under the tree's write lock and is read under the read lock, so a batch of
+//! requests sees a single role. This module knows nothing about elections.
 
 use base::atomics::{AtomicU8, Ordering};
 
@@ -15,8 +15,8 @@ pub enum Role {
     Learner,
     /// No leader, or a restore is in progress: no requests are served.
     Looking,
-    /// No leader for some time: serves reads to clients that allow read-only mode. Corresponds to Java's
-    /// `ReadOnlyZooKeeperServer`.
+    /// No leader for some time: serves reads to clients that allow read-only mode. Corresponds to
+    /// Java's `ReadOnlyZooKeeperServer`.
     ReadOnly,
 }
 

@@ -17,7 +17,8 @@ use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
 use datatree::session::password::SessionKeys;
 
-/// How long a handshake waits for an election. That suffices beside Java members too, which take 200 ms longer.
+/// How long a handshake waits for an election. That suffices beside Java members too, which take
+/// 200 ms longer.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(1);
 
 /// The settings that affect request processing.
@@ -55,7 +56,8 @@ pub struct Settings {
     pub counter_end: u32,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
-    /// The longest wait of a handshake, and for how long after the loss of a leader handshakes wait at all.
+    /// The longest wait of a handshake, and for how long after the loss of a leader handshakes wait
+    /// at all.
     pub handshake_wait: Duration,
     /// Shared by all parts of this server.
     pub memory: MemoryBudget,
@@ -142,7 +144,8 @@ pub(crate) fn super_users(settings: &Reloadable) -> SuperUsers {
     }
 }
 
-/// The settings that need no further file. A server replaces `session_keys` with those of its key files.
+/// The settings that need no further file. A server replaces `session_keys` with those of its key
+/// files.
 pub fn settings(config: &Config) -> Settings {
     Settings {
         session_id_byte: session_id_byte(config.member_id()),
@@ -177,7 +180,8 @@ fn memory_budget(config: &Config) -> MemoryBudget {
     })
 }
 
-/// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
+/// The top byte of session ids: the low byte of the server id, as in Java. A standalone server
+/// ignores its id.
 fn session_id_byte(member: Option<ServerId>) -> u8 {
     member.map_or(1, |id| id.0 as u8)
 }

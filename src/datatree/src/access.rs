@@ -1,8 +1,10 @@
-//! Decides who may take an administrative action, at any port. The port authenticates the user, and names the
-//! [`Right`] that the action needs. The handbook has the table, under "Administrator access".
+//! Decides who may take an administrative action, at any port. The port authenticates the user, and
+//! names the [`Right`] that the action needs. The handbook has the table, under "Administrator
+//! access".
 //!
-//! Corresponds to Java's `Commands.handleAuthorization`, which checks only the root. That is too little for an action
-//! on all data: the root is open by default, even where applications protect their subtrees.
+//! Corresponds to Java's `Commands.handleAuthorization`, which checks only the root. That is too
+//! little for an action on all data: the root is open by default, even where applications protect
+//! their subtrees.
 
 use std::ops::Deref;
 
@@ -20,13 +22,15 @@ pub enum Right {
     Operate,
     /// `Operate`, and the permissions to read the data and the ACL of every znode.
     ReadTree,
-    /// `ReadTree`, also for deleted znodes. A delete needs no permission on the znode, and must not publish its past.
+    /// `ReadTree`, also for deleted znodes. A delete needs no permission on the znode, and must not
+    /// publish its past.
     ReadHistory,
     /// Only for the super user, because a transaction does not say which ACL protected its value.
     ReadLog,
     /// All permissions on every znode, except for the configuration, which is read-only by default.
     ReplaceTree,
-    /// The permission to write the configuration. A reconfig itself is a write of that znode, which prep checks.
+    /// The permission to write the configuration. A reconfig itself is a write of that znode, which
+    /// prep checks.
     ManageMembers,
 }
 
@@ -55,8 +59,8 @@ pub struct User<'a> {
 }
 
 impl User<'_> {
-    /// Checks that the user has `right`. If `tree` is a lock guard, the lock is released before the ACLs of all znodes
-    /// are checked.
+    /// Checks that the user has `right`. If `tree` is a lock guard, the lock is released before the
+    /// ACLs of all znodes are checked.
     pub fn authorize(self, right: Right, tree: impl Deref<Target = Tree>) -> Result<(), Forbidden> {
         if self.passes_every_acl() {
             return Ok(());
@@ -106,21 +110,23 @@ impl User<'_> {
         self.has(perm::READ, &[AclEntry::world(0)])
     }
 
-    /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of passwords.
+    /// Whether getData and getACL would show all of a znode with this ACL, including the hashes of
+    /// passwords.
     fn sees(self, list: &Acl) -> bool {
         let visible = self.providers.visible_acl(list, self.ids);
         self.has(perm::READ, list) && visible.as_deref() == Some(list)
     }
 
-    /// Whether the ACL grants the user all of `perms`. Checks each permission separately, because a check of several
-    /// passes with any one of them (CVE-2025-58457).
+    /// Whether the ACL grants the user all of `perms`. Checks each permission separately, because a
+    /// check of several passes with any one of them (CVE-2025-58457).
     fn has(self, perms: i32, list: &Acl) -> bool {
         let mut bits = (0..perm::ALL.count_ones()).map(|bit| perms & (1 << bit));
         bits.all(|bit| bit == 0 || self.providers.check(list, bit, self.ids))
     }
 }
 
-/// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
+/// A client's user names, without password digests. IP identities are skipped, because the address
+/// is shown elsewhere.
 pub fn users(ids: &[Id]) -> Vec<String> {
     let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
     let name = |id: &Id| match &*id.scheme {

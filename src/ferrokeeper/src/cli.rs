@@ -1,7 +1,7 @@
 //! Parses the command line into a [`Command`], which `main` executes.
 //!
-//! Reads neither files nor the environment. Corresponds to the argument handling of Java's `QuorumPeerMain` and
-//! `ZooKeeperServerMain`, whose forms `server` accepts.
+//! Reads neither files nor the environment. Corresponds to the argument handling of Java's
+//! `QuorumPeerMain` and `ZooKeeperServerMain`, whose forms `server` accepts.
 
 // The doc comments here are help texts, not Markdown.
 #![allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags)]
@@ -83,12 +83,14 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Tool(Tool),
-    /// Check beside a running ZooKeeper whether Ferrokeeper would have given the same responses. Changes nothing
+    /// Check beside a running ZooKeeper whether Ferrokeeper would have given the same responses.
+    /// Changes nothing
     Trial(trial::TrialArgs),
     /// Commands for configuration files
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Print a script that completes these commands in a shell: `source <(ferrokeeper completions bash)`
+    /// Print a script that completes these commands in a shell:
+    /// `source <(ferrokeeper completions bash)`
     Completions {
         #[arg(value_parser = ["bash", "fish", "zsh"])]
         shell: String,
@@ -145,8 +147,8 @@ pub(crate) fn parse(mut words: Vec<OsString>) -> Result<(Command, Vec<String>), 
     ))
 }
 
-/// Lets options stand before the words of their command. Clap's global options would be accepted by all commands, also
-/// by those that have no use for them.
+/// Lets options stand before the words of their command. Clap's global options would be accepted by
+/// all commands, also by those that have no use for them.
 fn move_commands_first(words: &mut [OsString]) {
     let root = Arguments::command();
     let mut command = &root;
@@ -205,7 +207,8 @@ fn counterparts(word: &str) -> &'static [&'static str] {
     }
 }
 
-/// Suggests the word's counterparts, or the commands whose name or summary has the word, or one with a similar name.
+/// Suggests the word's counterparts, or the commands whose name or summary has the word, or one
+/// with a similar name.
 fn no_such_command(word: &str) -> String {
     let is_server_argument = word.contains(['.', '/', ':']) || word.parse::<u16>().is_ok();
     if is_server_argument {
@@ -272,9 +275,11 @@ pub(crate) fn commands() -> Vec<(String, clap::Command)> {
 
 /// Returns the script that completes the commands in a shell.
 pub(crate) fn completion_script(shell: clap_complete::Shell) -> String {
-    /// Where the function for Bash has found the command. The other shells' scripts have no such line.
+    /// Where the function for Bash has found the command. The other shells' scripts have no such
+    /// line.
     const DISPATCH: &str = r#"case "${cmd}" in"#;
-    /// Bash offers local files wherever nothing else matches, and the generator has no hint against that for operands.
+    /// Bash offers local files wherever nothing else matches, and the generator has no hint against
+    /// that for operands.
     const NO_FILES: &str = r#"case "${cmd},${prev}" in
         *[\<\>] | *,-f | *,-file | *,--cacert | *,--cert | *,--key) ;;
         *_ls,* | *_get,* | *_set,* | *_create,* | *_rm,* | *_stat,* | *_watch,* | *_lock,* | \
@@ -319,7 +324,8 @@ pub(crate) fn shell_arguments(words: &[OsString]) -> Result<shell::arguments::Ar
     shell::arguments::Arguments::parse(words).map_err(Stop::invalid)
 }
 
-/// Extracts `-Dkey=value` before clap parses the arguments. As on a java command line, definitions may appear anywhere.
+/// Extracts `-Dkey=value` before clap parses the arguments. As on a java command line, definitions
+/// may appear anywhere.
 fn take_definitions(words: &mut Vec<OsString>) -> Vec<String> {
     let definition = |word: &OsString| {
         let text = word.to_str()?.strip_prefix("-D")?;

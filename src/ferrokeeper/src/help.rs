@@ -1,4 +1,5 @@
-//! `ferrokeeper help`: finds a command, or a page, section or setting of the handbook, and shows the text.
+//! `ferrokeeper help`: finds a command, or a page, section or setting of the handbook, and shows
+//! the text.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -85,7 +86,8 @@ fn in_page(page: &Page, section: &str, width: usize) -> Result<String, Stop> {
     })
 }
 
-/// The section with this heading, or else the first with these words in its heading. Lists the others.
+/// The section with this heading, or else the first with these words in its heading. Lists the
+/// others.
 fn by_heading(topic: &str, width: usize) -> Option<String> {
     let wanted = anchor_of(match topic {
         "rollback" | "roll back" => "Back to ZooKeeper",

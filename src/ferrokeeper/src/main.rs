@@ -22,22 +22,24 @@ use telemetry::logging::LogFormat;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a large tree is
-/// accessed randomly and with small pages address translation dominates. The first arena uses small pages and is
-/// committed on demand, because it exists before the server knows whether its memory limit can afford huge pages.
-/// They would take 9 MB of that limit at once.
+/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a
+/// large tree is accessed randomly and with small pages address translation dominates. The first
+/// arena uses small pages and is committed on demand, because it exists before the server knows
+/// whether its memory limit can afford huge pages. They would take 9 MB of that limit at once.
 ///
-/// mimalloc reads its options and creates the first arena at the first allocation, which happens before `main`.
+/// mimalloc reads its options and creates the first arena at the first allocation, which happens
+/// before `main`.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static LEAN_HEAP: extern "C" fn() = {
     extern "C" fn lean_heap() {
-        // SAFETY: no other thread runs before `main`, and all strings are NUL-terminated. Variables that are already
-        // set are not overwritten.
+        // SAFETY: no other thread runs before `main`, and all strings are NUL-terminated. Variables
+        // that are already set are not overwritten.
         unsafe {
             libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
             libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
-            // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other threads.
+            // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other
+            // threads.
             #[cfg(target_env = "gnu")]
             libc::mallopt(libc::M_ARENA_MAX, 1);
         }
@@ -51,11 +53,13 @@ fn huge_pages_from_now_on() {
     unsafe extern "C" {
         fn mi_option_set(option: libc::c_int, value: libc::c_long);
     }
-    // SAFETY: the call only sets an integer option, and is part of the linked allocator's stable API.
+    // SAFETY: the call only sets an integer option, and is part of the linked allocator's stable
+    // API.
     unsafe { mi_option_set(ARENA_EAGER_COMMIT, 1) };
 }
 
-/// `docker/compile` adds the commit and date. Defined here because this file recompiles in seconds, unlike the library.
+/// `docker/compile` adds the commit and date. Defined here because this file recompiles in seconds,
+/// unlike the library.
 const VERSION: &str = match option_env!("FERROKEEPER_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
@@ -77,7 +81,8 @@ fn main() -> ExitCode {
 
     let words = Vec::from_iter(std::env::args_os());
     match &words[..] {
-        // Bypasses clap, so that neither the help nor the completions offer this, and a container's command stays as it is.
+        // Bypasses clap, so that neither the help nor the completions offer this, and a container's
+        // command stays as it is.
         [_, command, script @ ..] if command == "image" => image::run(script),
         _ => execute(words).unwrap_or_else(print_stop),
     }
@@ -154,8 +159,8 @@ fn run_shell(arguments: shell::arguments::Arguments, as_java: bool) -> ExitCode 
     done.unwrap_or_else(|why| print_stop(Stop::invalid(why)))
 }
 
-/// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions
-/// are on disk, so a restart recovers a known state.
+/// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All
+/// acknowledged transactions are on disk, so a restart recovers a known state.
 fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
     // The message comes first, because reading the line tables takes time and memory.
     eprintln!("ferrokeeper is aborting, this is a bug: {panic}");
@@ -169,7 +174,8 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
-/// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes precedence.
+/// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes
+/// precedence.
 fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, String> {
     let flags = ["JVMFLAGS", "CLIENT_JVMFLAGS"].map(variable).join(" ");
     let mut pairs: Vec<(String, String)> = flags
@@ -238,7 +244,8 @@ fn explain(error: ServerError) -> u8 {
     code
 }
 
-/// Prints the errors, and also the warnings about specific lines, because one of them may be the cause.
+/// Prints the errors, and also the warnings about specific lines, because one of them may be the
+/// cause.
 fn refuse(invalid: &Invalid) -> u8 {
     let warnings = invalid
         .findings

@@ -1,6 +1,7 @@
-//! The operator's handbook, one Markdown file per page. GitHub renders the files, mdBook builds a site from them, and
-//! `ferrokeeper help` prints them on the server's machine. Diagrams are therefore plain text.
-//! `compat-tests/operations/handbook` runs the commands, compares their output, and checks the links.
+//! The operator's handbook, one Markdown file per page. GitHub renders the files, mdBook builds a
+//! site from them, and `ferrokeeper help` prints them on the server's machine. Diagrams are
+//! therefore plain text. `compat-tests/operations/handbook` runs the commands, compares their
+//! output, and checks the links.
 
 macro_rules! pages {
     ($($name:literal)*) => {
@@ -11,7 +12,8 @@ macro_rules! pages {
     };
 }
 
-/// If several pages have a heading, `help` shows that of the first page. `SUMMARY.md` has the order for readers.
+/// If several pages have a heading, `help` shows that of the first page. `SUMMARY.md` has the order
+/// for readers.
 pub const PAGES: &[Page] = pages!(
     "troubleshooting" "alarms" "operations" "recovery" "backups" "sizing" "failover" "monitoring" "tools" "security"
     "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog" "concepts"
@@ -36,7 +38,8 @@ enum Line {
     },
     Prose,
     Code,
-    /// The fence that opens a block of recorded output, which would otherwise look like more commands.
+    /// The fence that opens a block of recorded output, which would otherwise look like more
+    /// commands.
     OutputFence,
 }
 
@@ -196,7 +199,8 @@ fn cells(row: &str) -> Vec<&str> {
     row.split(" | ").map(str::trim).collect()
 }
 
-/// Aligns the columns of a Markdown table. A table that is too wide for that gets a paragraph per row.
+/// Aligns the columns of a Markdown table. A table that is too wide for that gets a paragraph per
+/// row.
 fn table(header: &str, rows: &[String], width_max: usize) -> Vec<String> {
     let header = cells(header);
     let rows = Vec::from_iter(rows.iter().map(|row| cells(row)));

@@ -1,5 +1,5 @@
-//! The image's entry point: chooses the directories, drops root's privileges, writes zoo.cfg and myid unless they exist,
-//! and executes the container's command.
+//! The image's entry point: chooses the directories, drops root's privileges, writes zoo.cfg and
+//! myid unless they exist, and executes the container's command.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -61,8 +61,9 @@ pub(crate) fn enter(variables: Variables, command: &[OsString]) -> Result<()> {
     execute(container.variables.command(&command[0]).args(&command[1..]))
 }
 
-/// Checks the directories of a zoo.cfg, and prints the flags that the server needs for them. `zkServer.sh` calls this,
-/// because a pod's `command` bypasses the entry point, and a java.env may replace the entry point's flags.
+/// Checks the directories of a zoo.cfg, and prints the flags that the server needs for them.
+/// `zkServer.sh` calls this, because a pod's `command` bypasses the entry point, and a java.env may
+/// replace the entry point's flags.
 pub(crate) fn check_volumes(variables: &Variables, zoo_cfg: &Path) -> Result<()> {
     if let Some(request) = request_in(zoo_cfg) {
         let directories = Container::new(variables.clone()).choose(&request)?;
@@ -76,7 +77,8 @@ pub(crate) fn check_volumes(variables: &Variables, zoo_cfg: &Path) -> Result<()>
     Ok(())
 }
 
-/// Prints the zoo.cfg for the directories that the variables name, and writes the JAAS file that belongs to it.
+/// Prints the zoo.cfg for the directories that the variables name, and writes the JAAS file that
+/// belongs to it.
 pub(crate) fn print_zoo_cfg(variables: &Variables) -> Result<()> {
     let data_dir: PathBuf = variables.parse("ZOO_DATA_DIR")?;
     let log_dir: PathBuf = variables.parse("ZOO_DATA_LOG_DIR")?;
@@ -86,7 +88,8 @@ pub(crate) fn print_zoo_cfg(variables: &Variables) -> Result<()> {
     Ok(write!(io::stdout(), "{generated}")?)
 }
 
-/// The directories that a zoo.cfg names. The server reports what is wrong with a file that names none.
+/// The directories that a zoo.cfg names. The server reports what is wrong with a file that names
+/// none.
 fn request_in(zoo_cfg: &Path) -> Option<RequestedDirs> {
     let entries = properties::parse(&fs::read(zoo_cfg).ok()?).ok()?;
     let last =
@@ -142,7 +145,8 @@ impl Container {
         )
     }
 
-    /// Unless zoo.cfg exists, finds a directory in which it can be written, and gathers the mounted files there.
+    /// Unless zoo.cfg exists, finds a directory in which it can be written, and gathers the mounted
+    /// files there.
     fn prepare_conf_dir(&mut self) -> Result<()> {
         if self.zoo_cfg_file().is_file() {
             return Ok(());
@@ -235,7 +239,8 @@ impl Container {
         write(&self.zoo_cfg_file(), &text.to_string())
     }
 
-    /// Writes the accounts that the variables ask for, and a java.env through which the scripts find them.
+    /// Writes the accounts that the variables ask for, and a java.env through which the scripts
+    /// find them.
     pub(crate) fn write_jaas(&self) -> Result<()> {
         let jaas = zoo_cfg::jaas(&self.variables)?;
         if jaas.is_empty() {
@@ -292,7 +297,8 @@ pub(crate) fn write_secret(file: &Path, bytes: &[u8]) -> Result<()> {
         .with_context(|| cannot_write(file))
 }
 
-/// A start that finds zoo.cfg relies on the files that were written before it, also after a power cut.
+/// A start that finds zoo.cfg relies on the files that were written before it, also after a power
+/// cut.
 fn write_and_sync(mut file: File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()

@@ -1,8 +1,8 @@
-//! What the container image and the Helm chart do before the server starts. The scripts in `docker/bin` call
-//! `ferrokeeper image`, which is internal and may change.
+//! What the container image and the Helm chart do before the server starts. The scripts in
+//! `docker/bin` call `ferrokeeper image`, which is internal and may change.
 //!
-//! Each command first looks (at variables, mounts, files and the other pods), then decides in a function without I/O,
-//! and then acts.
+//! Each command first looks (at variables, mounts, files and the other pods), then decides in a
+//! function without I/O, and then acts.
 //!
 //! | Question | Decides | Looks and acts |
 //! |---|---|---|

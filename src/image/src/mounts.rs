@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 pub(crate) enum Backing {
     /// The container's own file system, or memory.
     Container,
-    /// A volume that the engine has made because the image declares it. Only `compose up` passes such a volume on.
+    /// A volume that the engine has made because the image declares it. Only `compose up` passes
+    /// such a volume on.
     Anonymous,
     ReadOnly,
     /// A named volume, a directory of the host, or a volume of a pod.

@@ -40,7 +40,8 @@ impl Image {
     }
 }
 
-/// A copy of the environment, in which an empty variable counts as unset. `None` marks a variable that was removed.
+/// A copy of the environment, in which an empty variable counts as unset. `None` marks a variable
+/// that was removed.
 #[derive(Clone, Default)]
 pub(crate) struct Variables(BTreeMap<String, Option<String>>);
 
@@ -52,7 +53,8 @@ impl Variables {
             .collect()
     }
 
-    /// The variables of this process, where `NAME_FILE` names a file with the value of `NAME`, as in Bitnami's image.
+    /// The variables of this process, where `NAME_FILE` names a file with the value of `NAME`, as
+    /// in Bitnami's image.
     pub(crate) fn with_files() -> Result<Variables> {
         let given = Variables::of_process();
         let mut variables = given.clone();
@@ -145,7 +147,8 @@ impl<T: Into<String>> FromIterator<(T, T)> for Variables {
     }
 }
 
-/// Whether `NAME_FILE` has the value of this variable. `ZOO_LOG_FILE` and the files of key stores are ordinary paths.
+/// Whether `NAME_FILE` has the value of this variable. `ZOO_LOG_FILE` and the files of key stores
+/// are ordinary paths.
 fn may_be_in_file(name: &str) -> bool {
     name == "JVMFLAGS"
         || (name.starts_with("ZOO_") && !name.ends_with("STORE") && name != "ZOO_LOG")

@@ -53,7 +53,8 @@ fn is_other_file(path: &Path) -> bool {
     !is_usual && (path.is_file() || !entries(path).is_empty())
 }
 
-/// The directories `/opt/zookeeper-3*/NAME`, which exist only if a volume of `wurstmeister/zookeeper` is mounted.
+/// The directories `/opt/zookeeper-3*/NAME`, which exist only if a volume of
+/// `wurstmeister/zookeeper` is mounted.
 pub(crate) fn in_versioned_homes(name: &str) -> Vec<PathBuf> {
     let homes = entries(Path::new("/opt"))
         .into_iter()
@@ -78,8 +79,9 @@ pub(crate) fn file_name(path: &Path) -> &str {
         .unwrap_or_default()
 }
 
-/// If this process is root's, it becomes the owner of the data, so that the old image can use the volume again.
-/// Volumes that the engine has made belong to root, so `data_dir` and `others` are first given to that owner.
+/// If this process is root's, it becomes the owner of the data, so that the old image can use the
+/// volume again. Volumes that the engine has made belong to root, so `data_dir` and `others` are
+/// first given to that owner.
 pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
     const OFFICIAL_USER: (u32, u32) = (1000, 1000);
     const BITNAMI_USER: (u32, u32) = (1001, 0);
@@ -101,7 +103,8 @@ pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
     let (uid, gid) = found.unwrap_or(default);
     let owner = format!("{uid}:{gid}");
 
-    // A child tries first, because a root without capabilities could not write the files after a chown.
+    // A child tries first, because a root without capabilities could not write the files after a
+    // chown.
     if Command::new("true").uid(uid).gid(gid).status().is_err() {
         if found.is_some() {
             bail!(

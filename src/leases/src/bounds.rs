@@ -1,23 +1,26 @@
 //! The arithmetic of leases and expiry.
 //!
-//! A connected client sends something at least every half timeout, and gives up its locks once it has received nothing
-//! for two thirds of the timeout. Every fraction is rounded down to whole milliseconds.
+//! A connected client sends something at least every half timeout, and gives up its locks once it
+//! has received nothing for two thirds of the timeout. Every fraction is rounded down to whole
+//! milliseconds.
 
 use std::time::Duration;
 
 use base::time::{AsMillis, SessionTime, millis};
 
-/// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
+/// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get
+/// this lease too.
 const LEASE_MIN: Duration = Duration::from_secs(1);
 
-/// For how long after its last contact with the quorum a member may send to a session. A third would be safe, and the
-/// difference leaves time for the response to arrive.
+/// For how long after its last contact with the quorum a member may send to a session. A third
+/// would be safe, and the difference leaves time for the response to arrive.
 #[inline]
 pub fn lease(timeout: Duration) -> Duration {
     millis(timeout.millis_i64() / 4).max(LEASE_MIN)
 }
 
-/// The shortest timeout whose lease has no gaps, at a member whose contact is this old when it is renewed.
+/// The shortest timeout whose lease has no gaps, at a member whose contact is this old when it is
+/// renewed.
 pub fn timeout_min(contact_age: Duration) -> Duration {
     let lease = millis(contact_age.millis_i64() * 3 / 2);
     if lease > LEASE_MIN {
@@ -32,12 +35,14 @@ pub(crate) fn due_at(heard_at: SessionTime, timeout: Duration) -> SessionTime {
     heard_at + timeout / 2
 }
 
-/// When the client has given up, wherever it is. A lease that began after `due_at` would have brought another touch.
+/// When the client has given up, wherever it is. A lease that began after `due_at` would have
+/// brought another touch.
 pub fn latest_expiry(heard_at: SessionTime, timeout: Duration) -> SessionTime {
     due_at(heard_at, timeout) + timeout
 }
 
-/// When a leader may expire a session: after its timeout, unless the client may be at a member whose report is missing.
+/// When a leader may expire a session: after its timeout, unless the client may be at a member
+/// whose report is missing.
 pub(crate) fn expiry(
     heard_at: SessionTime,
     timeout: Duration,

@@ -1,12 +1,13 @@
 //! Tracks a member's last contact with the quorum, from which its leases run.
 //!
-//! **Contact** is a time C with this promise: a quorum knows every session that this member touched before C, and no
-//! later leader had begun by C. A packet that merely arrives proves nothing: the packet may have waited in a socket,
-//! and the other direction may be cut. Therefore C is always the time at which this member *sent* its half of a round
-//! trip.
+//! **Contact** is a time C with this promise: a quorum knows every session that this member touched
+//! before C, and no later leader had begun by C. A packet that merely arrives proves nothing: the
+//! packet may have waited in a socket, and the other direction may be cut. Therefore C is always
+//! the time at which this member *sent* its half of a round trip.
 //!
 //! - Leader: when it sent the last ping that a quorum has answered.
-//! - Learner: when it sent the last ping response that arrived before its leader's contact. A LEASE names that response.
+//! - Learner: when it sent the last ping response that arrived before its leader's contact. A LEASE
+//!   names that response.
 //!
 //! The promise does not depend on the role, so C only grows, also across elections.
 
@@ -140,8 +141,8 @@ impl Grant {
         self.waits_since.is_some_and(|at| at < contact)
     }
 
-    /// Returns how many responses arrived before the contact. Their touches went out with the ping or the report that
-    /// earned the contact.
+    /// Returns how many responses arrived before the contact. Their touches went out with the ping
+    /// or the report that earned the contact.
     fn cover(&mut self, contact: SessionTime) -> i64 {
         let count = self.uncovered.partition_point(|at| *at < contact);
         self.uncovered.drain(..count);
@@ -156,7 +157,8 @@ impl Responses {
         self.uncovered.push_back(now);
     }
 
-    /// Returns when the last of so many responses was sent. `None` if that response is unknown, or was covered before.
+    /// Returns when the last of so many responses was sent. `None` if that response is unknown, or
+    /// was covered before.
     fn cover(&mut self, responses: i64) -> Option<SessionTime> {
         let index = usize::try_from(responses.checked_sub(self.covered + 1)?).ok()?;
         let sent_at = *self.uncovered.get(index)?;

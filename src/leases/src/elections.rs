@@ -62,7 +62,8 @@ impl Leases {
         self.is_mixed = !terms.is_leased;
     }
 
-    /// The last leader got the touches before this time. A Java leader confirms nothing, so there the time is a guess.
+    /// The last leader got the touches before this time. A Java leader confirms nothing, so there
+    /// the time is a guess.
     fn confirmed_at(&self, ctx: &Context<'_>) -> SessionTime {
         if self.is_leased {
             self.contact
@@ -75,7 +76,8 @@ impl Leases {
         self.role = Role::Looking;
         self.learners.clear();
         self.relayed = Vec::new();
-        // An observer's report must not reach the next leader without its touches, which may be lost with this role.
+        // An observer's report must not reach the next leader without its touches, which may be
+        // lost with this role.
         self.reports.clear();
     }
 
@@ -99,7 +101,8 @@ impl Leases {
         }
     }
 
-    /// A new leader takes the latest time that any member of a quorum knows. The outage counts against no session.
+    /// A new leader takes the latest time that any member of a quorum knows. The outage counts
+    /// against no session.
     pub(crate) fn collect_silences(
         &mut self,
         server: ServerId,
@@ -182,7 +185,8 @@ impl Leases {
         parts
     }
 
-    /// Leaving a session out is always safe. A leader could measure a renegotiated session by the wrong timeout.
+    /// Leaving a session out is always safe. A leader could measure a renegotiated session by the
+    /// wrong timeout.
     fn silences(&self, ctx: &Context<'_>) -> Vec<Silence> {
         // A Java member repeats no touches, so any client may have been heard there until now.
         if self.is_mixed || self.knowledge != Knowledge::Complete {
@@ -201,8 +205,8 @@ impl Leases {
     }
 }
 
-/// The last leader's silences may have replaced a touch that this member had yet to report, and a leader sends no report
-/// to itself.
+/// The last leader's silences may have replaced a touch that this member had yet to report, and a
+/// leader sends no report to itself.
 fn hear_own_touches(ctx: &mut Context<'_>) {
     let sessions = ctx.sessions.all();
     ctx.sessions.set_heard(&|id, heard_at| {
@@ -211,8 +215,8 @@ fn hear_own_touches(ctx: &mut Context<'_>) {
     });
 }
 
-/// `combine` gets this member's time and the other member's. A missing session counts as just heard. Outside `ids`, both
-/// times are this member's.
+/// `combine` gets this member's time and the other member's. A missing session counts as just
+/// heard. Outside `ids`, both times are this member's.
 fn merge_silences(
     silences: &[Silence],
     ids: IdRange,

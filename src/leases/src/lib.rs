@@ -1,22 +1,23 @@
-//! Decides when sessions expire in an ensemble, and how long a member without contact to a quorum may still respond, so
-//! that **no lock has two holders**. Touches (signs of life from a client), reports, leases and expiry are one state
-//! machine without clock, locks or I/O. "Sessions and leases" in `zab/PROTOCOL.md` has the rules and the argument. The
-//! server, the model and both simulators run this code. Java has only the touches.
+//! Decides when sessions expire in an ensemble, and how long a member without contact to a quorum
+//! may still respond, so that **no lock has two holders**. Touches (signs of life from a client),
+//! reports, leases and expiry are one state machine without clock, locks or I/O. "Sessions and
+//! leases" in `zab/PROTOCOL.md` has the rules and the argument. The server, the model and both
+//! simulators run this code. Java has only the touches.
 //!
-//! The round trips of pings date a member's last contact with the quorum. A member sends to a client only for a quarter
-//! of the session timeout after that contact (the **lease**), so the client gives up its locks before the session can
-//! expire. The leader tells its followers when each client was heard, so an election normally does not restart the
-//! timeouts.
+//! The round trips of pings date a member's last contact with the quorum. A member sends to a
+//! client only for a quarter of the session timeout after that contact (the **lease**), so the
+//! client gives up its locks before the session can expire. The leader tells its followers when
+//! each client was heard, so an election normally does not restart the timeouts.
 //!
-//! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine answers two
-//! questions:
+//! `zab` decides who leads, who has joined and when to ping, and says so in [`Input`]s. The machine
+//! answers two questions:
 //!
 //! - Until when may this member send to a client? For [`lease`] after [`Leases::contact`].
 //! - From when may this leader expire a session? From [`Leases::expiry`].
 //!
-//! In the server, `quorum::role::sessions` steps the machine, and flow control's gate keeps a copy of the contact. A
-//! request does not step the machine. The request stores a time in the [`SessionTable`], where the next ping finds that
-//! time.
+//! In the server, `quorum::role::sessions` steps the machine, and flow control's gate keeps a copy
+//! of the contact. A request does not step the machine. The request stores a time in the
+//! [`SessionTable`], where the next ping finds that time.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
@@ -51,7 +52,8 @@ pub use testing::PlainTable;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Leases {
     role: Role,
-    /// The start is a valid contact: a member serves only after a quorum has named its leader since then.
+    /// The start is a valid contact: a member serves only after a quorum has named its leader since
+    /// then.
     contact: SessionTime,
     /// Whether the contact was kept up to date in the role in which this member served last.
     is_leased: bool,
@@ -60,7 +62,8 @@ pub struct Leases {
     learners: BTreeMap<LinkId, Learner>,
     /// Of the processes that have taken leases in this role, directly or through a follower.
     reports: BTreeMap<Lessee, LastReport>,
-    /// What learners have reported since the last ping. On a follower only the sessions that its table lacks.
+    /// What learners have reported since the last ping. On a follower only the sessions that its
+    /// table lacks.
     relayed: Vec<AgedTouch>,
     knowledge: Knowledge,
     /// See [`Leases::is_mixed`].
@@ -144,7 +147,8 @@ pub struct Context<'a> {
     pub out: &'a mut Vec<Output>,
 }
 
-/// An event for the machine. The driver must keep the order, because a ping or a lease vouches for all earlier touches.
+/// An event for the machine. The driver must keep the order, because a ping or a lease vouches for
+/// all earlier touches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// This member starts to serve as the leader.
@@ -162,7 +166,8 @@ pub enum Input {
     Ping(LinkId),
     /// The data of a learner's PING.
     Touches(LinkId, Vec<Touch>),
-    /// That PING was the response to the oldest ping. If the learner `is_waiting`, its lease precedes the next heartbeat.
+    /// That PING was the response to the oldest ping. If the learner `is_waiting`, its lease
+    /// precedes the next heartbeat.
     Responded {
         link: LinkId,
         is_waiting: bool,
@@ -198,7 +203,8 @@ pub enum Output {
     Touches(LinkId, Vec<Touch>),
     /// The last output of [`Input::Report`]: the data of the PING.
     Report(Vec<Touch>),
-    /// Leader: sessions may now expire earlier than a timeout after the election, at their [`latest_expiry`].
+    /// Leader: sessions may now expire earlier than a timeout after the election, at their
+    /// [`latest_expiry`].
     ContinueTimeouts,
 }
 
@@ -235,23 +241,24 @@ impl Leases {
         }
     }
 
-    /// The last proved contact with the quorum. `None` if this member serves without a lease: as the only voter, in a
-    /// mixed ensemble, or without [`Settings::interval`].
+    /// The last proved contact with the quorum. `None` if this member serves without a lease: as
+    /// the only voter, in a mixed ensemble, or without [`Settings::interval`].
     pub fn contact(&self) -> Option<SessionTime> {
-        // A member keeps its lease until a quorum knows that the ensemble is mixed: until then followers elect early.
+        // A member keeps its lease until a quorum knows that the ensemble is mixed: until then
+        // followers elect early.
         let is_known = self.contact > self.mixed_at;
         let is_waived = self.is_mixed && is_known;
         (self.is_leased && !is_waived).then_some(self.contact)
     }
 
-    /// Whether the leader, or one of the leader's learners, took no leases when this member last served. Such an ensemble
-    /// elects as Java does.
+    /// Whether the leader, or one of the leader's learners, took no leases when this member last
+    /// served. Such an ensemble elects as Java does.
     pub fn is_mixed(&self) -> bool {
         self.is_mixed
     }
 
-    /// When this member may expire a global session, unless a later input says otherwise. `None` if only an input can
-    /// allow that. The times must not be from before the last step.
+    /// When this member may expire a global session, unless a later input says otherwise. `None` if
+    /// only an input can allow that. The times must not be from before the last step.
     pub fn expiry(&self, session: &SessionTimes) -> Option<SessionTime> {
         let since = match self.role {
             Role::Standalone => SessionTime::MIN,
@@ -259,7 +266,8 @@ impl Leases {
             Role::Looking | Role::Learning { .. } => return None,
         };
 
-        // Without the silences of a quorum this leader may lack a touch, so timeouts count from the election (P5).
+        // Without the silences of a quorum this leader may lack a touch, so timeouts count from the
+        // election (P5).
         let is_informed = self.knowledge == Knowledge::Complete;
         let heard_at = if is_informed {
             session.heard_at
@@ -281,8 +289,8 @@ impl Leases {
         Some(bounds::expiry(heard_at, session.timeout, reports))
     }
 
-    /// The memory of the learners' touches that wait for the next ping or report. The driver charges that memory, because
-    /// dropping a touch could expire a live session.
+    /// The memory of the learners' touches that wait for the next ping or report. The driver
+    /// charges that memory, because dropping a touch could expire a live session.
     pub fn relayed_bytes(&self) -> usize {
         self.relayed.capacity() * size_of::<AgedTouch>()
     }

@@ -1,7 +1,8 @@
-//! Spreads touches, the signs of life of sessions: in a report to the leader, perhaps through an observer master, and
-//! from there to all followers.
+//! Spreads touches, the signs of life of sessions: in a report to the leader, perhaps through an
+//! observer master, and from there to all followers.
 //!
-//! A report also proves that its member has heard no other client. So a report must never arrive without its touches.
+//! A report also proves that its member has heard no other client. So a report must never arrive
+//! without its touches.
 
 use std::time::Duration;
 
@@ -94,8 +95,8 @@ impl Leases {
         for (touch, age) in with_ages(touches, ages_ms) {
             ctx.sessions.hear(link, touch, age, ctx.now);
 
-            // A follower's table has the timeout of the newest connection. But an observer that comes from another
-            // follower may have a session that is not applied here.
+            // A follower's table has the timeout of the newest connection. But an observer that
+            // comes from another follower may have a session that is not applied here.
             let at = ctx.now - age;
             let is_queued = !self.leads() && ctx.sessions.queue(touch.session_id, at);
             if !is_queued {
@@ -166,8 +167,8 @@ impl Leases {
     }
 }
 
-/// Queues the touches since that time again, because they may have been lost with a link or a leader. Also queues the
-/// connected sessions whose timeout the leader may not know.
+/// Queues the touches since that time again, because they may have been lost with a link or a
+/// leader. Also queues the connected sessions whose timeout the leader may not know.
 pub(crate) fn repeat_touches(since: SessionTime, ctx: &mut Context<'_>) {
     for session in ctx.sessions.all() {
         let may_be_lost = session.touched_at >= since;

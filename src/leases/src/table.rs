@@ -1,5 +1,5 @@
-//! The machine's interface to the session table, which holds when each client was heard. Those times are outside the
-//! machine, so that the server's threads can store a touch without a lock.
+//! The machine's interface to the session table, which holds when each client was heard. Those
+//! times are outside the machine, so that the server's threads can store a touch without a lock.
 
 use std::time::Duration;
 
@@ -22,8 +22,9 @@ pub struct SessionTimes {
     pub is_connected: bool,
 }
 
-/// A member's global sessions. Besides the machine, two things write here: input from a client sets both times and queues
-/// the session, and applying the session's creation or fence counts as hearing the client.
+/// A member's global sessions. Besides the machine, two things write here: input from a client sets
+/// both times and queues the session, and applying the session's creation or fence counts as
+/// hearing the client.
 pub trait SessionTable {
     /// In the order of their ids.
     fn all(&self) -> Vec<SessionTimes>;

@@ -1,4 +1,5 @@
-//! Single cases beside the model in `compat-tests/models`: mixed ensembles, and lists in several packets.
+//! Single cases beside the model in `compat-tests/models`: mixed ensembles, and lists in several
+//! packets.
 
 use base::ids::SessionId;
 use base::time::{SessionTime, millis};
@@ -194,7 +195,8 @@ fn crowded(id: i64) -> Member {
     member
 }
 
-/// Two members that have just lost their leader. The second knows later times for every third session.
+/// Two members that have just lost their leader. The second knows later times for every third
+/// session.
 fn crowded_survivors(entries_max: usize) -> [Member; 2] {
     let [mut leader, mut follower] = [2, 3].map(crowded);
     for member in [&mut leader, &mut follower] {

@@ -1,9 +1,11 @@
-//! Raises the file descriptor limit, and reserves some descriptors for everything but clients. If connections could use
-//! up all descriptors, the log could not open a new file and the server would stop.
+//! Raises the file descriptor limit, and reserves some descriptors for everything but clients. If
+//! connections could use up all descriptors, the log could not open a new file and the server would
+//! stop.
 //!
-//! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client that gets one of
-//! those is rejected. The reserve has room for the files, for all silent connections that the other ports accept, and
-//! for the members. With a low limit those connections could exhaust the reserve, so they get only a share.
+//! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client
+//! that gets one of those is rejected. The reserve has room for the files, for all silent
+//! connections that the other ports accept, and for the members. With a low limit those connections
+//! could exhaust the reserve, so they get only a share.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -21,17 +23,20 @@ use crate::{election, http, quorum};
 const RESERVE: u64 = FILES_MAX + UNKNOWN_PEERS_MAX + MEMBERS;
 /// With a low limit, the reserve is a quarter of the limit.
 const LOW_LIMIT_PART: u64 = 4;
-/// With a high limit, the reserve is this part of the limit, up to [`RESERVE_MAX`]: room for hundreds of observers.
+/// With a high limit, the reserve is this part of the limit, up to [`RESERVE_MAX`]: room for
+/// hundreds of observers.
 const HIGH_LIMIT_PART: u64 = 24;
 const RESERVE_MAX: u64 = 4096;
-/// The connection slots of the election port, the quorum port, the AdminServer and the metrics port.
+/// The connection slots of the election port, the quorum port, the AdminServer and the metrics
+/// port.
 const UNKNOWN_PEERS_MAX: u64 = (election::HANDSHAKES_MAX
     + election::UNLISTED_MAX
     + quorum::SILENT_MAX
     + 2 * http::CONNECTIONS_MAX) as u64;
 /// An election connection and a link for each of 32 members.
 const MEMBERS: u64 = 64;
-/// Descriptors withheld from all inbound connections. The log and the state each keep up to 64 files open.
+/// Descriptors withheld from all inbound connections. The log and the state each keep up to 64
+/// files open.
 const FILES_MAX: u64 = 256;
 /// With a small reserve, the other ports still get a quarter of the reserve.
 const PORTS_PART: u64 = 4;
@@ -47,8 +52,8 @@ pub fn raise_limit() -> io::Result<u64> {
     Ok(hard)
 }
 
-/// Grows the descriptor table up front. Each doubling of the table stalls a thread in the kernel for milliseconds, and
-/// clients should not see that latency.
+/// Grows the descriptor table up front. Each doubling of the table stalls a thread in the kernel
+/// for milliseconds, and clients should not see that latency.
 pub fn grow_table(limit: u64) {
     let last = limit.min(TABLE_MIN).saturating_sub(1) as libc::c_int;
     let _ = fcntl(io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)).and_then(nix::unistd::close);
@@ -74,8 +79,8 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
     check_for_client(&another).map(|()| another)
 }
 
-/// Fails unless a task can open `count` files, and still leave the share of the log and the state, and half of the rest
-/// of the reserve.
+/// Fails unless a task can open `count` files, and still leave the share of the log and the state,
+/// and half of the rest of the reserve.
 pub fn check_for_files(count: usize) -> io::Result<()> {
     let limit = limit()?;
     let open = telemetry::process::open_file_descriptors().max(0) as u64;
@@ -88,8 +93,8 @@ pub fn check_for_files(count: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Accepts a connection on a non-client port. Closes the connection and fails if too few descriptors would be left for
-/// files.
+/// Accepts a connection on a non-client port. Closes the connection and fails if too few
+/// descriptors would be left for files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
     if is_one_too_many(stream.as_raw_fd() as u64, limit()?) {
@@ -99,9 +104,10 @@ pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr
     }
 }
 
-/// Whether the socket with this descriptor leaves too few descriptors for files. The descriptor number alone is not
-/// enough: files also get the lowest free numbers, so they may occupy the start of the reserve. Counting sockets takes
-/// a system call per descriptor, and is done only near the limit.
+/// Whether the socket with this descriptor leaves too few descriptors for files. The descriptor
+/// number alone is not enough: files also get the lowest free numbers, so they may occupy the start
+/// of the reserve. Counting sockets takes a system call per descriptor, and is done only near the
+/// limit.
 fn is_one_too_many(number: u64, limit: u64) -> bool {
     let reserve = reserve(limit);
     let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));

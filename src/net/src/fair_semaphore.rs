@@ -1,7 +1,7 @@
-//! A fair semaphore for work that anyone can request. A pool of permits is shared by all sources (IP addresses). When
-//! the pool is empty, a few sources get one spare permit each, and waiting sources are served round-robin. This bounds
-//! the work, and a greedy source cannot starve the others. Tokio's `Semaphore` alone is fair among waiters, not among
-//! addresses.
+//! A fair semaphore for work that anyone can request. A pool of permits is shared by all sources
+//! (IP addresses). When the pool is empty, a few sources get one spare permit each, and waiting
+//! sources are served round-robin. This bounds the work, and a greedy source cannot starve the
+//! others. Tokio's `Semaphore` alone is fair among waiters, not among addresses.
 //!
 //! Must not know what the work is.
 
@@ -82,8 +82,9 @@ impl FairSemaphore {
         Ok(Permit::Shared { _permit })
     }
 
-    /// Waits for a permit behind all earlier waiters of this source, but behind only one waiter of each other source.
-    /// Their work may be slow, so this source's spare permit is used too when free.
+    /// Waits for a permit behind all earlier waiters of this source, but behind only one waiter of
+    /// each other source. Their work may be slow, so this source's spare permit is used too when
+    /// free.
     async fn wait_fairly(&self, source: IpAddr) -> io::Result<Permit> {
         let (first, spare_ended) = {
             let mut queues = self.queues.lock();
@@ -107,8 +108,8 @@ impl FairSemaphore {
         }
     }
 
-    /// Acquires a permit and runs `work` on a blocking thread. If the caller is cancelled while waiting, `work` never
-    /// runs. Otherwise `work` holds the permit until done.
+    /// Acquires a permit and runs `work` on a blocking thread. If the caller is cancelled while
+    /// waiting, `work` never runs. Otherwise `work` holds the permit until done.
     pub async fn run<T: Send + 'static>(
         &self,
         remote: IpAddr,
@@ -151,7 +152,8 @@ impl Drop for Permit {
     }
 }
 
-/// Maps an address to a source. An IPv6 host can use any address in a /64, so the whole network is one source.
+/// Maps an address to a source. An IPv6 host can use any address in a /64, so the whole network is
+/// one source.
 pub fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

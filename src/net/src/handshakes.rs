@@ -1,5 +1,6 @@
-//! Runs TLS handshakes on blocking threads, so that no I/O thread waits for them. An unauthenticated client can replay
-//! the same hello again and again, and each costs a signature that takes milliseconds.
+//! Runs TLS handshakes on blocking threads, so that no I/O thread waits for them. An
+//! unauthenticated client can replay the same hello again and again, and each costs a signature
+//! that takes milliseconds.
 //!
 //! Must not know the socket type.
 
@@ -20,7 +21,8 @@ const STEPS_MAX: usize = 16;
 /// This many addresses get one spare permit each.
 const SPARE_STEPS_MAX: usize = 8;
 
-/// Runs the steps of handshakes. A step goes as far as the socket allows, and never waits for the peer.
+/// Runs the steps of handshakes. A step goes as far as the socket allows, and never waits for the
+/// peer.
 pub static OF_CLIENTS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 /// Runs the handshake steps of members and HTTP, which must not queue behind thousands of clients.
 pub(super) static OF_OTHERS: LazyLock<FairSemaphore> = LazyLock::new(pool);
@@ -30,8 +32,9 @@ fn pool() -> FairSemaphore {
     FairSemaphore::new(half.clamp(STEPS_MIN, STEPS_MAX), SPARE_STEPS_MAX)
 }
 
-/// The checks that follow every handshake: a resumed session's certificate, revocation, and the host name. `current` is
-/// what the handshake used, and `dialled` is `None` for an inbound connection.
+/// The checks that follow every handshake: a resumed session's certificate, revocation, and the
+/// host name. `current` is what the handshake used, and `dialled` is `None` for an inbound
+/// connection.
 pub async fn check_peer(
     pool: &FairSemaphore,
     context: &Arc<TlsContext>,

@@ -39,8 +39,8 @@ pub fn runtime() -> io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// Wakes this task after the runtime has polled the thread's sockets and handled their input. A task that simply wakes
-/// itself runs about sixty times before that poll.
+/// Wakes this task after the runtime has polled the thread's sockets and handled their input. A
+/// task that simply wakes itself runs about sixty times before that poll.
 pub fn wake_after_others(cx: &mut Context<'_>) {
     let turn = std::pin::pin!(tokio::task::yield_now());
     let _ = turn.poll(cx);
@@ -56,7 +56,8 @@ pub fn worked() {
     WORK.set(WORK.get() + 1);
 }
 
-/// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
+/// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most
+/// [`SPIN_TIME`].
 async fn spin(policy: Arc<Mutex<ParkPolicy>>, should_spin: Arc<Notify>) {
     loop {
         should_spin.notified().await;

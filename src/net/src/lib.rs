@@ -1,5 +1,6 @@
-//! Transports: the election port, the links between leader and learners, and HTTP, with their limits on connections.
-//! Does not know what a packet or a request means. The client port is in `server`.
+//! Transports: the election port, the links between leader and learners, and HTTP, with their
+//! limits on connections. Does not know what a packet or a request means. The client port is in
+//! `server`.
 
 pub mod descriptors;
 pub mod election;
@@ -40,8 +41,8 @@ pub enum Detection {
 pub trait FourLetterHandler: Send + Sync {
     fn detect(&self, first: &[u8]) -> Detection;
 
-    /// The pool under whose permit this command runs on a blocking thread. `None` if the command takes constant time,
-    /// and may run on an I/O thread.
+    /// The pool under whose permit this command runs on a blocking thread. `None` if the command
+    /// takes constant time, and may run on an I/O thread.
     fn pool(&self, command: Command) -> Option<Arc<FairSemaphore>>;
 
     /// Returns the text to send before closing.

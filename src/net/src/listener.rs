@@ -14,11 +14,13 @@ use crate::descriptors;
 /// Delay after a failed accept, when descriptors or memory are exhausted.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The default accept queue length, equal to Linux's default maximum. Java's default is 50. A client that finds the
-/// queue full retries after a second, and when another server stops, thousands connect at once.
+/// The default accept queue length, equal to Linux's default maximum. Java's default is 50. A
+/// client that finds the queue full retries after a second, and when another server stops,
+/// thousands connect at once.
 pub const BACKLOG: u32 = 4096;
 
-/// The addresses or sockets of one port. There are two if the host name has both IPv4 and IPv6 addresses.
+/// The addresses or sockets of one port. There are two if the host name has both IPv4 and IPv6
+/// addresses.
 #[derive(Clone, Copy, Debug)]
 pub struct PerFamily<T> {
     // Dropped first, so that whoever waits for the preferred address finds both free.
@@ -48,8 +50,8 @@ impl PerFamily<SocketAddr> {
         })
     }
 
-    /// Binds the preferred address, and the other one if possible. The other one is enough if the preferred one does not
-    /// belong to this machine, as behind NAT.
+    /// Binds the preferred address, and the other one if possible. The other one is enough if the
+    /// preferred one does not belong to this machine, as behind NAT.
     pub fn bind<T>(self, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<PerFamily<T>> {
         let PerFamily { other, preferred } = self;
         match (bind(preferred), other) {
@@ -123,7 +125,8 @@ pub fn bind(address: SocketAddr, backlog: u32, keepalive: bool) -> io::Result<Ra
     Ok(socket)
 }
 
-/// Binds an election port or a quorum port. As in Java, a wildcard address covers both IPv4 and IPv6.
+/// Binds an election port or a quorum port. As in Java, a wildcard address covers both IPv4 and
+/// IPv6.
 pub(super) fn for_members(
     resolved: &[SocketAddr],
     family: PreferredFamily,

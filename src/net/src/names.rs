@@ -1,8 +1,9 @@
-//! Resolves the host names of members, and remembers the last addresses of each name, so that an election works while
-//! DNS is away. A name is still looked up for each connection, because the member may have moved. Corresponds to Java's
-//! `QuorumServer.recreateSocketAddresses`.
+//! Resolves the host names of members, and remembers the last addresses of each name, so that an
+//! election works while DNS is away. A name is still looked up for each connection, because the
+//! member may have moved. Corresponds to Java's `QuorumServer.recreateSocketAddresses`.
 //!
-//! The cache is process-wide, like the resolver, and is lost at a restart. Only names from a configuration are cached.
+//! The cache is process-wide, like the resolver, and is lost at a restart. Only names from a
+//! configuration are cached.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,11 +14,12 @@ use std::time::{Duration, Instant};
 use base::locks::Mutex;
 use tokio::sync::watch;
 
-/// A lookup that has taken this long is not awaited if the name has a last address. An unreachable name server takes
-/// longer to time out than a whole connection attempt may.
+/// A lookup that has taken this long is not awaited if the name has a last address. An unreachable
+/// name server takes longer to time out than a whole connection attempt may.
 const PATIENCE: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// Limit on cached names, because reconfigurations bring new ones. The least recently used name is evicted.
+/// Limit on cached names, because reconfigurations bring new ones. The least recently used name is
+/// evicted.
 const NAMES_MAX: usize = 1024;
 
 static NAMES: Names = Names::new();
@@ -33,7 +35,8 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(addresses)
 }
 
-/// As [`look_up`], but fails where that uses the last address of a name that no longer resolves. The ports are 0.
+/// As [`look_up`], but fails where that uses the last address of a name that no longer resolves.
+/// The ports are 0.
 pub(crate) async fn look_up_afresh(host: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses = look_up(host, 0).await?;
     let names = NAMES.0.lock();
@@ -54,8 +57,8 @@ pub(crate) async fn look_up_address(address: &str) -> io::Result<Vec<SocketAddr>
     look_up(host, port).await
 }
 
-/// Keeps the last addresses up to date, and never completes. A server may have had no reason to dial a member before
-/// that member becomes the leader.
+/// Keeps the last addresses up to date, and never completes. A server may have had no reason to
+/// dial a member before that member becomes the leader.
 pub(crate) async fn keep_resolved<T>(addresses: impl Fn() -> Vec<String>) -> T {
     loop {
         for address in addresses() {
@@ -72,8 +75,8 @@ struct Name {
     /// Why the last lookup failed.
     failure: Option<Arc<io::Error>>,
     asked_at: Instant,
-    /// The start of the lookup under way, and a channel that closes at its end. One lookup at a time, because each
-    /// blocks a thread.
+    /// The start of the lookup under way, and a channel that closes at its end. One lookup at a
+    /// time, because each blocks a thread.
     lookup: Option<(Instant, watch::Receiver<()>)>,
 }
 
@@ -143,7 +146,8 @@ impl Names {
 
     fn record(&self, host: &str, result: io::Result<Vec<SocketAddr>>) {
         let mut names = self.0.lock();
-        // An address that now belongs to another name must not be dialled under a name that has vanished.
+        // An address that now belongs to another name must not be dialled under a name that has
+        // vanished.
         if let Ok(found) = &result {
             for name in names.values_mut().filter(|name| name.failure.is_some()) {
                 name.last_addresses.retain(|last| !found.contains(last));

@@ -1,7 +1,8 @@
-//! Spin-or-park policy: decides whether an idle I/O thread parks at once, or first spins for new work. Waking a thread
-//! costs more than most requests, especially on a virtual machine. But spinning costs CPU time too. So each thread
-//! measures the CPU cost per request in both modes, and spins if that costs at most 1.5 times as much as parking. A
-//! thread whose requests are too infrequent does not even try.
+//! Spin-or-park policy: decides whether an idle I/O thread parks at once, or first spins for new
+//! work. Waking a thread costs more than most requests, especially on a virtual machine. But
+//! spinning costs CPU time too. So each thread measures the CPU cost per request in both modes, and
+//! spins if that costs at most 1.5 times as much as parking. A thread whose requests are too
+//! infrequent does not even try.
 //!
 //! Knows no sockets and no clock: time is an argument.
 
@@ -9,15 +10,15 @@ use std::time::{Duration, Instant};
 
 /// How long a thread spins before parking.
 pub(crate) const SPIN_TIME: Duration = Duration::from_micros(200);
-/// A thread tries spinning if the average idle period is shorter than this: much of that time may be wakeup latency,
-/// here and at the client.
+/// A thread tries spinning if the average idle period is shorter than this: much of that time may
+/// be wakeup latency, here and at the client.
 const TRIED_BELOW: Duration = Duration::from_micros(400);
 /// Costs are averaged over this many idle periods.
 const WINDOW_IDLE_PERIODS: u32 = 64;
 /// How many spins in one window may find no work.
 const IN_VAIN_MAX: u32 = WINDOW_IDLE_PERIODS / 4;
-/// The acceptable cost of a request with spinning, in percent of the cost with parking. More than 100, because spinning
-/// lowers the client's latency.
+/// The acceptable cost of a request with spinning, in percent of the cost with parking. More than
+/// 100, because spinning lowers the client's latency.
 const WORTH_PERCENT: u128 = 150;
 /// How long a decision holds: initially, and at most. The time doubles with each confirmation.
 const HOLDS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
@@ -29,7 +30,8 @@ pub(crate) struct ParkPolicy {
     /// When the current mode is re-evaluated.
     reevaluate_at: Instant,
     holds: Duration,
-    /// The work count at the last spin that found nothing. The thread does not spin again until that count grows.
+    /// The work count at the last spin that found nothing. The thread does not spin again until
+    /// that count grows.
     in_vain_at: Option<u64>,
     idle_since: Instant,
 }
@@ -79,8 +81,8 @@ impl ParkPolicy {
         }
     }
 
-    /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the thread's CPU time.
-    /// Returns true if the thread should spin before parking.
+    /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the
+    /// thread's CPU time. Returns true if the thread should spin before parking.
     pub(crate) fn begin_idle(
         &mut self,
         now: Instant,
@@ -100,7 +102,8 @@ impl ParkPolicy {
         self.window.idle_time += now - self.idle_since;
     }
 
-    /// Records a spin that lasted `took`. `in_vain` means that nothing arrived, so `work` has not changed.
+    /// Records a spin that lasted `took`. `in_vain` means that nothing arrived, so `work` has not
+    /// changed.
     pub(crate) fn record_spin(&mut self, took: Duration, work: u64, in_vain: bool) {
         self.window.idle_time += took;
         if in_vain {

@@ -1,5 +1,5 @@
-//! Decides whether a connection between servers uses TLS, and does the TLS handshakes. Corresponds to Java's
-//! `UnifiedServerSocket`.
+//! Decides whether a connection between servers uses TLS, and does the TLS handshakes. Corresponds
+//! to Java's `UnifiedServerSocket`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::fair_semaphore::FairSemaphore;
 use crate::handshakes::check_peer;
 use crate::peer_stream::PeerStream;
 
-/// Concurrent checks of other servers' certificates. The same number of sources get one spare permit each.
+/// Concurrent checks of other servers' certificates. The same number of sources get one spare
+/// permit each.
 const CHECKS_MAX: usize = 32;
 /// The TLS record types, and the major version byte.
 const RECORDS: std::ops::RangeInclusive<u8> = 20..=24;
@@ -43,8 +44,8 @@ impl PeerSecurity {
         }
     }
 
-    /// Does the TLS handshake and the certificate checks on an outbound connection, if `sslQuorum` is set. `host` is
-    /// the name or address that was used to connect.
+    /// Does the TLS handshake and the certificate checks on an outbound connection, if `sslQuorum`
+    /// is set. `host` is the name or address that was used to connect.
     pub async fn dialled(&self, tcp: TcpStream, host: &str) -> io::Result<PeerStream> {
         let stream = self.dialled_quietly(tcp, host).await?;
         if stream.tls().is_some() {
@@ -123,7 +124,8 @@ impl fmt::Debug for PeerSecurity {
     }
 }
 
-/// Peeks at the first bytes to detect TLS. A peer that sends nothing until the timeout is assumed to speak plaintext.
+/// Peeks at the first bytes to detect TLS. A peer that sends nothing until the timeout is assumed
+/// to speak plaintext.
 async fn speaks_tls(tcp: &TcpStream, remote: SocketAddr, limit: Duration) -> io::Result<bool> {
     let look = async {
         let mut first = [0; 2];

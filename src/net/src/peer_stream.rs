@@ -1,7 +1,8 @@
 //! A byte stream between two servers, with or without TLS. Callers need not know which.
 //!
-//! Clones share the connection. Only one of them reads. Any thread may write, but only one at a time. Corresponds to
-//! the sockets from Java's `UnifiedServerSocket` and `X509Util.createSSLSocket`.
+//! Clones share the connection. Only one of them reads. Any thread may write, but only one at a
+//! time. Corresponds to the sockets from Java's `UnifiedServerSocket` and
+//! `X509Util.createSSLSocket`.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::pin::Pin;
@@ -31,8 +32,9 @@ struct Inner {
 struct Raw<'a>(&'a TcpStream);
 
 impl Raw<'_> {
-    /// Reads once, and updates tokio's readiness. `read` takes up to `room` bytes from the socket. A short read means
-    /// that the socket is drained. Clearing tokio's readiness then saves the next read a futile system call.
+    /// Reads once, and updates tokio's readiness. `read` takes up to `room` bytes from the socket.
+    /// A short read means that the socket is drained. Clearing tokio's readiness then saves the
+    /// next read a futile system call.
     fn read_with(
         &self,
         room: usize,
@@ -69,7 +71,8 @@ impl Write for Raw<'_> {
     }
 }
 
-/// Whether the peer closed without sending anything, as port probes do. A dialling member always sends first.
+/// Whether the peer closed without sending anything, as port probes do. A dialling member always
+/// sends first.
 pub async fn is_probe(tcp: &TcpStream) -> bool {
     matches!(tcp.peek(&mut [0]).await, Ok(0) | Err(_))
 }
@@ -129,8 +132,8 @@ impl PeerStream {
         &self.0.tcp
     }
 
-    /// Writes as many bytes as the socket accepts now. After `WouldBlock`, the next write must begin with the same
-    /// bytes.
+    /// Writes as many bytes as the socket accepts now. After `WouldBlock`, the next write must
+    /// begin with the same bytes.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self.tls() {
             None => self.0.tcp.try_write(bytes),
@@ -149,8 +152,8 @@ impl PeerStream {
         }
     }
 
-    /// Lingering close, so that all sent data arrives. Closing with unread input makes the peer lose any data not read
-    /// yet, and a TLS server sends data after its handshake.
+    /// Lingering close, so that all sent data arrives. Closing with unread input makes the peer
+    /// lose any data not read yet, and a TLS server sends data after its handshake.
     pub async fn hang_up(mut self, limit: Duration) {
         if self.tls().is_none() || self.shutdown().await.is_err() {
             return;
@@ -199,7 +202,8 @@ impl AsyncRead for PeerStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            // Read first: decrypted bytes may be buffered, and those do not make the socket readable.
+            // Read first: decrypted bytes may be buffered, and those do not make the socket
+            // readable.
             match self.try_read(buf) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     ready!(self.0.tcp.poll_read_ready(cx))?

@@ -1,9 +1,10 @@
 //! Tries the addresses of a multi-homed server in the best order.
 //!
-//! With a timeout (`multiAddress.reachabilityCheckTimeoutMs`) all addresses are dialled in parallel, and the first to
-//! connect is used first. If none connects in time, or without that timeout, they are tried sequentially with a longer
-//! timeout. Reachable means that a TCP connection succeeds. Java sends an ICMP echo before connecting, which proves
-//! less and is often not permitted. Must not know what is sent on a connection. Corresponds to Java's
+//! With a timeout (`multiAddress.reachabilityCheckTimeoutMs`) all addresses are dialled in
+//! parallel, and the first to connect is used first. If none connects in time, or without that
+//! timeout, they are tried sequentially with a longer timeout. Reachable means that a TCP
+//! connection succeeds. Java sends an ICMP echo before connecting, which proves less and is often
+//! not permitted. Must not know what is sent on a connection. Corresponds to Java's
 //! `MultipleAddresses`.
 
 use std::future::{Future, poll_fn};
@@ -19,8 +20,8 @@ use tokio::time::Instant;
 
 use crate::{names, within};
 
-/// Each address gets this head start over the next. So if the first one connects, the others do not see a connection
-/// that closes immediately.
+/// Each address gets this head start over the next. So if the first one connects, the others do not
+/// see a connection that closes immediately.
 const HEAD_START: Duration = Duration::from_millis(30);
 
 /// How often a connection attempt without a response is repeated.
@@ -64,10 +65,12 @@ async fn connect_by_family(
     with_fallback(connect(&preferred), connect(&other)).await
 }
 
-/// Runs the attempt of the preferred family, and that of the other family once the first has failed or is late.
+/// Runs the attempt of the preferred family, and that of the other family once the first has failed
+/// or is late.
 ///
-/// Firewalls often drop all packets of one family. A refusal shows that the host is up, and how far away, so a silent
-/// family is then given up soon. Otherwise a learner that dials just before its leader listens would wait for `initLimit`.
+/// Firewalls often drop all packets of one family. A refusal shows that the host is up, and how far
+/// away, so a silent family is then given up soon. Otherwise a learner that dials just before its
+/// leader listens would wait for `initLimit`.
 async fn with_fallback<T, F: Future<Output = io::Result<T>>>(
     preferred: F,
     other: F,
@@ -96,9 +99,9 @@ async fn with_fallback<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
-/// Opens a TCP connection, and repeats an unanswered SYN on a new socket. TCP repeats a lost SYN only after a second or
-/// more, so short attempts run beside the first one, which is for long round trips. An attempt that is dropped before
-/// its SYN is answered never reaches the peer's `accept`.
+/// Opens a TCP connection, and repeats an unanswered SYN on a new socket. TCP repeats a lost SYN
+/// only after a second or more, so short attempts run beside the first one, which is for long round
+/// trips. An attempt that is dropped before its SYN is answered never reaches the peer's `accept`.
 async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let repeated = async {
         tokio::time::sleep(REPEAT_INTERVAL).await;
@@ -126,8 +129,8 @@ pub(crate) struct Tries<'a, A> {
 }
 
 impl<'a, A: Address> Tries<'a, A> {
-    /// Orders the addresses, starting with the first that connects within `check`. `connect_timeout` is the timeout for
-    /// each later attempt at a single address.
+    /// Orders the addresses, starting with the first that connects within `check`.
+    /// `connect_timeout` is the timeout for each later attempt at a single address.
     pub(crate) async fn begin(
         addresses: &'a [A],
         family: PreferredFamily,
@@ -167,7 +170,8 @@ async fn first_to_answer<A: Address>(
 ) -> Option<(usize, TcpStream)> {
     let head_start = HEAD_START.min(limit / (2 * addresses.len() as u32));
     let attempt = |place: usize| async move {
-        // Even a zero sleep waits for the timer, and on a busy machine the head start may be over by then.
+        // Even a zero sleep waits for the timer, and on a busy machine the head start may be over
+        // by then.
         if place > 0 {
             tokio::time::sleep(head_start * place as u32).await;
         }
@@ -253,8 +257,8 @@ pub(super) mod tests {
         (listener, address)
     }
 
-    /// An address that refuses connections until the test listens there. It stays bound as long as the process runs, so
-    /// the kernel gives its port to no other test.
+    /// An address that refuses connections until the test listens there. It stays bound as long as
+    /// the process runs, so the kernel gives its port to no other test.
     pub(crate) fn reserved() -> SocketAddr {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -316,7 +320,8 @@ pub(super) mod tests {
         let refused = reserved();
         let short = Duration::from_millis(50);
         let addresses = [silent.address, refused, good];
-        // The check has practically no timeout, so finishing shows that it did not wait for the unresponsive address.
+        // The check has practically no timeout, so finishing shows that it did not wait for the
+        // unresponsive address.
         let found = tried(&addresses, Some(LONG), short).await;
         assert_eq!(
             found,

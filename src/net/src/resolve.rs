@@ -16,7 +16,8 @@ pub struct Unresolved {
     why: String,
 }
 
-/// The socket addresses to bind. A wildcard means dual-stack if the kernel has IPv6, and `family` allows it.
+/// The socket addresses to bind. A wildcard means dual-stack if the kernel has IPv6, and `family`
+/// allows it.
 pub fn resolve(
     address: &ListenAddress,
     family: PreferredFamily,

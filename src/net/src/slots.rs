@@ -1,6 +1,7 @@
-//! Bounded slots for connections that anybody can open and leave idle. When all slots are taken, a new connection
-//! evicts another: from the source with the most slots, the connection that has kept this server waiting longest. So a
-//! client that sends its request is served, however many others stay silent.
+//! Bounded slots for connections that anybody can open and leave idle. When all slots are taken, a
+//! new connection evicts another: from the source with the most slots, the connection that has kept
+//! this server waiting longest. So a client that sends its request is served, however many others
+//! stay silent.
 //!
 //! Knows source addresses and waits. Must not know what is sent.
 
@@ -51,8 +52,9 @@ impl ConnectionSlots {
         })
     }
 
-    /// Takes a slot for a new connection, and evicts another connection if necessary. Returns `None` if all slots are
-    /// taken and none can be evicted, because no connection keeps this server waiting.
+    /// Takes a slot for a new connection, and evicts another connection if necessary. Returns
+    /// `None` if all slots are taken and none can be evicted, because no connection keeps this
+    /// server waiting.
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
@@ -115,8 +117,8 @@ impl ConnectionSlot {
         ended.map_err(io::Error::from)?
     }
 
-    /// Yields to other tasks. Meanwhile the slot can be evicted, and then this fails: otherwise a connection that
-    /// always has more input would keep its slot forever.
+    /// Yields to other tasks. Meanwhile the slot can be evicted, and then this fails: otherwise a
+    /// connection that always has more input would keep its slot forever.
     pub async fn pause(&self) -> io::Result<()> {
         self.waits(true);
         // In a task of its own, because any other wake-up of this task would end the yield early.

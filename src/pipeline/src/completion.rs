@@ -1,5 +1,5 @@
-//! The handle that ties a transaction to its request. Prep, sync and commit carry the handle without looking inside;
-//! only finalize opens it.
+//! The handle that ties a transaction to its request. Prep, sync and commit carry the handle
+//! without looking inside; only finalize opens it.
 
 use std::sync::Arc;
 
@@ -7,14 +7,15 @@ use connection::client::Client;
 use connection::flow::admission::Permit;
 use connection::flow::throttle::HeldPermits;
 
-/// The connection that waits for a transaction, and the permits of its request. The default has neither: the
-/// transaction came from a leader, from a learner, from the log, or from the server itself.
+/// The connection that waits for a transaction, and the permits of its request. The default has
+/// neither: the transaction came from a leader, from a learner, from the log, or from the server
+/// itself.
 #[derive(Default)]
 pub(crate) struct Completion {
     client: Option<Arc<Client>>,
     held: HeldPermits,
-    /// The admission permit of a whole batch. Its last transaction carries the permit, which is so released once all are
-    /// applied.
+    /// The admission permit of a whole batch. Its last transaction carries the permit, which is so
+    /// released once all are applied.
     admission: Option<Permit>,
 }
 

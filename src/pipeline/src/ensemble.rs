@@ -1,4 +1,5 @@
-//! What a member's pipeline needs from its quorum peer. [`Replica`](crate::Replica) is the other direction.
+//! What a member's pipeline needs from its quorum peer. [`Replica`](crate::Replica) is the other
+//! direction.
 
 use base::ids::{ServerId, SessionId, Zxid};
 use datatree::auth::Id;
@@ -8,11 +9,13 @@ use proto::additions::piggyback::Revalidate;
 
 /// Decides what is committed. Called with no locks held except the log's.
 pub trait Quorum: Send + Sync {
-    /// Prep has transactions to propose. The quorum fetches them from the sync stage, by `take_proposal`.
+    /// Prep has transactions to propose. The quorum fetches them from the sync stage, by
+    /// `take_proposal`.
     fn propose(&self);
     /// Reports that everything up to `zxid` is on disk.
     fn durable(&self, zxid: Zxid);
-    /// Whether this server acknowledges what it logs. An observer does not. May be called under the prep lock.
+    /// Whether this server acknowledges what it logs. An observer does not. May be called under the
+    /// prep lock.
     fn acknowledges(&self) -> bool;
     /// Local clients have issued syncs: see [`Replica::take_syncs`](crate::Replica::take_syncs).
     fn sync(&self);
@@ -20,10 +23,11 @@ pub trait Quorum: Send + Sync {
 
 /// A learner's link to its leader.
 pub trait Forward: Send + Sync {
-    /// Queues a REQUEST packet. Called under the tree's read lock and a client's lock, so it must only enqueue.
+    /// Queues a REQUEST packet. Called under the tree's read lock and a client's lock, so it must
+    /// only enqueue.
     ///
-    /// `joined_at` is what this learner had applied when it began to serve, and becomes the packet's zxid. By that the
-    /// leader rejects a write from before its session resumed elsewhere.
+    /// `joined_at` is what this learner had applied when it began to serve, and becomes the
+    /// packet's zxid. By that the leader rejects a write from before its session resumed elsewhere.
     fn request(
         &self,
         session: SessionId,

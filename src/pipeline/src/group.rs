@@ -11,7 +11,8 @@ use telemetry::metrics::DetailedSummary;
 
 use crate::completion::Completion;
 
-/// The size at which a group of proposals is closed. Admission bounds the groups that are prepared here.
+/// The size at which a group of proposals is closed. Admission bounds the groups that are prepared
+/// here.
 pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;
 /// Limits on the number and the size of the groups that are kept for reuse.
 const SPARE_GROUPS_MAX: usize = 8;
@@ -139,8 +140,8 @@ impl Group {
         zxid.expect("a transaction header contains a zxid")
     }
 
-    /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
-    /// between servers and are skipped.
+    /// Records the age of each transaction, from the timestamp in its header. Negative ages are due
+    /// to clock skew between servers and are skipped.
     pub(crate) fn record_ages(&self, now: WallTime, summaries: &[&DetailedSummary]) {
         let made = |txn: &GroupTxn| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
         // Transactions of a burst share a timestamp.

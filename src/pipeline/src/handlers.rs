@@ -11,7 +11,8 @@ use proto::additions::admin::AdminCommand;
 
 use crate::ensemble::Leadership;
 
-/// The handlers of admin, SASL and hand-over requests. Each is set at most once, before the client ports open.
+/// The handlers of admin, SASL and hand-over requests. Each is set at most once, before the client
+/// ports open.
 #[derive(Default)]
 pub(crate) struct Handlers {
     pub administration: OnceLock<Box<dyn Administration>>,
@@ -44,7 +45,7 @@ pub struct AdminRequest {
 
 /// Executes the requests of operators' tools.
 pub trait Administration: Send + Sync {
-    /// Has another thread execute the request, and then call `Pipeline::complete_admin`. Called under the tree's read
-    /// lock and the client's lock.
+    /// Has another thread execute the request, and then call `Pipeline::complete_admin`. Called
+    /// under the tree's read lock and the client's lock.
     fn submit(&self, request: AdminRequest) -> Job;
 }

@@ -1,5 +1,5 @@
-//! The request pipeline: takes requests from connections, and turns writes into durable, applied transactions.
-//! Corresponds to the chain of request processors in Java's `ZooKeeperServer`.
+//! The request pipeline: takes requests from connections, and turns writes into durable, applied
+//! transactions. Corresponds to the chain of request processors in Java's `ZooKeeperServer`.
 //!
 //! ```text
 //! standalone   intake -> prep -> sync -> commit -> finalize
@@ -17,44 +17,54 @@
 //! | `finalize` | applies transactions, fires watches, responds | `FinalRequestProcessor` |
 //! | `forward` | sends a learner's writes to the leader | `FollowerRequestProcessor` |
 //!
-//! `stages.rs` wires them, and `roles` sets them up for each role. Unlike in Java, a stage is a function call and not a
-//! thread, except for sync and a standalone server's apply thread. A **group** is the transactions that are proposed,
-//! logged or applied together. `prep::Queue` is the log's queue in every role, even on a learner, which prepares
-//! nothing.
+//! `stages.rs` wires them, and `roles` sets them up for each role. Unlike in Java, a stage is a
+//! function call and not a thread, except for sync and a standalone server's apply thread. A
+//! **group** is the transactions that are proposed, logged or applied together. `prep::Queue` is
+//! the log's queue in every role, even on a learner, which prepares nothing.
 //!
-//! The client port calls [`Pipeline`]. The quorum peer (crate `quorum`) calls [`Replica`], and is called through the
-//! traits of [`ensemble`]. This crate knows neither sockets nor ZAB, nor how the tree gets to disk.
+//! The client port calls [`Pipeline`]. The quorum peer (crate `quorum`) calls [`Replica`], and is
+//! called through the traits of [`ensemble`]. This crate knows neither sockets nor ZAB, nor how the
+//! tree gets to disk.
 //!
 //! # A write at a follower
 //!
-//! 1. The connection's task (`Connection::handle` in crate `server`) passes its input to [`Pipeline::receive`].
-//!    `Router::forward` in `intake/routing.rs` replaces the xid by a request number that is unique among the members,
-//!    queues a REQUEST by [`Forward::request`], and leaves an entry in the connection's request queue. `Batch::finish`
-//!    sends the packets.
-//! 2. The leader gets the packet by [`Replica::prepare_forwarded`], in `forward/leader.rs`. `Prep::submit` in
-//!    `prep/validation.rs` assigns the zxid, and has the operation (such as `datatree::ops::create`) check the write
-//!    against the tree and the outstanding changes. The transaction is encoded once, with the request number as its cxid.
-//!    A rejected write becomes an error transaction.
+//! 1. The connection's task (`Connection::handle` in crate `server`) passes its input to
+//!    [`Pipeline::receive`]. `Router::forward` in `intake/routing.rs` replaces the xid by a request
+//!    number that is unique among the members, queues a REQUEST by [`Forward::request`], and leaves
+//!    an entry in the connection's request queue. `Batch::finish` sends the packets.
+//! 2. The leader gets the packet by [`Replica::prepare_forwarded`], in `forward/leader.rs`.
+//!    `Prep::submit` in `prep/validation.rs` assigns the zxid, and has the operation (such as
+//!    `datatree::ops::create`) check the write against the tree and the outstanding changes. The
+//!    transaction is encoded once, with the request number as its cxid. A rejected write becomes an
+//!    error transaction.
 //! 3. The leader's sync stage calls [`Quorum::propose`]. The quorum peer fetches the group by
-//!    [`Replica::take_proposal`], sends PROPOSAL, and has the group logged by [`Replica::append_own`].
-//! 4. Each follower gets the proposal by [`Replica::append`]. `sync/proposals.rs` gives one copy to the sync thread and
-//!    one to commit. After the fsync, [`Quorum::durable`] makes the quorum peer send ACK.
-//! 5. Once a quorum has acknowledged, the leader sends COMMIT, and each member gets [`Replica::deliver`]. Commit passes
-//!    the group to finalize, even if the member's own fsync has not ended yet.
-//! 6. `apply_txn` in `finalize/mod.rs` changes the tree and fires watches. On our follower, `Forwarder::delivered`
-//!    recognises the number and finds the connection. `finalize/responses.rs` encodes the response, and executes the
-//!    reads that were queued behind the write. The applying thread then calls `Client::flush`, or leaves that to the I/O
-//!    threads if there are many connections. Output waits if the member's lease has run out (`connection::flow::gate`).
+//!    [`Replica::take_proposal`], sends PROPOSAL, and has the group logged by
+//!    [`Replica::append_own`].
+//! 4. Each follower gets the proposal by [`Replica::append`]. `sync/proposals.rs` gives one copy to
+//!    the sync thread and one to commit. After the fsync, [`Quorum::durable`] makes the quorum peer
+//!    send ACK.
+//! 5. Once a quorum has acknowledged, the leader sends COMMIT, and each member gets
+//!    [`Replica::deliver`]. Commit passes the group to finalize, even if the member's own fsync has
+//!    not ended yet.
+//! 6. `apply_txn` in `finalize/mod.rs` changes the tree and fires watches. On our follower,
+//!    `Forwarder::delivered` recognises the number and finds the connection.
+//!    `finalize/responses.rs` encodes the response, and executes the reads that were queued behind
+//!    the write. The applying thread then calls `Client::flush`, or leaves that to the I/O threads
+//!    if there are many connections. Output waits if the member's lease has run out
+//!    (`connection::flow::gate`).
 //!
-//! The header of crate `quorum` follows the packets between these calls, through the protocol in crate `zab`.
+//! The header of crate `quorum` follows the packets between these calls, through the protocol in
+//! crate `zab`.
 //!
-//! A write at the leader goes from intake straight to prep. A standalone server commits whatever is durable.
+//! A write at the leader goes from intake straight to prep. A standalone server commits whatever is
+//! durable.
 //!
 //! # A read
 //!
-//! A read never leaves its connection's task. The task takes the tree's read lock once for all complete frames, and
-//! encodes the responses from the znodes into the send buffer. Only a read behind an outstanding write of the same
-//! connection waits, for step 6. That preserves the order within a session.
+//! A read never leaves its connection's task. The task takes the tree's read lock once for all
+//! complete frames, and encodes the responses from the znodes into the send buffer. Only a read
+//! behind an outstanding write of the same connection waits, for step 6. That preserves the order
+//! within a session.
 //!
 //! [`base::locks::Rank`] gives the lock order.
 
@@ -122,7 +132,8 @@ impl Pipeline {
         Arc::new(Pipeline { stages })
     }
 
-    /// Makes this the pipeline of a member, which serves nobody until it has a role. Call once, before anything runs.
+    /// Makes this the pipeline of a member, which serves nobody until it has a role. Call once,
+    /// before anything runs.
     pub fn join(&self, quorum: Arc<dyn Quorum>, forward: Arc<dyn Forward>, log: LogHandle) {
         self.stages.commit.join(quorum, log);
         self.stages.forwarder.join(forward);
@@ -176,7 +187,8 @@ impl Pipeline {
         &self.stages.connections
     }
 
-    /// The interface that changes the role and the log: mainly for the quorum peer, and also for a restore.
+    /// The interface that changes the role and the log: mainly for the quorum peer, and also for a
+    /// restore.
     pub fn replica(&self) -> Arc<dyn Replica> {
         self.stages.clone()
     }
@@ -184,7 +196,8 @@ impl Pipeline {
 
 /// Requests.
 impl Pipeline {
-    /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows.
+    /// Handles one batch: the complete frames at the front of `input`, as far as flow control
+    /// allows.
     #[inline]
     pub fn receive(&self, client: &Arc<Client>, input: &[u8], grants: &mut Grants) -> Received {
         intake::receive(&self.stages, client, input, grants)
@@ -200,7 +213,8 @@ impl Pipeline {
         intake::handshake::poll_waiting(&self.stages, client, waker, is_overdue)
     }
 
-    /// Responds to the client's administrative request, unless the connection has closed. The caller must hold no lock.
+    /// Responds to the client's administrative request, unless the connection has closed. The
+    /// caller must hold no lock.
     pub fn complete_admin(&self, client: &Client, result: &Result<Vec<u8>, AdminError>) {
         self.stages
             .finalize
@@ -215,14 +229,15 @@ impl Pipeline {
         SessionTracker(&self.stages)
     }
 
-    /// Removes an empty container or an expired TTL znode. Returns false if this server neither leads nor is standalone.
+    /// Removes an empty container or an expired TTL znode. Returns false if this server neither
+    /// leads nor is standalone.
     pub fn remove_outdated(&self, path: &str) -> bool {
         self.stages
             .submit_own(SessionId::NONE, Write::DeleteContainer, &encoded(&path))
     }
 
-    /// Closes the connections that have waited too long for a leader. Call at least every second, and again after the
-    /// returned time.
+    /// Closes the connections that have waited too long for a leader. Call at least every second,
+    /// and again after the returned time.
     pub fn close_overdue(&self) -> Option<Duration> {
         self.stages.close_overdue_at(self.context().now())
     }

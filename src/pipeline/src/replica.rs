@@ -24,12 +24,14 @@ use crate::sync::Proposal;
 
 /// The replicated state of one member: its log, its tree, its sessions and their clients.
 ///
-/// The quorum peer decides which role the member has, and what is proposed and committed. This trait is how the peer
-/// carries those decisions out. Once started, the peer otherwise only shares the server's `Context`.
+/// The quorum peer decides which role the member has, and what is proposed and committed. This
+/// trait is how the peer carries those decisions out. Once started, the peer otherwise only shares
+/// the server's `Context`.
 ///
 /// A write takes these steps:
 ///
-/// 1. The leader prepares the request. A learner's request gets there by [`Self::prepare_forwarded`].
+/// 1. The leader prepares the request. A learner's request gets there by
+///    [`Self::prepare_forwarded`].
 /// 2. The leader calls [`Self::take_proposal`], sends the transactions to its followers, and calls
 ///    [`Self::append_own`]. The followers call [`Self::append`].
 /// 3. Each log writer reports what is durable, through [`crate::ensemble`].
@@ -37,22 +39,25 @@ use crate::sync::Proposal;
 pub trait Replica: Send + Sync {
     // Roles. Every member calls these when it begins or stops to serve.
 
-    /// Ends the current role, or begins the next. At the end of a role, the clients are held or disconnected.
+    /// Ends the current role, or begins the next. At the end of a role, the clients are held or
+    /// disconnected.
     fn set_role(&self, role: NewRole);
 
-    /// Says under which leader this member is about to serve, which decides whether requests can be resent.
+    /// Says under which leader this member is about to serve, which decides whether requests can be
+    /// resent.
     fn set_period(&self, period: ServingPeriod);
 
-    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
-    /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
-    /// watch, so a new version closes the held connections.
+    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here,
+    /// locally on each server before a role begins: for the initial configuration, and for one
+    /// learned in an election. That fires no watch, so a new version closes the held connections.
     fn set_configuration(&self, membership: &Membership);
 
-    /// Holds the clients for longer than usual. Call when a role ends because the other members are silent, in which
-    /// case a Java server would keep its clients for `sync_limit`.
+    /// Holds the clients for longer than usual. Call when a role ends because the other members are
+    /// silent, in which case a Java server would keep its clients for `sync_limit`.
     fn extend_hold(&self, sync_limit: Duration);
 
-    /// Adds the silence that has ended a role to the outage in metrics and events. Call after that role has ended.
+    /// Adds the silence that has ended a role to the outage in metrics and events. Call after that
+    /// role has ended.
     fn backdate_outage(&self, silence: Duration);
 
     // Sessions and leases.
@@ -60,14 +65,16 @@ pub trait Replica: Send + Sync {
     /// Gives access to the sessions, to exchange touches with other members and to expire sessions.
     fn session_tracker(&self) -> SessionTracker<'_>;
 
-    /// Renews the lease under which this member sends to its clients. `contact` is the latest time at which the quorum
-    /// is known to have supported this member. `None` means that no lease applies, as beside Java members.
+    /// Renews the lease under which this member sends to its clients. `contact` is the latest time
+    /// at which the quorum is known to have supported this member. `None` means that no lease
+    /// applies, as beside Java members.
     fn set_quorum_contact(&self, contact: Option<SessionTime>);
 
     /// Whether the current or the last role has had a lease.
     fn is_leased(&self) -> bool;
 
-    /// Stops expiring global sessions, because this server is shutting down and no longer receives their pings.
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives
+    /// their pings.
     fn suspend_expiry(&self);
 
     // The log. Every member logs proposals, and applies them once they are committed.
@@ -75,7 +82,8 @@ pub trait Replica: Send + Sync {
     /// Queues a leader's proposals for the log, and keeps them until they are delivered.
     fn append(&self, txns: &[Txn]);
 
-    /// Applies the committed transactions up to this zxid, and responds to their clients, on the calling thread.
+    /// Applies the committed transactions up to this zxid, and responds to their clients, on the
+    /// calling thread.
     fn deliver(&self, up_to: Zxid) -> Result<(), StorageError>;
 
     /// Has the log writer run a job, in order with the appends.
@@ -92,19 +100,23 @@ pub trait Replica: Send + Sync {
     /// Reports how far this member's disk is behind the appends.
     fn backlog(&self) -> LogBacklog;
 
-    /// The bytes that admission has granted to the writes in flight, and to the reads queued behind them.
+    /// The bytes that admission has granted to the writes in flight, and to the reads queued behind
+    /// them.
     fn admitted_bytes(&self) -> usize;
 
-    /// The limit for [`Self::admitted_bytes`]: this server's own, or the leader's window if that is smaller.
+    /// The limit for [`Self::admitted_bytes`]: this server's own, or the leader's window if that is
+    /// smaller.
     fn admitted_bytes_max(&self) -> usize;
 
-    /// On a learner: applies the leader's limit on the bytes of writes in flight. `None` removes that limit.
+    /// On a learner: applies the leader's limit on the bytes of writes in flight. `None` removes
+    /// that limit.
     fn set_admission_window(&self, bytes: Option<usize>);
 
     // Leading. A leader prepares requests, and proposes their transactions.
 
-    /// Turns a learner's REQUEST packets into transactions. Subtracts the time spent from `time_left`, and stops when
-    /// none is left. Returns the number of packets consumed, at least one.
+    /// Turns a learner's REQUEST packets into transactions. Subtracts the time spent from
+    /// `time_left`, and stops when none is left. Returns the number of packets consumed, at least
+    /// one.
     fn prepare_forwarded(
         &self,
         link: LinkId,
@@ -118,17 +130,20 @@ pub trait Replica: Send + Sync {
     /// The zxid of the last prepared transaction, proposed or not. `None` unless this server leads.
     fn prepared(&self) -> Option<Zxid>;
 
-    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to [`Self::append_own`],
-    /// all under one lock, which keeps proposals in order. `None` if nothing is prepared, or the backlog is full.
+    /// Takes the prepared transactions. The caller proposes them, and passes the [`Proposal`] to
+    /// [`Self::append_own`], all under one lock, which keeps proposals in order. `None` if nothing
+    /// is prepared, or the backlog is full.
     fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)>;
 
-    /// Queues this leader's own proposal for the log. The thread that asked for the proposal wakes the log writer.
+    /// Queues this leader's own proposal for the log. The thread that asked for the proposal wakes
+    /// the log writer.
     fn append_own(&self, proposal: Proposal);
 
     /// Moves a session to the learner at which its client has reconnected, if the session is valid.
     fn revalidate(&self, link: LinkId, request: Revalidate) -> Validity;
 
-    /// Sets the membership against which reconfigurations are validated. Call before the server starts to lead.
+    /// Sets the membership against which reconfigurations are validated. Call before the server
+    /// starts to lead.
     fn set_members(&self, members: Members);
 
     /// Updates what [`Self::set_members`] has set, while the server leads.
@@ -136,11 +151,13 @@ pub trait Replica: Send + Sync {
 
     // Hand-over. A leader stops preparing, so that its successor can catch up.
 
-    /// Keeps new requests from prep until [`Self::resume_prep`] or the end of the role. The requests in flight still
-    /// get their responses. Returns the last prepared zxid, or `None` unless this server leads.
+    /// Keeps new requests from prep until [`Self::resume_prep`] or the end of the role. The
+    /// requests in flight still get their responses. Returns the last prepared zxid, or `None`
+    /// unless this server leads.
     fn pause_prep(&self) -> Option<Zxid>;
 
-    /// Takes requests again, after a hand-over has failed. Does nothing if the role has ended meanwhile.
+    /// Takes requests again, after a hand-over has failed. Does nothing if the role has ended
+    /// meanwhile.
     fn resume_prep(&self);
 
     /// Whether [`Self::pause_prep`] is in effect.
@@ -148,10 +165,12 @@ pub trait Replica: Send + Sync {
 
     // Learning. A learner gets the leader's responses, for its own clients or for an observer.
 
-    /// Continues the handshake that waits for the leader's decision. Returns the observer's link if an observer asked.
+    /// Continues the handshake that waits for the leader's decision. Returns the observer's link if
+    /// an observer asked.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId>;
 
-    /// Notes that an observer waits for the response to this packet, and calls `send` to pass the packet to the leader.
+    /// Notes that an observer waits for the response to this packet, and calls `send` to pass the
+    /// packet to the leader.
     fn forward_for_observer(
         &self,
         observer: LinkId,
@@ -164,8 +183,8 @@ pub trait Replica: Send + Sync {
     /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
     fn take_syncs(&self) -> Vec<Zxid>;
 
-    /// Records the response to the oldest sync. Returns the observer's link if an observer asked, and otherwise
-    /// [`Self::complete_sync`] must follow.
+    /// Records the response to the oldest sync. Returns the observer's link if an observer asked,
+    /// and otherwise [`Self::complete_sync`] must follow.
     fn record_sync_response(&self) -> Option<LinkId>;
 
     /// Completes the oldest answered sync. Everything that it waited for must have been delivered.
@@ -184,7 +203,8 @@ pub struct LogBacklog {
 pub enum Validity {
     Valid,
     Ended,
-    /// The session may have resumed elsewhere meanwhile. The learner must confirm that its client still waits.
+    /// The session may have resumed elsewhere meanwhile. The learner must confirm that its client
+    /// still waits.
     Contested,
 }
 

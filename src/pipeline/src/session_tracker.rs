@@ -1,4 +1,5 @@
-//! Touches and expires sessions, as [`Liveness`] and [`leases`] decide. Corresponds to Java's `SessionTrackerImpl`.
+//! Touches and expires sessions, as [`Liveness`] and [`leases`] decide. Corresponds to Java's
+//! `SessionTrackerImpl`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,8 +22,8 @@ use crate::stages::Stages;
 
 /// How often a session is checked while a member's report is missing.
 const REPORT_POLL: Duration = Duration::from_millis(100);
-/// How long expiry waits for its last closes, and how often it polls. The same thread raises alarms, so it must not wait
-/// for a disk that hangs.
+/// How long expiry waits for its last closes, and how often it polls. The same thread raises
+/// alarms, so it must not wait for a disk that hangs.
 const CLOSES_WAIT_MAX: Duration = Duration::from_millis(100);
 const CLOSES_POLL: Duration = Duration::from_millis(1);
 /// The time that the simulator charges for the check of one session.
@@ -40,7 +41,8 @@ impl SessionTracker<'_> {
         self.touch_session(session, now);
     }
 
-    /// The same for input that cannot be handled yet, so that the delay does not expire the session.
+    /// The same for input that cannot be handled yet, so that the delay does not expire the
+    /// session.
     pub fn touch_connection(self, client: &Client) {
         let now = self.0.context.now();
         client.mark_heard(now);
@@ -55,8 +57,8 @@ impl SessionTracker<'_> {
         self.0.forwarder.touched(session, now);
     }
 
-    /// A member heard the client `age` ago. If the client has moved since, the timeout of its new connection is
-    /// kept. A touch that changes the timeout counts as new, whatever its age.
+    /// A member heard the client `age` ago. If the client has moved since, the timeout of its new
+    /// connection is kept. A touch that changes the timeout counts as new, whatever its age.
     pub(crate) fn touch_remote(
         self,
         link: LinkId,
@@ -65,7 +67,8 @@ impl SessionTracker<'_> {
         age: Duration,
     ) {
         let context = &self.0.context;
-        // A revoked session must expire, even if its client still pings a member that `session kill` cannot ask.
+        // A revoked session must expire, even if its client still pings a member that
+        // `session kill` cannot ask.
         let Some(session) = context.sessions.get(id).filter(|one| !one.is_revoked()) else {
             return;
         };
@@ -83,8 +86,8 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Shortens the full timeouts that a new term began with. Call on a leader that has learned from a quorum when each
-    /// client was last heard.
+    /// Shortens the full timeouts that a new term began with. Call on a leader that has learned
+    /// from a quorum when each client was last heard.
     pub fn continue_timeouts(self) {
         let context = &self.0.context;
         for session in context.sessions.global() {
@@ -93,9 +96,9 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Call every second. Touches the sessions whose heartbeats are unread, and closes idle connections that no session
-    /// timeout covers: those before their handshake or after their last request. Also ends the waits for memory that
-    /// stalled clients cause.
+    /// Call every second. Touches the sessions whose heartbeats are unread, and closes idle
+    /// connections that no session timeout covers: those before their handshake or after their last
+    /// request. Also ends the waits for memory that stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
         let instant = Instant::now();
         let context = &self.0.context;
@@ -150,7 +153,8 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Checks the sessions that are due at `now`, and at least one. Returns true if it stops because `time` is over.
+    /// Checks the sessions that are due at `now`, and at least one. Returns true if it stops
+    /// because `time` is over.
     pub(crate) fn check_sessions_for(self, time: Duration, now: SessionTime) -> bool {
         let context = &self.0.context;
         let slice = TimeSlice::new(Instant::now(), time);
@@ -166,8 +170,9 @@ impl SessionTracker<'_> {
         false
     }
 
-    /// Waits until the closes so far are applied. The server's own writes bypass admission, so without this wait a
-    /// client's write would queue behind the closes of all sessions that are due.
+    /// Waits until the closes so far are applied. The server's own writes bypass admission, so
+    /// without this wait a client's write would queue behind the closes of all sessions that are
+    /// due.
     fn await_closes(self) {
         let Some(last) = self.0.prep.prepared() else {
             return;
@@ -179,13 +184,15 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Extends or expires a session that has reached its deadline. `role_before` was read before that deadline.
+    /// Extends or expires a session that has reached its deadline. `role_before` was read before
+    /// that deadline.
     fn check_session(self, session: Arc<Session>, role_before: Role, now: SessionTime) {
         let context = &self.0.context;
         if let Some(deadline) = self.extended_deadline(&session, now) {
             return context.sessions.prolong(session, deadline);
         }
-        // A new role has given the session a new deadline. On a learner the old one said nothing about the client.
+        // A new role has given the session a new deadline. On a learner the old one said nothing
+        // about the client.
         if context.role() != role_before {
             return context.sessions.keep(session, now);
         }
@@ -226,7 +233,8 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
+    /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to
+    /// serve. Returns their ids.
     pub fn end_sessions(self, is_over: impl Fn(Duration) -> bool) -> Vec<SessionId> {
         let context = &self.0.context;
         let ending = |(id, timeout)| is_over(timeout).then_some(id);
@@ -263,7 +271,8 @@ impl SessionTracker<'_> {
     }
 
     fn may_hold_locks(self, session: &Session, now: SessionTime) -> bool {
-        // The times are read under the lock, so that they have the touches of every report that the machine has.
+        // The times are read under the lock, so that they have the touches of every report that the
+        // machine has.
         let leases = self.0.context.leases.lock();
         let expiry = leases.expiry(&times(session));
         expiry.is_none_or(|at| now < at)
@@ -295,7 +304,8 @@ impl SessionTable for SessionTracker<'_> {
         sessions.iter().map(|session| times(session)).collect()
     }
 
-    /// Reads the clock again, because the time of the step may be older than a touch by another thread.
+    /// Reads the clock again, because the time of the step may be older than a touch by another
+    /// thread.
     fn hear(&mut self, link: LinkId, touch: Touch, age: Duration, _: SessionTime) {
         self.touch_remote(link, touch.session_id, millis(touch.timeout_ms), age);
     }

@@ -85,7 +85,8 @@ impl Stages {
         }
     }
 
-    /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
+    /// Submits a server-generated request. Returns false if this server is neither leader nor
+    /// standalone.
     pub(crate) fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
         let tree = self.context.tree.read();
         let mut preparing = self.prep.lock();

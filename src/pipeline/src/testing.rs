@@ -323,7 +323,8 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Opens a session and consumes the connect response, which may arrive some time after the phase changes.
+/// Opens a session and consumes the connect response, which may arrive some time after the phase
+/// changes.
 pub fn opened(rig: &Rig) -> Peer {
     let peer = rig.peer();
     rig.send(&peer, &connect());

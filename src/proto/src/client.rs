@@ -328,8 +328,8 @@ pub struct CheckWatchesRequest<'a> {
 
 pub type RemoveWatchesRequest<'a> = CheckWatchesRequest<'a>;
 
-// ClickHouse Keeper's extensions. createIfNotExists, checkNotExists and tryRemove have the records of create, check and
-// delete.
+// ClickHouse Keeper's extensions. createIfNotExists, checkNotExists and tryRemove have the records
+// of create, check and delete.
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilteredListRequest<'a> {

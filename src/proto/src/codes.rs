@@ -1,8 +1,8 @@
 //! The protocol's named constants: operations, errors, events.
 //!
-//! Each type wraps the wire integer and names the known values, so an unknown value can be decoded, echoed and rejected
-//! like any other. Corresponds to Java's `org.apache.zookeeper.ZooDefs.OpCode`, `KeeperException.Code` and
-//! `Watcher.Event`.
+//! Each type wraps the wire integer and names the known values, so an unknown value can be decoded,
+//! echoed and rejected like any other. Corresponds to Java's `org.apache.zookeeper.ZooDefs.OpCode`,
+//! `KeeperException.Code` and `Watcher.Event`.
 
 use std::fmt;
 

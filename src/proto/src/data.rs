@@ -58,7 +58,8 @@ pub struct Stat {
 impl Stat {
     pub const BYTES: usize = 68;
 
-    /// Encodes into a fixed-size array. A fast path, because nearly every response ends with a stat.
+    /// Encodes into a fixed-size array. A fast path, because nearly every response ends with a
+    /// stat.
     #[inline]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];

@@ -1,7 +1,8 @@
-//! The election port's protocol: an initial message from the connecting server, then framed notifications.
+//! The election port's protocol: an initial message from the connecting server, then framed
+//! notifications.
 //!
-//! Bytes and records only. Corresponds to Java's `QuorumCnxManager.InitialMessage`, and `FastLeaderElection.buildMsg`
-//! with the parsing in its `WorkerReceiver`.
+//! Bytes and records only. Corresponds to Java's `QuorumCnxManager.InitialMessage`, and
+//! `FastLeaderElection.buildMsg` with the parsing in its `WorkerReceiver`.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -14,20 +15,21 @@ pub const FRAME_LEN_MAX: usize = 524_288;
 /// The id of an observer that has none of its own.
 pub const ANONYMOUS: ServerId = ServerId(i64::MAX);
 
-/// Sent instead of the initial message to query another server's status. Servers without this extension see an unknown
-/// protocol version.
+/// Sent instead of the initial message to query another server's status. Servers without this
+/// extension see an unknown protocol version.
 pub const QUESTION: [u8; 8] = *b"\xffhow are";
 /// Sent instead of the initial message to relay a dashboard's query: see `net::election::ask`.
 pub const RELAY: [u8; 8] = *b"\xffrelay  ";
-/// Sent before TLS, to try the settings of the other server's next start: see `net::election::probe`.
+/// Sent before TLS, to try the settings of the other server's next start: see
+/// `net::election::probe`.
 pub const REHEARSAL: [u8; 8] = *b"\xffwhat if";
 
 /// The initial message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
     pub server_id: ServerId,
-    /// The sender's listen addresses, as `host:port` with IPv6 hosts in brackets. Empty in the format before 3.5.
-    /// Wildcard addresses such as 0.0.0.0 are left out.
+    /// The sender's listen addresses, as `host:port` with IPv6 hosts in brackets. Empty in the
+    /// format before 3.5. Wildcard addresses such as 0.0.0.0 are left out.
     pub addresses: Vec<String>,
     pub version: GreetingVersion,
 }
@@ -58,8 +60,8 @@ const V2: i64 = -65535;
 const ADDRESS_LEN_MAX: usize = 2048;
 
 impl Greeting {
-    /// Consumes the initial message at the front of `src`, or returns `None` if it is incomplete. Never waits for more
-    /// bytes than the longest valid message has.
+    /// Consumes the initial message at the front of `src`, or returns `None` if it is incomplete.
+    /// Never waits for more bytes than the longest valid message has.
     pub fn decode(src: &mut BytesMut) -> Result<Option<Greeting>, GreetingError> {
         let mut rest = &src[..];
         let Ok(first) = rest.try_get_i64() else {
@@ -101,7 +103,8 @@ impl Greeting {
         }))
     }
 
-    /// Appends the initial message, which has to be sent in one write, because Java reads it with one call.
+    /// Appends the initial message, which has to be sent in one write, because Java reads it with
+    /// one call.
     pub fn encode(&self, out: &mut BytesMut) {
         match self.version {
             GreetingVersion::Legacy => return out.put_i64(self.server_id.0),
@@ -173,9 +176,11 @@ pub struct Notification {
     pub peer_epoch: Epoch,
     /// 2 since 3.5. Decides how votes are compared.
     pub version: i32,
-    /// The sender's committed configuration as text; `None` if the sender's version does not send it.
+    /// The sender's committed configuration as text; `None` if the sender's version does not send
+    /// it.
     pub config: Option<Bytes>,
-    /// Follows the configuration, where Java stops reading. `None` if the sender does not know this extension.
+    /// Follows the configuration, where Java stops reading. `None` if the sender does not know this
+    /// extension.
     pub trailer: Option<Box<Trailer>>,
 }
 
@@ -192,8 +197,9 @@ pub enum NotificationError {
 impl Notification {
     pub const VERSION: i32 = 2;
 
-    /// Decodes the payload of one frame. Servers before 3.4 omit the peer epoch, which is then taken from the zxid. A
-    /// message of exactly 40 bytes has no version, regardless of its last four bytes.
+    /// Decodes the payload of one frame. Servers before 3.4 omit the peer epoch, which is then
+    /// taken from the zxid. A message of exactly 40 bytes has no version, regardless of its last
+    /// four bytes.
     pub fn decode(payload: &[u8]) -> Result<Notification, NotificationError> {
         let length = payload.len();
         if length < 28 {

@@ -44,8 +44,8 @@ base::named_enum! {
 impl Command {
     pub const LEN: usize = 4;
 
-    /// The command with which a connection begins. There is no ambiguity with a length prefix: read as a length, every
-    /// command is negative or larger than any frame.
+    /// The command with which a connection begins. There is no ambiguity with a length prefix: read
+    /// as a length, every command is negative or larger than any frame.
     pub fn decode(input: &[u8]) -> Option<Command> {
         let mut all = Command::ALL.iter().copied();
         // From the end, so that the long forms win over `srvr`.
@@ -53,8 +53,8 @@ impl Command {
             .or_else(|| Command::parse(str::from_utf8(input.get(..Command::LEN)?).ok()?))
     }
 
-    /// Our own commands have a long form, which Java takes for `srvr`. Java logs a stack trace for an unknown command,
-    /// and a server without a quorum does not tell whether it is Java.
+    /// Our own commands have a long form, which Java takes for `srvr`. Java logs a stack trace for
+    /// an unknown command, and a server without a quorum does not tell whether it is Java.
     pub fn encode(self) -> &'static [u8] {
         match self {
             Command::TelnetClose => b"\xff\xf4\xff\xfd",

@@ -1,9 +1,9 @@
-//! Wire and disk records, as in the schema: the schema's fields in the schema's order, and text and data borrowed from
-//! the input. Zxids, epochs and ids have their types from `base::ids`, and times are raw integers. Other modules decide
-//! what the values mean.
+//! Wire and disk records, as in the schema: the schema's fields in the schema's order, and text and
+//! data borrowed from the input. Zxids, epochs and ids have their types from `base::ids`, and times
+//! are raw integers. Other modules decide what the values mean.
 //!
-//! Corresponds to Java's `zookeeper.jute`. A field named `type` there is `op` here if it holds an operation, and `kind`
-//! otherwise.
+//! Corresponds to Java's `zookeeper.jute`. A field named `type` there is `op` here if it holds an
+//! operation, and `kind` otherwise.
 //!
 //! A vector is an `Option<Vec<_>>` if null and empty behave differently, and a `Vec<_>` otherwise.
 

@@ -1,8 +1,9 @@
-//! The quorum port's protocol between a leader and its learners: a stream of unframed packets, and the records in the
-//! data of some packets.
+//! The quorum port's protocol between a leader and its learners: a stream of unframed packets, and
+//! the records in the data of some packets.
 //!
-//! Bytes and records only; `zab` decides which packet is valid when. Corresponds to `QuorumPacket`, `LearnerInfo` and
-//! `QuorumAuthPacket` in Java's schema, and to the data that `Learner` and `LearnerHandler` serialise by hand.
+//! Bytes and records only; `zab` decides which packet is valid when. Corresponds to `QuorumPacket`,
+//! `LearnerInfo` and `QuorumAuthPacket` in Java's schema, and to the data that `Learner` and
+//! `LearnerHandler` serialise by hand.
 
 use std::fmt;
 use std::sync::Arc;
@@ -78,7 +79,8 @@ impl fmt::Debug for PacketKind {
     }
 }
 
-/// A malformed packet. The start of the next packet cannot be found, so the connection has to be closed.
+/// A malformed packet. The start of the next packet cannot be found, so the connection has to be
+/// closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PacketError {
     #[error("{kind}: {field} claims a length of {length}, allowed are -1 to {max}")]
@@ -97,8 +99,8 @@ pub enum PacketError {
     },
 }
 
-/// Limit for a client's identities, which are forwarded with its request. Java followers have no such limit. This one
-/// allows tens of thousands before the link is closed.
+/// Limit for a client's identities, which are forwarded with its request. Java followers have no
+/// such limit. This one allows tens of thousands before the link is closed.
 const IDS_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,9 +143,10 @@ impl QuorumPacket {
         self.authinfo.as_deref().unwrap_or_default()
     }
 
-    /// Consumes the packet at the front of `src`. If the packet is incomplete, returns `None` and reserves space in
-    /// `src` for the bytes known to be missing. A string or data longer than `length_max` is rejected as soon as its
-    /// length has arrived. The data shares memory with `src`.
+    /// Consumes the packet at the front of `src`. If the packet is incomplete, returns `None` and
+    /// reserves space in `src` for the bytes known to be missing. A string or data longer than
+    /// `length_max` is rejected as soon as its length has arrived. The data shares memory with
+    /// `src`.
     pub fn decode(
         src: &mut BytesMut,
         length_max: usize,
@@ -151,8 +154,8 @@ impl QuorumPacket {
         QuorumPacket::decode_resuming(src, length_max, &mut Progress::default())
     }
 
-    /// Like [`QuorumPacket::decode`], but resumes where the previous call stopped. For callers that retry whenever
-    /// `src` has grown.
+    /// Like [`QuorumPacket::decode`], but resumes where the previous call stopped. For callers that
+    /// retry whenever `src` has grown.
     pub fn decode_resuming(
         src: &mut BytesMut,
         length_max: usize,
@@ -200,7 +203,8 @@ impl QuorumPacket {
         }
     }
 
-    /// As [`QuorumPacket::put`], without copying the data: appends only the head, and returns the parts that follow.
+    /// As [`QuorumPacket::put`], without copying the data: appends only the head, and returns the
+    /// parts that follow.
     pub fn put_shared(
         out: &mut BytesMut,
         kind: PacketKind,
@@ -221,15 +225,16 @@ impl QuorumPacket {
     }
 }
 
-/// Links refer to a transaction of at least this size instead of copying it, and are charged for its length. Such a
-/// transaction must not be a slice of a much larger buffer.
+/// Links refer to a transaction of at least this size instead of copying it, and are charged for
+/// its length. Such a transaction must not be a slice of a much larger buffer.
 pub const SHARED_TXN_BYTES_MIN: usize = 64 << 10;
 
 const NULL: i32 = -1;
 const NULL_LEN: usize = 4;
 /// Type, zxid and the length of the data.
 const HEAD_LEN: usize = 16;
-/// Space for the authinfo that follows the data. Growing a buffer for these few bytes would copy all the data.
+/// Space for the authinfo that follows the data. Growing a buffer for these few bytes would copy
+/// all the data.
 const USUAL_IDS_LEN: usize = 256;
 
 fn encoded(record: &impl Serialize) -> Bytes {
@@ -242,8 +247,8 @@ fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("callers keep data below the jute limit")
 }
 
-/// Appends a packet's type, zxid and data length. Avoids `BytesMut::put_i32` and similar calls: they are not inlined,
-/// and every transaction takes several packets.
+/// Appends a packet's type, zxid and data length. Avoids `BytesMut::put_i32` and similar calls:
+/// they are not inlined, and every transaction takes several packets.
 fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: Zxid, length: i32) {
     out.extend_from_slice(&kind.0.to_be_bytes());
     out.extend_from_slice(&zxid.0.to_be_bytes());
@@ -271,15 +276,15 @@ struct Shape {
 /// A connection's decoder state between calls.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// The count and byte length of the already validated identities of an incomplete packet. There may be half a
-    /// million.
+    /// The count and byte length of the already validated identities of an incomplete packet. There
+    /// may be half a million.
     ids: usize,
     bytes: usize,
     last: LastIds,
 }
 
-/// Caches the identities of the last request, and their encoding. A client's requests tend to arrive consecutively, and
-/// can share them.
+/// Caches the identities of the last request, and their encoding. A client's requests tend to
+/// arrive consecutively, and can share them.
 #[derive(Debug, Default)]
 struct LastIds {
     bytes: Vec<u8>,
@@ -290,7 +295,8 @@ impl LastIds {
     /// Longer encodings are not cached.
     const BYTES_MAX: usize = 1 << 10;
 
-    /// Decodes the identities, or returns the cached ones. `bytes` must consist of complete identities.
+    /// Decodes the identities, or returns the cached ones. `bytes` must consist of complete
+    /// identities.
     fn ids(&mut self, bytes: &[u8]) -> Arc<[Id<'static>]> {
         if self.bytes == bytes {
             return self.ids.clone();
@@ -432,8 +438,8 @@ pub const PROTOCOL_VERSION: i32 = 0x10000;
 impl LearnerInfo {
     pub const LEN: usize = 20;
 
-    /// Decodes the data of a learner's greeting. Old learners send less: only their id, or their id and protocol
-    /// version. A learner that sends no data is anonymous.
+    /// Decodes the data of a learner's greeting. Old learners send less: only their id, or their id
+    /// and protocol version. A learner that sends no data is anonymous.
     pub fn decode(packet: &QuorumPacket) -> Result<Option<LearnerInfo>, PacketError> {
         let mut data = packet.data_or_empty();
         if data.is_empty() {
@@ -465,7 +471,8 @@ impl LearnerInfo {
     }
 }
 
-/// A client's request that a learner forwards to the leader: data of REQUEST, with the packet's authinfo.
+/// A client's request that a learner forwards to the leader: data of REQUEST, with the packet's
+/// authinfo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedRequest {
     pub session_id: SessionId,
@@ -504,7 +511,8 @@ impl ForwardedRequest {
         data.freeze()
     }
 
-    /// Appends the whole packet, from borrowed parts. Java sends [`Zxid::NONE`] as `joined_at`, and never reads it.
+    /// Appends the whole packet, from borrowed parts. Java sends [`Zxid::NONE`] as `joined_at`, and
+    /// never reads it.
     pub fn put(
         out: &mut BytesMut,
         joined_at: Zxid,
@@ -526,7 +534,8 @@ impl ForwardedRequest {
     }
 }
 
-/// A session whose client was active on a learner, as sent in the learner's PING responses and REVALIDATE.
+/// A session whose client was active on a learner, as sent in the learner's PING responses and
+/// REVALIDATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Touch {
     pub session_id: SessionId,
@@ -593,8 +602,8 @@ impl Revalidated {
     }
 }
 
-/// Data that is a single number: LEADERINFO (a protocol version), ACKEPOCH (the current epoch, or -1 if the new epoch
-/// was already accepted).
+/// Data that is a single number: LEADERINFO (a protocol version), ACKEPOCH (the current epoch, or
+/// -1 if the new epoch was already accepted).
 impl QuorumPacket {
     pub fn with_number(kind: PacketKind, zxid: Zxid, number: i32) -> Self {
         QuorumPacket::with_data(kind, zxid, number.to_be_bytes().to_vec())
@@ -605,7 +614,8 @@ impl QuorumPacket {
         self.part(data.try_get_i32(), "a number of 4 bytes is needed")
     }
 
-    /// Data of COMMITANDACTIVATE and INFORMANDACTIVATE: the id of the designated leader, then the proposal, or nothing.
+    /// Data of COMMITANDACTIVATE and INFORMANDACTIVATE: the id of the designated leader, then the
+    /// proposal, or nothing.
     pub fn designated_leader(&self) -> Result<(ServerId, Bytes), PacketError> {
         let mut data = self.data.clone().unwrap_or_default();
         let leader = self.part(
@@ -639,7 +649,8 @@ impl QuorumPacket {
     }
 }
 
-/// Both directions of the SASL exchange that precedes a quorum or election connection. This is not a quorum packet.
+/// Both directions of the SASL exchange that precedes a quorum or election connection. This is not
+/// a quorum packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumAuthPacket<'a> {
     pub magic: i64,

@@ -1,5 +1,5 @@
-//! Random numbers: for the identity of a new ensemble, and for delays, so that observers that lost the same leader do
-//! not all reconnect at once.
+//! Random numbers: for the identity of a new ensemble, and for delays, so that observers that lost
+//! the same leader do not all reconnect at once.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;

@@ -1,13 +1,14 @@
-//! An ensemble member: feeds socket, disk and timer events to the ZAB state machine ([`zab::Peer::step`]), and executes
-//! the outputs. Corresponds to the threads of Java's `QuorumPeer`.
+//! An ensemble member: feeds socket, disk and timer events to the ZAB state machine
+//! ([`zab::Peer::step`]), and executes the outputs. Corresponds to the threads of Java's
+//! `QuorumPeer`.
 //!
-//! This crate decides only what depends on the contents of the tree or the stores. No thread owns the state machine:
-//! whichever thread has an input takes the lock around it (the **core**), steps, and puts packets and writes into the
-//! **outbox**. Slow work, such as applying, is **deferred**: it runs in order after the core is released (`do_one` in
-//! `driver`).
+//! This crate decides only what depends on the contents of the tree or the stores. No thread owns
+//! the state machine: whichever thread has an input takes the lock around it (the **core**), steps,
+//! and puts packets and writes into the **outbox**. Slow work, such as applying, is **deferred**:
+//! it runs in order after the core is released (`do_one` in `driver`).
 //!
-//! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver` calls them. A part
-//! reaches the driver only through a `DriverHandle`. `status` only observes.
+//! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver`
+//! calls them. A part reaches the driver only through a `DriverHandle`. `status` only observes.
 //!
 //! | Folder | Owns |
 //! |---|---|
@@ -19,8 +20,8 @@
 //! | `records` | the stores, the epochs, the member record and the configuration files |
 //! | `status` | metrics, events and alarms |
 //!
-//! Every packet enters in `driver/inputs.rs` and passes through the state machine, whose outputs are the arms of `execute`
-//! in `driver/mod.rs`. These are the packets of a write:
+//! Every packet enters in `driver/inputs.rs` and passes through the state machine, whose outputs
+//! are the arms of `execute` in `driver/mod.rs`. These are the packets of a write:
 //!
 //! | Event | In `zab` | Output | Then, on [`Replica`] |
 //! |---|---|---|---|
@@ -31,10 +32,11 @@
 //! | ACK, or a leader's fsync | `leader/broadcast.rs` | `Send` of COMMIT, and `Deliver`, deferred | `deliver` |
 //! | COMMIT | `follower.rs` | `Deliver`, deferred | `deliver` |
 //!
-//! **The tree holds only committed transactions.** A proposal stays in the log until a leader commits it, even across a
-//! restart, so truncating the log never undoes anything in the tree. The exception is **read-only mode**, in which a
-//! member without a leader serves reads in local sessions. Files from Java or from a copy do not say what was
-//! committed, so in that mode the member applies their whole log, as Java does, and may need a snapshot later.
+//! **The tree holds only committed transactions.** A proposal stays in the log until a leader
+//! commits it, even across a restart, so truncating the log never undoes anything in the tree. The
+//! exception is **read-only mode**, in which a member without a leader serves reads in local
+//! sessions. Files from Java or from a copy do not say what was committed, so in that mode the
+//! member applies their whole log, as Java does, and may need a snapshot later.
 
 #![forbid(unsafe_code)]
 
@@ -107,7 +109,8 @@ pub struct QuorumPeer {
 }
 
 impl QuorumPeer {
-    /// Opens the election port and attaches to the pipeline. [`QuorumPeer::begin`] starts the election.
+    /// Opens the election port and attaches to the pipeline. [`QuorumPeer::begin`] starts the
+    /// election.
     pub async fn new(
         config: &Config,
         id: ServerId,
@@ -159,8 +162,8 @@ impl QuorumPeer {
     }
 }
 
-/// The client ports of this server. A reconfiguration can move them. `Display` gives the text for the log line at the
-/// start of serving.
+/// The client ports of this server. A reconfiguration can move them. `Display` gives the text for
+/// the log line at the start of serving.
 pub trait Listeners: Display + Send + Sync {
     /// The addresses without and with TLS. `None` while a port is closed.
     fn addresses(&self) -> [Option<ListenAddress>; 2];

@@ -1,4 +1,5 @@
-//! Derives the settings of the driver, the state machine and the election port from the configuration.
+//! Derives the settings of the driver, the state machine and the election port from the
+//! configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,8 @@ const FINALIZE_WAIT: Duration = Duration::from_millis(200);
 /// A learner that is missing more transactions than this gets a snapshot, which is faster.
 const HISTORY_SENT_MAX: u64 = 100_000;
 
-/// The shortest time without a leader before read-only mode begins. A successful election takes less.
+/// The shortest time without a leader before read-only mode begins. A successful election takes
+/// less.
 const READ_ONLY_GRACE_MIN: Duration = Duration::from_secs(2);
 
 /// The driver's settings. The state machine has its own.
@@ -46,7 +48,8 @@ pub(crate) struct Settings {
     pub change_limits: Limits,
     /// After this long without a leader, serve clients that allow read-only mode. `None`: never.
     pub read_only_after: Option<Duration>,
-    /// `syncEnabled=false`: a serving observer does not wait for the disk, because nothing relies on an observer's log.
+    /// `syncEnabled=false`: a serving observer does not wait for the disk, because nothing relies
+    /// on an observer's log.
     pub observes_lazily: bool,
     pub ack_logging_frequency: i32,
     /// TLS at the quorum port.

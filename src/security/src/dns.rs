@@ -1,9 +1,11 @@
-//! Reverse DNS, for the host names in certificates and principals. Corresponds to the JDK's `InetAddress`.
+//! Reverse DNS, for the host names in certificates and principals. Corresponds to the JDK's
+//! `InetAddress`.
 
 use std::ffi::CStr;
 use std::net::{IpAddr, ToSocketAddrs};
 
-/// The name that reverse DNS gives to the address of `host`, like Java's `InetAddress.getCanonicalHostName`. Blocks.
+/// The name that reverse DNS gives to the address of `host`, like Java's
+/// `InetAddress.getCanonicalHostName`. Blocks.
 pub fn canonical_host(host: &str) -> Option<String> {
     let addresses = (host, 0).to_socket_addrs().ok()?;
     // The JVM prefers IPv4.
@@ -31,8 +33,8 @@ pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
     (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
 }
 
-/// Whether `name` resolves to `address`. The owner of an address can give it any reverse DNS name, so the name must
-/// resolve back to the address, as in `InetAddress.getHostName`. Blocks.
+/// Whether `name` resolves to `address`. The owner of an address can give it any reverse DNS name,
+/// so the name must resolve back to the address, as in `InetAddress.getHostName`. Blocks.
 fn resolves_to(name: &str, address: IpAddr) -> bool {
     let found = (name, 0).to_socket_addrs();
     found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))

@@ -1,4 +1,5 @@
-//! TLS and SASL as state machines over bytes, and Kerberos by MIT's library. Does not know what the bytes carry.
+//! TLS and SASL as state machines over bytes, and Kerberos by MIT's library. Does not know what the
+//! bytes carry.
 
 pub mod dns;
 pub mod kerberos;

@@ -1,7 +1,8 @@
-//! Reads the secret that the members share for session passwords, and derives the key from it. Java has no counterpart.
+//! Reads the secret that the members share for session passwords, and derives the key from it. Java
+//! has no counterpart.
 //!
-//! Anybody can open a session, and then test guesses of the secret against that session's password. So the secret must be
-//! long, and PBKDF2 makes each guess expensive.
+//! Anybody can open a session, and then test guesses of the secret against that session's password.
+//! So the secret must be long, and PBKDF2 makes each guess expensive.
 
 use std::io;
 use std::num::NonZeroU32;
@@ -15,7 +16,8 @@ const FILE_BYTES_MAX: u64 = 4096;
 const SALT: &[u8] = b"ferrokeeper session key";
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is not zero");
 
-/// The contents of a key file, without whitespace at either end. Has no `Debug`, so that nothing can print it.
+/// The contents of a key file, without whitespace at either end. Has no `Debug`, so that nothing
+/// can print it.
 #[derive(PartialEq, Eq)]
 pub struct SessionSecret(Vec<u8>);
 

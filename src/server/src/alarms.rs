@@ -1,5 +1,5 @@
-//! Polls the conditions behind the alarms that concern the whole server: the quorum, the disk, the memory and the
-//! certificates. Other alarms are raised where they are detected.
+//! Polls the conditions behind the alarms that concern the whole server: the quorum, the disk, the
+//! memory and the certificates. Other alarms are raised where they are detected.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,14 +15,16 @@ use telemetry::alarms::{AlarmKind, Alarms};
 use crate::data_dir::SLOW_ROUND;
 use crate::tls::Certificates;
 
-/// How long a condition must last to raise its alarm. An ordinary failover, or a follower's catching up, is over
-/// sooner.
+/// How long a condition must last to raise its alarm. An ordinary failover, or a follower's
+/// catching up, is over sooner.
 const GRACE: Duration = Duration::from_secs(3);
-/// The disk is slow after this many slow fsyncs, or after one write that takes as long as these together.
+/// The disk is slow after this many slow fsyncs, or after one write that takes as long as these
+/// together.
 const SLOW_SYNCS_MIN: u32 = 3;
 /// The disk is no longer slow after this long without a slow fsync.
 pub(crate) const SLOW_DISK_MEMORY: Duration = Duration::from_secs(60);
-/// A certificate is about to expire in the last 1/`EXPIRY_PART` of its life. Tools that renew certificates act earlier.
+/// A certificate is about to expire in the last 1/`EXPIRY_PART` of its life. Tools that renew
+/// certificates act earlier.
 const EXPIRY_PART: i64 = 5;
 const EXPIRY_SECONDS_MAX: i64 = 30 * 86_400;
 

@@ -1,5 +1,5 @@
-//! What `ferrokeeper config check` finds on this machine: all of [`findings::check`], and the refusals that a start meets
-//! later, when it opens its data and its ports.
+//! What `ferrokeeper config check` finds on this machine: all of [`findings::check`], and the
+//! refusals that a start meets later, when it opens its data and its ports.
 //!
 //! The server may be running. So the check loads no tree, and does not try whether a port is free.
 
@@ -48,7 +48,8 @@ fn of_data(config: &Config) -> Option<Finding> {
     })
 }
 
-/// A fault in the files themselves is `CannotStart`. One that may depend on the user or the machine is `Unavailable`.
+/// A fault in the files themselves is `CannotStart`. One that may depend on the user or the machine
+/// is `Unavailable`.
 fn of_storage(error: StorageError) -> Finding {
     let impact = match &error {
         StorageError::CannotCreateDirectory { source, .. }

@@ -1,5 +1,5 @@
-//! Deletes empty containers and expired TTL znodes, one at a time, so that clients do not wait for all of them.
-//! Corresponds to Java's `ContainerManager`.
+//! Deletes empty containers and expired TTL znodes, one at a time, so that clients do not wait for
+//! all of them. Corresponds to Java's `ContainerManager`.
 
 use std::time::{Duration, Instant};
 

@@ -40,8 +40,9 @@ pub(crate) fn load(
     let storage = storage_config(config);
     let (store, mut tree) = open_store(config, &storage)?;
 
-    // Writes a snapshot if orphans were removed, because the removal is not logged, and a replay would skip a later
-    // create of the same path. A tree that is still fuzzy gets no snapshot, which would lack znodes.
+    // Writes a snapshot if orphans were removed, because the removal is not logged, and a replay
+    // would skip a later create of the same path. A tree that is still fuzzy gets no snapshot,
+    // which would lack znodes.
     if remove_orphans(&mut tree)
         && tree.exact_from() <= tree.applied_zxid()
         && let Err(e) = store.files.stage(&tree).and_then(Install::add)
@@ -86,8 +87,8 @@ pub(crate) fn load(
     Ok((pipeline, stores, writers))
 }
 
-/// Turns transparent huge pages off if the memory budget is small. Partly used huge pages waste tens of megabytes under
-/// load, which is more than a small budget leaves to the allocator.
+/// Turns transparent huge pages off if the memory budget is small. Partly used huge pages waste
+/// tens of megabytes under load, which is more than a small budget leaves to the allocator.
 fn avoid_huge_pages_if_small(total_bytes: usize) {
     const SMALL_BYTES_MAX: usize = 512 << 20;
     if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
@@ -96,8 +97,8 @@ fn avoid_huge_pages_if_small(total_bytes: usize) {
     }
 }
 
-/// Logs how much data the server has. A member applies only what it knows to be committed, which on Java's files may be
-/// next to nothing. So the line begins with what is on disk.
+/// Logs how much data the server has. A member applies only what it knows to be committed, which on
+/// Java's files may be next to nothing. So the line begins with what is on disk.
 fn log_loaded(store: &Storage, tree: &Tree, began: Instant) {
     let loaded = format!(
         "{} nodes at zxid {} ({} transactions replayed) in {} ms",

@@ -1,5 +1,5 @@
-//! Judges the disk of `dataDir` by the periodic writes of `housekeeping::write_files`. No request waits for that disk,
-//! so nothing else would notice that checkpoints have stopped.
+//! Judges the disk of `dataDir` by the periodic writes of `housekeeping::write_files`. No request
+//! waits for that disk, so nothing else would notice that checkpoints have stopped.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,8 +13,8 @@ use crate::alarms::SLOW_DISK_MEMORY;
 
 /// A round of writes, which has two fsyncs, is slow if it takes this long.
 pub(crate) const SLOW_ROUND: Duration = Duration::from_secs(3);
-/// The shortest time after which the disk counts as hanging. This long after a commit, every member has tried to write
-/// to its own `dataDir`, and knows whether that is slow too.
+/// The shortest time after which the disk counts as hanging. This long after a commit, every member
+/// has tried to write to its own `dataDir`, and knows whether that is slow too.
 const HANG_MIN: Duration = Duration::from_secs(10);
 
 /// When the current round of writes began. `None` between rounds.

@@ -1,8 +1,9 @@
-//! The one list of what a configuration leads to on this machine, for the start and for whatever predicts a start.
+//! The one list of what a configuration leads to on this machine, for the start and for whatever
+//! predicts a start.
 //!
-//! The functions that prepare a start do not log, but add to a list of findings. The start logs that list, and [`check`]
-//! calls the same functions and returns it. So a new finding belongs in those functions. One about how a setting
-//! was read belongs in `Config::load`.
+//! The functions that prepare a start do not log, but add to a list of findings. The start logs
+//! that list, and [`check`] calls the same functions and returns it. So a new finding belongs in
+//! those functions. One about how a setting was read belongs in `Config::load`.
 
 use std::fs::File;
 use std::io;
@@ -21,8 +22,9 @@ use crate::{ServerError, ports, sasl, storage_config};
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// What a server with this process's user would find if it started now. Logs nothing, writes nothing, and blocks on
-/// files and DNS. Neither reads the data nor tries whether the ports are free.
+/// What a server with this process's user would find if it started now. Logs nothing, writes
+/// nothing, and blocks on files and DNS. Neither reads the data nor tries whether the ports are
+/// free.
 pub fn check(config: &Config) -> Vec<Finding> {
     check_with(config, &ContextCache::default())
 }
@@ -107,14 +109,16 @@ pub(crate) fn of_error(impact: Impact, error: ServerError) -> Finding {
     }
 }
 
-/// Reports and removes the TLS settings whose files the start needs and cannot open, so that the rest can be checked.
+/// Reports and removes the TLS settings whose files the start needs and cannot open, so that the
+/// rest can be checked.
 fn without_unavailable_stores(mut config: Config, findings: &mut Vec<Finding>) -> Config {
     let mut is_unavailable = |tls: &Tls| {
         let before = findings.len();
         findings.extend(tls.stores().filter_map(unavailable_store));
         let is_unavailable = findings.len() > before;
 
-        // These settings are about to be removed, so a key store that can be opened is checked here.
+        // These settings are about to be removed, so a key store that can be opened is checked
+        // here.
         if is_unavailable
             && unavailable_store(&tls.key_store).is_none()
             && let Err(e) = store::read_keys(&tls.key_store)

@@ -1,5 +1,6 @@
-//! The two threads for periodic work. Only one writes files, so sessions expire and alarms fire while a disk hangs.
-//! Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
+//! The two threads for periodic work. Only one writes files, so sessions expire and alarms fire
+//! while a disk hangs. Corresponds to the threads of Java's `SessionTrackerImpl` and
+//! `ContainerManager`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,14 +30,16 @@ const SWEEP: Duration = Duration::from_secs(1);
 /// How long a worker that has released its memory waits for the other workers to wake up.
 const WORKER_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// How often a member stores the positions of the voters, if they have changed. That takes two fsyncs.
+/// How often a member stores the positions of the voters, if they have changed. That takes two
+/// fsyncs.
 const POSITIONS_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long a leader rejects writes on a nearly full disk before stepping down. A snapshot may free space in the
-/// meantime.
+/// How long a leader rejects writes on a nearly full disk before stepping down. A snapshot may free
+/// space in the meantime.
 const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 
-/// Does the periodic work that may block on the disk, until `stop` is set and the thread is unparked.
+/// Does the periodic work that may block on the disk, until `stop` is set and the thread is
+/// unparked.
 pub(crate) fn write_files(
     status: &Status,
     stop: &AtomicBool,
@@ -91,8 +94,8 @@ pub(crate) fn write_files(
     }
 }
 
-/// Periodic work: expires sessions, closes connections without a handshake, deletes empty containers and expired
-/// TTL znodes, and polls for alarms.
+/// Periodic work: expires sessions, closes connections without a handshake, deletes empty
+/// containers and expired TTL znodes, and polls for alarms.
 pub(crate) struct Housekeeper {
     containers: Containers,
     alarms: AlarmMonitor,
@@ -200,11 +203,13 @@ impl Housekeeper {
     }
 }
 
-/// Runs `job` on the only thread of a runtime, or on all of its workers but one. That one stays free for the links. The
-/// runtime wakes it as well, to look for more tasks, so it runs `on_thread_park`.
+/// Runs `job` on the only thread of a runtime, or on all of its workers but one. That one stays
+/// free for the links. The runtime wakes it as well, to look for more tasks, so it runs
+/// `on_thread_park`.
 ///
-/// The runtime prefers the workers that ran last. To reach the others, each task blocks its worker until all tasks have
-/// run, but for at most `wait_max`. If workers are busy, the links may wait that long too.
+/// The runtime prefers the workers that ran last. To reach the others, each task blocks its worker
+/// until all tasks have run, but for at most `wait_max`. If workers are busy, the links may wait
+/// that long too.
 fn spread(runtime: &Handle, wait_max: Duration, job: impl Fn() + Clone + Send + 'static) {
     let tasks = (runtime.metrics().num_workers() - 1).max(1);
     let deadline = Instant::now() + wait_max;

@@ -1,5 +1,5 @@
-//! Server lifecycle: opens the store, starts the threads and listeners, and shuts them down in order. Corresponds to
-//! Java's `ZooKeeperServerMain`.
+//! Server lifecycle: opens the store, starts the threads and listeners, and shuts them down in
+//! order. Corresponds to Java's `ZooKeeperServerMain`.
 
 mod alarms;
 mod client_port;
@@ -54,8 +54,9 @@ use crate::thread_counts::ThreadCounts;
 use crate::threads::Threads;
 use crate::tls::TlsContexts;
 
-/// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain` reports the error and
-/// returns the exit code. `properties` are those with which `config` was loaded.
+/// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain`
+/// reports the error and returns the exit code. `properties` are those with which `config` was
+/// loaded.
 pub fn run(
     config: &Config,
     properties: &SystemProperties,
@@ -76,13 +77,14 @@ pub fn run(
         .and_then(|systemd| serve(config, systemd, Some(properties), signals::catch))
         .map_or_else(explain, |()| 0);
 
-    // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
-    // running.
+    // The stores may still be open: a member and its pipeline form a reference cycle, and a failed
+    // start leaves threads running.
     end_process(code.into())
 }
 
-/// Runs a server until the future returned by `listen_for_stop` completes. `listen_for_stop` is called before any port
-/// serves requests. The server never rereads its configuration, and so does not check itself.
+/// Runs a server until the future returned by `listen_for_stop` completes. `listen_for_stop` is
+/// called before any port serves requests. The server never rereads its configuration, and so does
+/// not check itself.
 pub fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
     listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
@@ -173,8 +175,8 @@ fn serve<Stop: Future<Output = ()>>(
     }
 
     threads.stop();
-    // Do not wait for AdminServer commands: they may be blocked on the log thread or a checkpoint, and both have
-    // stopped.
+    // Do not wait for AdminServer commands: they may be blocked on the log thread or a checkpoint,
+    // and both have stopped.
     runtime.shutdown_background();
     tracing::info!("Exiting normally");
     Ok(())

@@ -1,4 +1,5 @@
-//! Queries the other members on behalf of a tool, with the certificates and the SASL login of this server.
+//! Queries the other members on behalf of a tool, with the certificates and the SASL login of this
+//! server.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,7 +16,8 @@ use crate::error::ServerError;
 use crate::sasl;
 use crate::tls::TlsContexts;
 
-/// The response of each other member to the status query at the election port, in order of the ids. Blocks.
+/// The response of each other member to the status query at the election port, in order of the ids.
+/// Blocks.
 pub fn ask_all(
     config: &Config,
     own: ServerId,
@@ -35,7 +37,8 @@ pub fn ask_all(
     Ok(others.into_iter().zip(responses).collect())
 }
 
-/// The response to the status query at one election port, which the configuration need not list. Blocks.
+/// The response to the status query at one election port, which the configuration need not list.
+/// Blocks.
 pub fn ask_at(
     config: &Config,
     own: ServerId,
@@ -52,7 +55,8 @@ pub fn check_credentials(config: &Config, own: ServerId) -> Result<(), ServerErr
     dialler(config, own).map(drop)
 }
 
-/// Loads only what connections between members use, and drops the findings, which concern the server.
+/// Loads only what connections between members use, and drops the findings, which concern the
+/// server.
 fn dialler(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
     let mut config = config.clone();
     config.client_tls = None;

@@ -16,7 +16,8 @@ use crate::client_port::{ClientPort, ClientPorts};
 use crate::error::ServerError;
 use crate::tls::TlsContexts;
 
-/// Starts the AdminServer and the metrics port on the current runtime, and lets other members query this one.
+/// Starts the AdminServer and the metrics port on the current runtime, and lets other members query
+/// this one.
 pub(crate) fn open_admin(tls: &TlsContexts, status: &Arc<Status>) -> Result<(), ServerError> {
     admin::serve(status);
     if let Some(port) = AdminServer::open(tls.admin.clone(), status)? {
@@ -74,7 +75,8 @@ fn browsable_url(url: &str) -> String {
 /// A configured address, and the addresses to bind.
 type Resolved = (ListenAddress, PerFamily<SocketAddr>);
 
-/// The addresses without and with TLS. A port that has none is closed until a reconfiguration opens it.
+/// The addresses without and with TLS. A port that has none is closed until a reconfiguration opens
+/// it.
 pub(crate) fn client_addresses(
     config: &Config,
     findings: &mut Vec<Finding>,

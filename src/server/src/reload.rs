@@ -1,5 +1,6 @@
-//! Rereads zoo.cfg and the clients' JAAS accounts, and applies what `config::reload` takes from them: all of it, or
-//! nothing. Open connections keep their identities, and the `enforce.auth.*` under which they were accepted.
+//! Rereads zoo.cfg and the clients' JAAS accounts, and applies what `config::reload` takes from
+//! them: all of it, or nothing. Open connections keep their identities, and the `enforce.auth.*`
+//! under which they were accepted.
 
 use std::error::Error;
 use std::path::PathBuf;

@@ -1,7 +1,8 @@
-//! Restarts the process after a running member has found damage, so that a self-repair needs no supervisor.
+//! Restarts the process after a running member has found damage, so that a self-repair needs no
+//! supervisor.
 //!
-//! A thread of its own does that: the new process inherits the priority of the calling thread, and the checkpoint
-//! thread's priority is low.
+//! A thread of its own does that: the new process inherits the priority of the calling thread, and
+//! the checkpoint thread's priority is low.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -19,13 +20,14 @@ use storage::Locks;
 use storage::java::VERSION_DIR;
 use telemetry::process::exit;
 
-/// How long to wait for the previous server's process to exit. Reached only if the previous server ran in another PID
-/// namespace, or on Linux before 5.3.
+/// How long to wait for the previous server's process to exit. Reached only if the previous server
+/// ran in another PID namespace, or on Linux before 5.3.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
-/// Starts the thread that restarts the process after damage. Only for a server that has the process to itself.
+/// Starts the thread that restarts the process after damage. Only for a server that has the process
+/// to itself.
 pub(crate) fn enable() -> io::Result<()> {
     // Now, because the running program has no path once an upgrade has replaced the file.
     let program = std::env::current_exe();
@@ -55,7 +57,8 @@ pub(crate) fn disable() {
     IS_STOPPING.store(true, Ordering::Relaxed);
 }
 
-/// Locks `version-2` until the process ends. `zkServer.sh restart` does not wait for the old process, so the new one does.
+/// Locks `version-2` until the process ends. `zkServer.sh restart` does not wait for the old
+/// process, so the new one does.
 pub(crate) fn announce_stop(data_dir: &Path) {
     if let Ok(dir) = File::open(data_dir.join(VERSION_DIR))
         && !base::hooks::shares_process()
@@ -85,7 +88,8 @@ fn open_process(pid: i32) -> Option<OwnedFd> {
     (fd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
-/// Blocks until the process has exited, or until the timeout. Waits the whole timeout for an unknown process.
+/// Blocks until the process has exited, or until the timeout. Waits the whole timeout for an
+/// unknown process.
 fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
     let exit = process
         .as_ref()

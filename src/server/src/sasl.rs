@@ -1,8 +1,9 @@
-//! Loads the SASL credentials for clients and members from the JAAS file: accounts, or a Kerberos keytab.
+//! Loads the SASL credentials for clients and members from the JAAS file: accounts, or a Kerberos
+//! keytab.
 //!
-//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the constructors of `SaslQuorumAuthLearner` and
-//! `SaslQuorumAuthServer`. An unusable file is fatal. If only the section for clients is missing, the server starts and
-//! logs a warning.
+//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the constructors of
+//! `SaslQuorumAuthLearner` and `SaslQuorumAuthServer`. An unusable file is fatal. If only the
+//! section for clients is missing, the server starts and logs a warning.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -204,9 +205,11 @@ fn acceptor(
     Ok((service, acceptor))
 }
 
-/// Makes the Kerberos library use the configured `krb5.conf`, if any. Call before the process starts a thread.
+/// Makes the Kerberos library use the configured `krb5.conf`, if any. Call before the process
+/// starts a thread.
 ///
-/// That file can name libraries to load. So only a command's entry point selects it, and no check does so in passing.
+/// That file can name libraries to load. So only a command's entry point selects it, and no check
+/// does so in passing.
 pub(crate) fn select_krb5_conf(config: &Kerberos) {
     if let Some(file) = &config.conf_file {
         // `load_kerberos` reports a failure, if the JAAS file asks for Kerberos.
@@ -214,8 +217,8 @@ pub(crate) fn select_krb5_conf(config: &Kerberos) {
     }
 }
 
-/// Loads the GSSAPI library, and returns the default realm of `krb5.conf`. Fails before that if the configured
-/// `krb5.conf` has not been selected.
+/// Loads the GSSAPI library, and returns the default realm of `krb5.conf`. Fails before that if the
+/// configured `krb5.conf` has not been selected.
 pub(crate) fn load_kerberos(config: &Kerberos) -> Result<Option<String>, kerberos::Error> {
     if let Some(file) = &config.conf_file {
         kerberos::check_selected(file)?;
@@ -229,8 +232,8 @@ fn default_realm(config: &Kerberos) -> Result<Option<String>, ServerError> {
     Ok(config.default_realm.clone().or(in_file))
 }
 
-/// Builds the authentication between members from the learner's and the server's JAAS section. Both sections must
-/// exist, even if authentication is not required yet.
+/// Builds the authentication between members from the learner's and the server's JAAS section. Both
+/// sections must exist, even if authentication is not required yet.
 fn peer_auth(
     jaas: &Jaas,
     path: &Path,

@@ -1,7 +1,8 @@
 //! The threads that verify clients' Kerberos tokens, because the GSSAPI library reads files.
 //!
-//! Anybody can send tokens. Each connection has at most one token waiting, and waiting addresses are served
-//! round-robin. The operators' pools are not used, so that a wave of logins does not delay monitoring.
+//! Anybody can send tokens. Each connection has at most one token waiting, and waiting addresses
+//! are served round-robin. The operators' pools are not used, so that a wave of logins does not
+//! delay monitoring.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::sasl::client_settings;
 
 const THREADS: usize = 2;
 
-/// Lets clients log in by SASL. The steps that block run on the blocking threads of the current runtime.
+/// Lets clients log in by SASL. The steps that block run on the blocking threads of the current
+/// runtime.
 pub(crate) fn serve(config: &Config, mechanism: Mechanism, pipeline: &Pipeline) {
     pipeline.serve_sasl(
         client_settings(config, mechanism),

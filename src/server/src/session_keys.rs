@@ -1,7 +1,8 @@
 //! Reads the files that `sessionKey.issue` and `sessionKey.accept` name.
 //!
-//! Only a start puts keys in force. A client learns its password when it connects, and a reload closes no connection. So
-//! after a reload, a member's clients would hold passwords that its settings no longer show.
+//! Only a start puts keys in force. A client learns its password when it connects, and a reload
+//! closes no connection. So after a reload, a member's clients would hold passwords that its
+//! settings no longer show.
 
 use std::path::PathBuf;
 
@@ -54,7 +55,8 @@ fn read(setting: &str, file: Option<&PathBuf>) -> Result<Option<SessionSecret>, 
     })
 }
 
-/// The keys that the next start would use. Anybody can cause a self-check, so they are derived only after a change.
+/// The keys that the next start would use. Anybody can cause a self-check, so they are derived only
+/// after a change.
 #[derive(Default)]
 pub(crate) struct NextKeys {
     secrets: SessionSecrets,

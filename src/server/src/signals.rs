@@ -1,5 +1,6 @@
-//! SIGTERM and SIGINT stop the server. SIGHUP reloads certificates and settings and starts a self-check, and SIGQUIT logs
-//! what the threads are doing, as a JVM does; the server goes on after both.
+//! SIGTERM and SIGINT stop the server. SIGHUP reloads certificates and settings and starts a
+//! self-check, and SIGQUIT logs what the threads are doing, as a JVM does; the server goes on after
+//! both.
 
 use std::fs;
 use std::path::Path;
@@ -42,7 +43,8 @@ pub(crate) fn ignore_until_started() {
     }
 }
 
-/// Installs the handlers. The future handles the signals, and completes when one of them stops the server.
+/// Installs the handlers. The future handles the signals, and completes when one of them stops the
+/// server.
 pub(crate) fn catch(on_hangup: Hangup) -> Result<impl Future<Output = ()>, ServerError> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -66,7 +68,8 @@ pub(crate) fn catch(on_hangup: Hangup) -> Result<impl Future<Output = ()>, Serve
     })
 }
 
-/// Logs one line about each thread. Takes none of the server's locks, so this also works when the server is stuck.
+/// Logs one line about each thread. Takes none of the server's locks, so this also works when the
+/// server is stuck.
 fn log_threads() {
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     let threads: Vec<_> = tasks
@@ -79,7 +82,8 @@ fn log_threads() {
     }
 }
 
-/// What the kernel knows of the thread with this directory in /proc. `None` if the thread has ended.
+/// What the kernel knows of the thread with this directory in /proc. `None` if the thread has
+/// ended.
 fn describe_thread(dir: &Path) -> Option<String> {
     let read = |name| fs::read_to_string(dir.join(name)).ok();
     let stat = read("stat")?;

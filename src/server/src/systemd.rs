@@ -1,7 +1,8 @@
 //! Reports to systemd, for a unit of `Type=notify`. Java has no equivalent.
 //!
-//! The server is ready once its ports are open, with or without a quorum: otherwise `systemctl start` would hang on the
-//! first member of an ensemble. A thread of its own sends all messages, because a send blocks while systemd is busy.
+//! The server is ready once its ports are open, with or without a quorum: otherwise
+//! `systemctl start` would hang on the first member of an ensemble. A thread of its own sends all
+//! messages, because a send blocks while systemd is busy.
 
 use std::io;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use base::threads::spawn_named;
 use sd_notify::{NotifyState, notify};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How much more time each report asks for during startup. Loading a large tree takes longer than the unit's
-/// `TimeoutStartSec`.
+/// How much more time each report asks for during startup. Loading a large tree takes longer than
+/// the unit's `TimeoutStartSec`.
 const EXTENSION_US: u32 = 90_000_000;
 
 /// A handle to the thread that reports to systemd. The default does nothing, as outside systemd.
@@ -23,7 +24,8 @@ const EXTENSION_US: u32 = 90_000_000;
 pub(crate) struct Notifier(Option<(Sender<Arc<Status>>, JoinHandle<()>)>);
 
 impl Notifier {
-    /// Starts the reporting thread, if `NOTIFY_SOCKET` is set. Only for a server that has the process to itself.
+    /// Starts the reporting thread, if `NOTIFY_SOCKET` is set. Only for a server that has the
+    /// process to itself.
     pub(crate) fn start() -> io::Result<Notifier> {
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return Ok(Notifier::default());
@@ -52,8 +54,8 @@ impl Notifier {
     }
 }
 
-/// Sends the server's state to systemd until the server stops. The channel carries one message, when the server is
-/// ready, and closes when the server stops.
+/// Sends the server's state to systemd until the server stops. The channel carries one message,
+/// when the server is ready, and closes when the server stops.
 fn report(channel: &Receiver<Arc<Status>>) -> io::Result<()> {
     let status = loop {
         notify(&[

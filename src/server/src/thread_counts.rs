@@ -1,5 +1,5 @@
-//! Decides how many threads handle requests and transactions. The cores alone must not decide that: a container without
-//! a CPU limit sees all cores of its host, however little memory it has.
+//! Decides how many threads handle requests and transactions. The cores alone must not decide that:
+//! a container without a CPU limit sees all cores of its host, however little memory it has.
 
 use base::memory::{MemoryBudget, THREAD_BYTES};
 use base::threads::IO_THREADS_MAX;
@@ -12,7 +12,8 @@ const WORKERS_MIN: usize = 2;
 const WORKERS_MAX: usize = 8;
 /// The workers get this part of the threads that the memory covers.
 const WORKERS_PART: usize = 3;
-/// An I/O thread takes four descriptors, so the threads take at most 1/64 of the limit away from clients.
+/// An I/O thread takes four descriptors, so the threads take at most 1/64 of the limit away from
+/// clients.
 const DESCRIPTOR_LIMIT_PER_THREAD: u64 = 256;
 
 #[derive(Clone, Copy)]
@@ -49,8 +50,8 @@ impl ThreadCounts {
         ThreadCounts { io, ..default }
     }
 
-    /// The default counts. Clients get at most half of the cores. The rest are for the disk, for applying transactions,
-    /// and for the kernel's network stack.
+    /// The default counts. Clients get at most half of the cores. The rest are for the disk, for
+    /// applying transactions, and for the kernel's network stack.
     fn within(cores: usize, memory: &MemoryBudget, descriptors: u64) -> ThreadCounts {
         let covered = memory.threads_max();
         let workers = cores

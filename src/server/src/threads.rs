@@ -81,7 +81,8 @@ impl Threads {
         })
     }
 
-    /// Hands leadership over, stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
+    /// Hands leadership over, stops reading client requests, finishes the accepted ones, and writes
+    /// a final checkpoint.
     pub(crate) fn stop(self) {
         if let Some(member) = &self.status.member {
             member.hand_over_before_stop();

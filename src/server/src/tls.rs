@@ -1,5 +1,5 @@
-//! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or trust store changes,
-//! or on SIGHUP.
+//! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or
+//! trust store changes, or on SIGHUP.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,8 @@ use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
 use crate::error::ServerError;
 use crate::findings::log;
 
-/// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
+/// Interval for polling the store files. Symlinks to the files and their directories are resolved
+/// each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 const MEMBERS: &str = "other servers";
@@ -32,7 +33,8 @@ pub(crate) struct TlsContexts {
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
     pub admin: Option<Arc<TlsContext>>,
-    /// Verifies the client certificates that identify AdminServer users. `None`: no certificate identifies a user.
+    /// Verifies the client certificates that identify AdminServer users. `None`: no certificate
+    /// identifies a user.
     pub admin_users: Option<Arc<TlsContext>>,
     /// `None`: the Prometheus port speaks plaintext.
     pub metrics: Option<Arc<TlsContext>>,
@@ -73,7 +75,8 @@ impl Certificates {
     }
 }
 
-/// The context that was last opened for each port, so that repeated checks load only the stores that have changed.
+/// The context that was last opened for each port, so that repeated checks load only the stores
+/// that have changed.
 #[derive(Default)]
 pub(crate) struct ContextCache(Mutex<BTreeMap<&'static str, Arc<TlsContext>>>);
 
@@ -175,7 +178,8 @@ impl TlsContexts {
         Ok(contexts)
     }
 
-    /// Describes each key store in use that has a certificate outside its dates. The texts name no file.
+    /// Describes each key store in use that has a certificate outside its dates. The texts name no
+    /// file.
     pub(crate) fn outdated(&self, config: &Config) -> Vec<(Dates, String)> {
         let now = UnixTime::now();
         let mut all = Vec::new();
@@ -218,7 +222,8 @@ impl TlsContexts {
             .collect()
     }
 
-    /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has reloading enabled.
+    /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has
+    /// reloading enabled.
     pub(crate) fn watch(&self, stop: Arc<AtomicBool>) -> io::Result<Option<JoinHandle<()>>> {
         let mut contexts = self.certificates.0.clone();
         contexts.retain(|(_, context)| context.settings().reload);
@@ -336,8 +341,8 @@ mod tests {
         TlsContexts::new(&config, &mut Vec::new())
     }
 
-    /// The Java server starts regardless. But a server without a key would lock out all clients, so it is better to
-    /// fail and leave the previous server in place.
+    /// The Java server starts regardless. But a server without a key would lock out all clients, so
+    /// it is better to fail and leave the previous server in place.
     #[test]
     fn missing_key_is_fatal_except_for_the_admin_server() {
         let admin = "admin.forceHttps=true\nssl.quorum.keyStore.location=/nowhere/key.pem";

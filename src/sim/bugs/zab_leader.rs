@@ -1,4 +1,5 @@
-//! The leader's part of `zab_peer.rs`: wrong commit rules, and other bugs that need the leader's state.
+//! The leader's part of `zab_peer.rs`: wrong commit rules, and other bugs that need the leader's
+//! state.
 
 use base::ids::Zxid;
 use base::injected_bug::InjectedBug;

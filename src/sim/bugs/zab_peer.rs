@@ -1,5 +1,6 @@
-//! Injects protocol bugs by wrapping [`Peer::step`], as the module `peer::injected_bugs` of `zab`. The wrapper
-//! falsifies an input, takes the correct step, and then falsifies the outputs or the state.
+//! Injects protocol bugs by wrapping [`Peer::step`], as the module `peer::injected_bugs` of `zab`.
+//! The wrapper falsifies an input, takes the correct step, and then falsifies the outputs or the
+//! state.
 
 use base::ids::{LinkId, Zxid};
 use base::injected_bug::InjectedBug;

@@ -1,7 +1,9 @@
-//! Accidents that cost a server its data: a wiped, damaged, outdated or foreign disk, and a lost quorum that an
-//! operator recovers. The ordinary checkers stay in force: no committed transaction is lost, and no two trees differ.
+//! Accidents that cost a server its data: a wiped, damaged, outdated or foreign disk, and a lost
+//! quorum that an operator recovers. The ordinary checkers stay in force: no committed transaction
+//! is lost, and no two trees differ.
 //!
-//! An accident happens only where the ensemble can survive it. Each precondition below is a limit of that promise.
+//! An accident happens only where the ensemble can survive it. Each precondition below is a limit
+//! of that promise.
 
 use std::sync::Arc;
 
@@ -118,7 +120,8 @@ impl World {
         let intact = || others().filter(|other| other.data == Data::Own);
         let intact_voters = || intact().filter(|other| voters.is_voter(other.id));
 
-        // A voter that has never heard of the victim's data cannot tell the victim from a new member.
+        // A voter that has never heard of the victim's data cannot tell the victim from a new
+        // member.
         let knows = |other: &Server| other.disk.stable.record.had_data.contains(&victim.id);
         let is_unaware = |other: &Server| other.data.is_foreign() || other.data == Data::Stale;
         if others().any(is_unaware) || !intact_voters().all(knows) {
@@ -126,7 +129,8 @@ impl World {
         }
 
         if self.scenario.reconfigures {
-            // The voters may change before the victim is back, and a leader does not hand over to an empty server.
+            // The voters may change before the victim is back, and a leader does not hand over to
+            // an empty server.
             return intact().count() == others().count()
                 && intact_voters().count() >= 2
                 && intact().all(knows);
@@ -165,8 +169,8 @@ impl World {
         !self.scenario.reconfigures && self.oracle.configs.is_voter(self.servers[survivor].id)
     }
 
-    /// Whether this empty server has to wait before it starts. A quorum of empty servers that hears from nobody else
-    /// cannot know that it is not a new ensemble.
+    /// Whether this empty server has to wait before it starts. A quorum of empty servers that hears
+    /// from nobody else cannot know that it is not a new ensemble.
     pub(crate) fn would_found_ensemble(&self, node: NodeIx) -> bool {
         let is_blank = |server: &Server| {
             let record = &server.disk.stable.record;
@@ -216,7 +220,8 @@ impl World {
         }
     }
 
-    /// A server that has not seen the victim go beyond the copy cannot tell the copy from a disk that merely lags.
+    /// A server that has not seen the victim go beyond the copy cannot tell the copy from a disk
+    /// that merely lags.
     fn take_copy_known_as_stale(&mut self, node: NodeIx) -> Option<Stable> {
         let history = |stable: &Stable| Some(stable.last().max(Zxid::new(stable.current, 0)));
         let victim = &self.servers[node];
@@ -296,8 +301,9 @@ impl World {
         self.swap_disk(node, new, data);
     }
 
-    /// Some lost servers return with their old data, but never a quorum of them: such a quorum may go on by itself for
-    /// as long as it does not hear of the recovery. An empty server counts if a returning one takes it for new.
+    /// Some lost servers return with their old data, but never a quorum of them: such a quorum may
+    /// go on by itself for as long as it does not hear of the recovery. An empty server counts if a
+    /// returning one takes it for new.
     fn recover(&mut self, survivor: NodeIx) {
         let voters = Quorum::new(&self.membership);
         let ids: Vec<ServerId> = self.servers.iter().map(|server| server.id).collect();
@@ -329,7 +335,8 @@ impl World {
         recover_disk(stable, fresh, Epoch(stable.accepted.0 + 100_000));
         self.oracle.recovered_from(stable);
 
-        // The operator's decision stands in for a quorum's acknowledgements of the survivor's history.
+        // The operator's decision stands in for a quorum's acknowledgements of the survivor's
+        // history.
         let recovered = stable.clone();
         for server in &mut self.servers {
             server.former_disks = vec![recovered.clone()];
@@ -346,8 +353,8 @@ fn recover_disk(stable: &mut Stable, fresh: EnsembleId, epoch: Epoch) {
     stable.is_restored = true;
 }
 
-/// The configuration files are not in the data directory, so they stay. As in the real driver, their version is a lower
-/// bound of the accepted epoch.
+/// The configuration files are not in the data directory, so they stay. As in the real driver,
+/// their version is a lower bound of the accepted epoch.
 fn without_data(old: &Stable) -> Stable {
     let configs = old.committed_config.iter().chain(&old.seen_config);
     let epochs = configs.map(|config| config.version.epoch());

@@ -1,6 +1,6 @@
-//! A simulated disk with exactly the guarantees of the real storage. Writes complete in order, several appends may
-//! share an fsync, and a crash loses some or all unsynced writes. A checkpoint holds only transactions that are durable
-//! in the log.
+//! A simulated disk with exactly the guarantees of the real storage. Writes complete in order,
+//! several appends may share an fsync, and a crash loses some or all unsynced writes. A checkpoint
+//! holds only transactions that are durable in the log.
 //!
 //! Has no notion of time: the world decides when an fsync completes. Stands in for `storage`.
 
@@ -42,7 +42,8 @@ impl Log {
         self.txns.truncate(keep);
     }
 
-    /// The zxid up to which the log can be purged if the state is at `zxid` and `retain` earlier transactions are kept.
+    /// The zxid up to which the log can be purged if the state is at `zxid` and `retain` earlier
+    /// transactions are kept.
     pub fn purge_point(&self, zxid: Zxid, retain: usize) -> Zxid {
         let keep_from = self.after(zxid).saturating_sub(retain);
         keep_from
@@ -192,8 +193,8 @@ impl<M: Clone> Disk<M> {
         true
     }
 
-    /// Completes the fsync and returns the marks of its writes, in order. `look` is called before each write takes
-    /// effect.
+    /// Completes the fsync and returns the marks of its writes, in order. `look` is called before
+    /// each write takes effect.
     pub(crate) fn finish(&mut self, mut look: impl FnMut(&Stable, &Write)) -> Vec<M> {
         let done = self.queue.drain(..self.syncing);
         self.syncing = 0;
@@ -210,8 +211,9 @@ impl<M: Clone> Disk<M> {
         self.queue.is_empty()
     }
 
-    /// Simulates a process or machine crash. A prefix of the unsynced writes may reach the disk, including a prefix of
-    /// the transactions of an append. A torn transaction is detected and dropped when the log is opened.
+    /// Simulates a process or machine crash. A prefix of the unsynced writes may reach the disk,
+    /// including a prefix of the transactions of an append. A torn transaction is detected and
+    /// dropped when the log is opened.
     pub(crate) fn crash(&mut self, rng: &mut Rng, mut look: impl FnMut(&Stable, &Write)) {
         let queue = std::mem::take(&mut self.queue);
         let reached = if rng.chance(700) {
@@ -239,8 +241,8 @@ impl<M: Clone> Disk<M> {
         self.syncing = 0;
     }
 
-    /// Stores a checkpoint of transactions that are durable in the log, and purges the log below it except for `retain`
-    /// transactions.
+    /// Stores a checkpoint of transactions that are durable in the log, and purges the log below it
+    /// except for `retain` transactions.
     pub(crate) fn checkpoint(&mut self, image: Arc<Image>, retain: usize) {
         assert!(
             image.zxid <= self.stable.log.last(),

@@ -114,7 +114,8 @@ impl World {
         }
     }
 
-    /// Asks any server for a hand-over to any server, whether a voter or not. Sometimes a server then crashes midway.
+    /// Asks any server for a hand-over to any server, whether a voter or not. Sometimes a server
+    /// then crashes midway.
     pub(crate) fn ask_for_hand_over(&mut self) {
         if self.phase != Phase::Faults {
             return;

@@ -1,9 +1,10 @@
-//! Checks in the protocol simulator that no lock has two holders (P5 in `zab/PROTOCOL.md`). Each server has one client,
-//! which holds a lock for as long as assumption A2 allows: the client pings late, gets a byte at the very end of each
-//! lease, and does not notice a crash.
+//! Checks in the protocol simulator that no lock has two holders (P5 in `zab/PROTOCOL.md`). Each
+//! server has one client, which holds a lock for as long as assumption A2 allows: the client pings
+//! late, gets a byte at the very end of each lease, and does not notice a crash.
 //!
-//! No session really expires. Instead, the time at which the leader would expire a session is checked after each input,
-//! as if the network failed at that moment. Sessions are not logged either: all servers apply a fence at once.
+//! No session really expires. Instead, the time at which the leader would expire a session is
+//! checked after each input, as if the network failed at that moment. Sessions are not logged
+//! either: all servers apply a fence at once.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A whole tree as a value, for checkpoints and snapshots, and a digest for comparing two trees. Does no I/O.
+//! A whole tree as a value, for checkpoints and snapshots, and a digest for comparing two trees.
+//! Does no I/O.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -1,13 +1,15 @@
-//! Two deterministic simulators, each of which runs a whole ensemble from a seed. One run is called a world. The
-//! simulator in this module runs only the protocol: the `zab` peers, leases, trees and operations are real; network,
-//! disks, clocks and the driver are simulated. It runs thousands of worlds a minute, thirty times as many as the other.
-//! [`real`] runs the rest of the server as well, including client connections. A failing seed is printed and can be
-//! replayed: see `cargo sim --help`.
+//! Two deterministic simulators, each of which runs a whole ensemble from a seed. One run is called
+//! a world. The simulator in this module runs only the protocol: the `zab` peers, leases, trees and
+//! operations are real; network, disks, clocks and the driver are simulated. It runs thousands of
+//! worlds a minute, thirty times as many as the other. [`real`] runs the rest of the server as
+//! well, including client connections. A failing seed is printed and can be replayed: see
+//! `cargo sim --help`.
 //!
-//! Both simulators also wipe members that are known to have had data, damage files, swap in foreign data, and recover
-//! after a lost quorum. A repair that no injected fault explains fails the seed. The directory `bugs` has the wrong
-//! code of past bugs, and a test shows that some seed detects each. For a race between two exact points, a test
-//! interleaves only those threads (`base::interleave`).
+//! Both simulators also wipe members that are known to have had data, damage files, swap in foreign
+//! data, and recover after a lost quorum. A repair that no injected fault explains fails the seed.
+//! The directory `bugs` has the wrong code of past bugs, and a test shows that some seed detects
+//! each. For a race between two exact points, a test interleaves only those threads
+//! (`base::interleave`).
 //!
 //! The protocol simulator also restores members from copies of their disks (`restores`).
 //!
@@ -17,8 +19,8 @@
 //! Not simulated: TLS, SASL, DNS, TCP's own timers, Java members, trees that differ, and a recovery
 //! with weighted voters. RocksDB's background syncs never fail.
 //!
-//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash
-//! table.
+//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the
+//! order of a hash table.
 
 #![cfg(any(test, feature = "testing"))]
 #![deny(clippy::disallowed_methods)]

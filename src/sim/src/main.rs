@@ -5,12 +5,14 @@
 //! sim --seed 77 --trace           one, with every step
 //!     --servers 3                 the number of voters, overriding the seed
 //!     --operator                  with reconfigurations in some seeds
-//!     --bug AckBeforeDurable      with an injected bug; `--bug all` says which seed finds each of them
+//!     --bug AckBeforeDurable      with an injected bug; `--bug all` names a seed that finds each
 //!                                 (as `compat-tests/with-bugs sim`, which adds the wrong code)
 //!
-//! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
-//!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
-//!     --failovers                 only the seeds with elections that clients must not notice, or that must not happen
+//! sim --real --seeds 0..100       servers as they ship, in simulated time; a process for each seed
+//!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost
+//!                                 quorums
+//!     --failovers                 only the seeds with elections that clients must not notice, or
+//!                                 that must not happen
 //!     --observer-masters          only the seeds in which a follower serves an observer
 //!     --procedures                worlds in which an operator follows the handbook's recoveries
 //! ```

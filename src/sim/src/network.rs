@@ -1,8 +1,10 @@
-//! The network between servers: a lane per pair for the election port, and links for the quorum port. Data is
-//! transferred as bytes, as on a socket. Only a snapshot stream is transferred as a tree.
+//! The network between servers: a lane per pair for the election port, and links for the quorum
+//! port. Data is transferred as bytes, as on a socket. Only a snapshot stream is transferred as a
+//! tree.
 //!
-//! Like TCP, a blocked direction holds back data until the direction is unblocked or the link is closed. Has no notion
-//! of time: the world decides when data arrives. Corresponds to Java's `QuorumCnxManager` and the sockets.
+//! Like TCP, a blocked direction holds back data until the direction is unblocked or the link is
+//! closed. Has no notion of time: the world decides when data arrives. Corresponds to Java's
+//! `QuorumCnxManager` and the sockets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -95,7 +97,8 @@ impl Wire {
     }
 }
 
-/// One direction of an election connection. At most one message is queued, and a newer one replaces the queued one.
+/// One direction of an election connection. At most one message is queued, and a newer one replaces
+/// the queued one.
 #[derive(Default)]
 pub(crate) struct Lane {
     pub waiting: Option<Vec<u8>>,

@@ -1,5 +1,5 @@
-//! The simulated operator: reconfigures the ensemble concurrently with the workload and the faults. Also starts servers
-//! that are no longer listed in their own configuration.
+//! The simulated operator: reconfigures the ensemble concurrently with the workload and the faults.
+//! Also starts servers that are no longer listed in their own configuration.
 
 use std::collections::BTreeMap;
 
@@ -30,10 +30,11 @@ pub(crate) fn members_of(peer: &Peer, id: ServerId) -> Members {
 }
 
 impl World {
-    /// The configurations that this server starts with. An unlisted server would refuse to start, so the operator adds
-    /// the server to its local file. The file keeps its version: a server that forgot which configuration it had
-    /// acknowledged could form a quorum with others that never saw that configuration. The server is added as an
-    /// observer, because it has no vote until a reconfiguration adds it.
+    /// The configurations that this server starts with. An unlisted server would refuse to start,
+    /// so the operator adds the server to its local file. The file keeps its version: a server that
+    /// forgot which configuration it had acknowledged could form a quorum with others that never
+    /// saw that configuration. The server is added as an observer, because it has no vote until a
+    /// reconfiguration adds it.
     pub(crate) fn configs_at_start(&mut self, node: NodeIx) -> (Membership, Option<Membership>) {
         let stable = &self.servers[node].disk.stable;
         let last_seen = stable.seen_config.clone();
@@ -92,8 +93,8 @@ impl World {
         }
     }
 
-    /// Schedules writes while the reconfiguration is uncommitted. A slow disk may persist the writes much later than
-    /// the reconfiguration.
+    /// Schedules writes while the reconfiguration is uncommitted. A slow disk may persist the
+    /// writes much later than the reconfiguration.
     fn overlap(&mut self, leader: NodeIx) {
         let longest = 2 * self.scenario.disk_delay.1;
         for _ in 0..self.operator.below(6) {
@@ -108,8 +109,8 @@ impl World {
         }
     }
 
-    /// A random reconfiguration: one server joins, leaves, or changes its role or address, or the whole membership is
-    /// replaced.
+    /// A random reconfiguration: one server joins, leaves, or changes its role or address, or the
+    /// whole membership is replaced.
     fn wanted_change(&mut self, leader: NodeIx) -> Wanted {
         let Some(process) = &self.servers[leader].process else {
             return Wanted::default();
@@ -146,8 +147,8 @@ impl World {
         }
     }
 
-    /// The server's line, sometimes with a different role or address. (Simulated servers find each other by id, not by
-    /// address.)
+    /// The server's line, sometimes with a different role or address. (Simulated servers find each
+    /// other by id, not by address.)
     fn changed(&mut self, mut line: ServerLine) -> ServerLine {
         line.role = if self.operator.chance(200) {
             Role::Observer

@@ -48,7 +48,8 @@ impl Oracle {
         }
     }
 
-    /// Starts over after a recovery. The survivor's history is now the committed one, including the end of its log.
+    /// Starts over after a recovery. The survivor's history is now the committed one, including the
+    /// end of its log.
     pub(crate) fn recovered_from(&mut self, survivor: &Stable) {
         let new = Oracle::new(self.delivery.servers(), self.configs.newest().clone());
         let old = std::mem::replace(self, new);
@@ -95,8 +96,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a transaction that a server delivered. At the first delivery, the transaction must be on the disks of a
-    /// quorum.
+    /// Checks a transaction that a server delivered. At the first delivery, the transaction must be
+    /// on the disks of a quorum.
     pub(crate) fn delivered<'a>(
         &mut self,
         node: NodeIx,
@@ -153,7 +154,8 @@ impl Oracle {
         }
     }
 
-    /// Called after a disk write. A quorum must still have any committed transactions that the write removed.
+    /// Called after a disk write. A quorum must still have any committed transactions that the
+    /// write removed.
     pub(crate) fn wrote<'a>(
         &mut self,
         disks: impl Iterator<Item = (ServerId, &'a Stable)> + Clone,
@@ -165,8 +167,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a packet that a server sends on a quorum link. `asked` is the epoch that the leader announced on this
-    /// link.
+    /// Checks a packet that a server sends on a quorum link. `asked` is the epoch that the leader
+    /// announced on this link.
     pub(crate) fn sends(
         &mut self,
         node: NodeIx,
@@ -188,7 +190,8 @@ impl Oracle {
                 let verdict = Durability::epoch_promised(node, stable, zxid.epoch());
                 self.note(verdict);
             }
-            // A learner that had already accepted the epoch sends -1, which does not count towards a quorum.
+            // A learner that had already accepted the epoch sends -1, which does not count towards
+            // a quorum.
             PacketKind::ACKEPOCH if packet.data_or_empty() != (-1i32).to_be_bytes() => {
                 if let Some(epoch) = asked {
                     let verdict = self.leadership.promised(epoch, node, link);
@@ -207,7 +210,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
+    /// Checks a notification from one voter to another. Non-voters are sent the vote of the last
+    /// election instead.
     pub(crate) fn notifies(
         &mut self,
         node: NodeIx,

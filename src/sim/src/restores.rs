@@ -1,10 +1,13 @@
-//! Restores members at the end of a run, from copies that were taken at random moments among its faults.
+//! Restores members at the end of a run, from copies that were taken at random moments among its
+//! faults.
 //!
-//! All members stop, and some or all of them get a copy that is whole, set back or cut. They start in a random order.
-//! In most runs the ensemble takes writes meanwhile, and members restart. A restore undoes commits, so the oracle's
-//! verdicts end where the restore begins, and this module checks the promises about restores:
+//! All members stop, and some or all of them get a copy that is whole, set back or cut. They start
+//! in a random order. In most runs the ensemble takes writes meanwhile, and members restart. A
+//! restore undoes commits, so the oracle's verdicts end where the restore begins, and this module
+//! checks the promises about restores:
 //!
-//! - P10: all voters serve a tree that is at least as new as the one that Java's first quorum would have elected.
+//! - P10: all voters serve a tree that is at least as new as the one that Java's first quorum would
+//!   have elected.
 //! - P11: a write that is acknowledged after the restore stays.
 //! - P12: members that serve have one history.
 //! - Nobody is foreign, or stays out, unless a leader has begun another branch.
@@ -57,7 +60,8 @@ struct Aftermath {
 }
 
 impl World {
-    /// Like [`World::run`], and then restores members. The scenario must keep one identity and membership.
+    /// Like [`World::run`], and then restores members. The scenario must keep one identity and
+    /// membership.
     pub(crate) fn run_and_restore(&mut self) -> Outcome {
         let moments = [(); 3].map(|()| self.rng.below(self.scenario.faults_until));
         let moments = &moments[..*self.rng.pick(&[1, 3])];
@@ -123,8 +127,8 @@ impl World {
         Ok(())
     }
 
-    /// Restores some members, and returns the order in which all members start. Those that have missed a restore tend to
-    /// start late, as when their hosts were down.
+    /// Restores some members, and returns the order in which all members start. Those that have
+    /// missed a restore tend to start late, as when their hosts were down.
     fn put_back_some(&mut self, includes_all_voters: bool) -> Vec<NodeIx> {
         let mut remaining = Vec::from_iter(0..self.members());
         let mut order = Vec::new();
@@ -146,8 +150,9 @@ impl World {
         order
     }
 
-    /// Gives a server its copy, with the record that `storage` writes at the start. A whole copy includes the directory
-    /// `ferrokeeper`, or comes without one, and so shows no sign of the restore.
+    /// Gives a server its copy, with the record that `storage` writes at the start. A whole copy
+    /// includes the directory `ferrokeeper`, or comes without one, and so shows no sign of the
+    /// restore.
     fn put_back(&mut self, node: NodeIx, is_whole: bool) {
         let server = &mut self.servers[node];
         let mut copy = server.copy.take().unwrap_or(server.disk.stable.clone());

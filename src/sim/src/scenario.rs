@@ -1,4 +1,5 @@
-//! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds and rates of faults.
+//! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds
+//! and rates of faults.
 
 use std::time::Duration;
 
@@ -26,10 +27,11 @@ pub(crate) struct Faults {
 pub(crate) enum Accident {
     /// The server starts with an empty disk.
     Wipe,
-    /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the others.
+    /// The server crashes. Once it lags behind, the leader is wiped, and these two start before the
+    /// others.
     LagThenWipe,
-    /// The server has found its data damaged and runs on empty stores. Usually the accepted epoch and the record are
-    /// still readable.
+    /// The server has found its data damaged and runs on empty stores. Usually the accepted epoch
+    /// and the record are still readable.
     Damage,
     /// The operator copies all disks. From then on a lost disk may be restored from its copy.
     CopyDisks,

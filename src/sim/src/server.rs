@@ -39,7 +39,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The disks that may back this server's acknowledgements. An acknowledgement can outlive its disk.
+    /// The disks that may back this server's acknowledgements. An acknowledgement can outlive its
+    /// disk.
     pub(crate) fn disks(&self) -> impl Iterator<Item = (ServerId, &Stable)> + Clone {
         let own = (!self.data.is_foreign()).then_some(&self.disk.stable);
         let all = self.former_disks.iter().chain(own);
@@ -83,7 +84,8 @@ pub(crate) struct Process {
     pub group: Vec<Txn>,
     /// Complete snapshots that are not installed yet.
     pub snapshots: BTreeMap<LinkId, Arc<Image>>,
-    /// Links whose latest data was a SNAP or part of a snapshot stream, with the arrival time of that data.
+    /// Links whose latest data was a SNAP or part of a snapshot stream, with the arrival time of
+    /// that data.
     pub silent_since: BTreeMap<LinkId, Time>,
     pub dial: Option<Dial>,
     /// When the next tick is scheduled.

@@ -24,7 +24,8 @@ fn a_few_seeds_pass_with_and_without_an_operator() {
     }
 }
 
-/// ZOOKEEPER-1277: leaders repeatedly step down before the zxid counter overflows, and no data is lost.
+/// ZOOKEEPER-1277: leaders repeatedly step down before the zxid counter overflows, and no data is
+/// lost.
 #[test]
 fn exhausted_zxid_counter_starts_a_new_epoch() {
     let end = |seed: &u64| crate::scenario::Scenario::of(*seed, None).0.counter_end;

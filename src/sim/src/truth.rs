@@ -1,5 +1,6 @@
-//! The ground truth, which no simulated server can know: every proposed transaction, the single committed history, and
-//! every state that a client may have seen. The checkers compare against this model.
+//! The ground truth, which no simulated server can know: every proposed transaction, the single
+//! committed history, and every state that a client may have seen. The checkers compare against
+//! this model.
 //!
 //! Knows servers and clients only by number.
 
@@ -139,7 +140,8 @@ impl Truth {
             .filter_map(move |(path, name)| Some((name, self.node(path, zxid)?)))
     }
 
-    /// Records that an operator restored the tree as of zxid `to`. Clients see the restored tree from zxid `from` on.
+    /// Records that an operator restored the tree as of zxid `to`. Clients see the restored tree
+    /// from zxid `from` on.
     pub fn roll_back(&mut self, to: Zxid, from: Zxid) {
         self.tree = Tree::new(true);
         for txn in &self.committed[..self.position(to)] {
@@ -168,8 +170,8 @@ impl Truth {
             .find(|(_, kind)| kinds.contains(kind))
     }
 
-    /// Adds a transaction to the committed history. Fails if the bytes are not a transaction, or if the request was
-    /// already committed.
+    /// Adds a transaction to the committed history. Fails if the bytes are not a transaction, or if
+    /// the request was already committed.
     pub fn commit(&mut self, zxid: Zxid, bytes: &Bytes) -> Result<(), String> {
         let mut changes = Changes::default();
         let (header, applied) =
@@ -216,7 +218,8 @@ impl Truth {
             _ if header.cxid != 0 => {
                 let at = self.committed.len() - 1;
                 let before = self.by_request.insert((session, header.cxid), at);
-                // A negative cxid is assigned by a learner, and so is unique even if the client's xids restart.
+                // A negative cxid is assigned by a learner, and so is unique even if the client's
+                // xids restart.
                 let is_unique = !self.restarts_xids || header.cxid < 0;
                 if is_unique && let Some(before) = before {
                     return Err(format!(

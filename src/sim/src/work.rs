@@ -1,5 +1,5 @@
-//! The workload of the protocol simulator: a serving leader generates writes, and learners send syncs. Only
-//! [`real`](crate::real) serves clients, with the server's own code.
+//! The workload of the protocol simulator: a serving leader generates writes, and learners send
+//! syncs. Only [`real`](crate::real) serves clients, with the server's own code.
 
 use std::collections::VecDeque;
 
@@ -69,7 +69,8 @@ impl Leader {
         }
     }
 
-    /// Turns a sessionless request into a transaction. Returns `None` if paused, or if the epoch has no zxid left.
+    /// Turns a sessionless request into a transaction. Returns `None` if paused, or if the epoch
+    /// has no zxid left.
     fn write(
         &mut self,
         tree: &Tree,
@@ -84,7 +85,8 @@ impl Leader {
         self.last = zxid;
 
         let mut bytes = Vec::new();
-        // The transaction at `end` is never used. It only signals to the core that the epoch is exhausted.
+        // The transaction at `end` is never used. It only signals to the core that the epoch is
+        // exhausted.
         if zxid != self.end {
             let mut context = WriteContext {
                 is_remote: true,
@@ -149,8 +151,8 @@ impl World {
         self.write(node, op, &body);
     }
 
-    /// Prepares a write if this server is a serving leader. The transaction is proposed a little later, as part of a
-    /// group.
+    /// Prepares a write if this server is a serving leader. The transaction is proposed a little
+    /// later, as part of a group.
     pub(crate) fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
         let incarnation = server.incarnation;
@@ -197,7 +199,8 @@ impl World {
         }
     }
 
-    /// Handles a packet that the core forwards to the driver: a learner's sync request, or the response to one.
+    /// Handles a packet that the core forwards to the driver: a learner's sync request, or the
+    /// response to one.
     pub(super) fn handle_forwarded(
         &mut self,
         node: NodeIx,

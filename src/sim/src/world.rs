@@ -1,6 +1,6 @@
-//! The world: one event queue ordered by (time, sequence), one thread, one seed. Owns the servers and the network,
-//! advances time, and handles one event at a time. `drive` processes a server's inputs, `work` generates writes, and
-//! `faults` injects faults.
+//! The world: one event queue ordered by (time, sequence), one thread, one seed. Owns the servers
+//! and the network, advances time, and handles one event at a time. `drive` processes a server's
+//! inputs, `work` generates writes, and `faults` injects faults.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -123,8 +123,9 @@ pub(crate) struct World {
     pub accidents: u64,
 }
 
-/// The time limit from the last fault until new transactions commit. Elections, timeouts of half-open connections and a
-/// discovery with the wrong leader can each take ten ticks, one after the other.
+/// The time limit from the last fault until new transactions commit. Elections, timeouts of
+/// half-open connections and a discovery with the wrong leader can each take ten ticks, one after
+/// the other.
 const RECOVERY_MAX: Time = 30_000 * MS;
 /// The time limit from recovery until all servers have caught up.
 const SETTLING_MAX: Time = 20_000 * MS;
@@ -303,7 +304,8 @@ impl World {
         }
     }
 
-    // --- phases --------------------------------------------------------------------------------------------
+    // ---
+    // phases --------------------------------------------------------------------------------
 
     fn enter(&mut self, phase: Phase) {
         self.trace(|| format!("---- {phase:?}"));
@@ -362,8 +364,8 @@ impl World {
         Some(format!("server {node} has {has} of {all} transactions"))
     }
 
-    /// Whether a non-voting server has accepted a later epoch than the current one. Such a server cannot join before
-    /// the next election. A voter in this state triggers an election.
+    /// Whether a non-voting server has accepted a later epoch than the current one. Such a server
+    /// cannot join before the next election. A voter in this state triggers an election.
     fn is_out(&self, node: NodeIx) -> bool {
         let server = &self.servers[node];
         let newest = self.oracle.leadership.newest();

@@ -1,10 +1,10 @@
-//! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
-//! The command is `cargo sim-test`. The tests that inject a bug are ignored there, because they need the wrong code:
-//! `compat-tests/with-bugs sim-test -- --ignored`.
+//! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected
+//! bug is detected. The command is `cargo sim-test`. The tests that inject a bug are ignored there,
+//! because they need the wrong code: `compat-tests/with-bugs sim-test -- --ignored`.
 //! The qualification of a release counts the seeds and bugs that these tests print.
 //!
-//! No test pins the seed that once found a bug, because a seed takes another course after any change of the server.
-//! Such a bug gets a scripted test, or becomes an injected bug.
+//! No test pins the seed that once found a bug, because a seed takes another course after any
+//! change of the server. Such a bug gets a scripted test, or becomes an injected bug.
 
 use base::injected_bug::{InjectedBug, inject};
 use sim::real::seeds::{Found, Search, run_world_if_asked};
@@ -33,7 +33,8 @@ const SEARCH: Search<'_> = Search {
     keeps_going: false,
 };
 
-/// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how many are needed.
+/// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how
+/// many are needed.
 const REAL_SEEDS_MAX: u64 = 40_000;
 
 #[test]
@@ -122,7 +123,8 @@ fn recovery_procedures_keep_their_promise() {
 
 /// Runs the seeds from `next` on, until each of `branches` has been reached in `times` worlds.
 ///
-/// Which seeds reach a rare branch changes with any change of the server, so no fixed range is sure to contain them.
+/// Which seeds reach a rare branch changes with any change of the server, so no fixed range is sure
+/// to contain them.
 fn widen_until_reached(search: &Search, next: u64, found: Found, branches: &[&str], times: u64) {
     const BATCH: u64 = 25;
     let mut reached = found.reached;
@@ -214,7 +216,8 @@ fn protocol_passes_with_reconfigs_under_faults() {
     println!("{seeds} protocol seeds");
 }
 
-/// Without timelines, a member that has missed a restore deposes the leader, wins after a restart, or serves another tree.
+/// Without timelines, a member that has missed a restore deposes the leader, wins after a restart,
+/// or serves another tree.
 #[test]
 #[ignore = "injects a bug"]
 fn restores_go_wrong_in_three_ways_without_timelines() {
@@ -238,8 +241,9 @@ fn restores_go_wrong_in_three_ways_without_timelines() {
     panic!("no seed shows {unseen:?}");
 }
 
-/// Each injected protocol bug must be detected within this many seeds. The rarest, `EarlyCommitsForgotten`, needs a
-/// rejoin while no other follower acknowledges, and fails one seed in several hundred.
+/// Each injected protocol bug must be detected within this many seeds. The rarest,
+/// `EarlyCommitsForgotten`, needs a rejoin while no other follower acknowledges, and fails one seed
+/// in several hundred.
 const SEEDS_MAX: u64 = 6000;
 
 #[test]

@@ -1,8 +1,8 @@
 //! Storage errors, with advice for the operator.
 //!
-//! Every variant says what happened and where. Actionable errors end with what to do. This file must not depend on
-//! RocksDB: `state` translates RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
-//! (whose messages are kept verbatim) and `IOException`.
+//! Every variant says what happened and where. Actionable errors end with what to do. This file
+//! must not depend on RocksDB: `state` translates RocksDB's errors. Corresponds to Java's
+//! `FileTxnSnapLog.DatadirException` (whose messages are kept verbatim) and `IOException`.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -178,8 +178,8 @@ const NOT_DAMAGE: [&str; 6] = [
 ];
 
 base::named_enum! {
-    /// Which of the two directories an error is about. Java names the log's directory "data directory" and the
-    /// snapshots' "snap directory".
+    /// Which of the two directories an error is about. Java names the log's directory "data
+    /// directory" and the snapshots' "snap directory".
     pub enum DirectoryKind {
         Log = "data",
         State = "snap",
@@ -286,7 +286,8 @@ impl StorageError {
     }
 }
 
-/// Whether a message from RocksDB reports this errno. RocksDB appends the C library's text, and drops the code.
+/// Whether a message from RocksDB reports this errno. RocksDB appends the C library's text, and
+/// drops the code.
 fn ends_with_error(message: &str, code: i32) -> bool {
     let error = std::io::Error::from_raw_os_error(code).to_string();
     message.ends_with(error.trim_end_matches(&format!(" (os error {code})")))
@@ -329,8 +330,8 @@ pub(crate) fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Resul
     }
 }
 
-/// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
-/// contains. After damage a member restarts instead: see `repair`.
+/// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine
+/// what the store contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
     if let (Some(damage), Some(restart)) = (error.damage(), RESTART.get()) {
         tracing::error!("restarting for a self-repair: {damage}");
@@ -339,8 +340,9 @@ pub fn fatal(error: &StorageError) -> ! {
     telemetry::process::exit(error.exit_code(), error)
 }
 
-/// Handles the failure of a housekeeping task, which the server can do without, as when the disk is full or no descriptor
-/// is free. Logs at most once a minute for each `task`, and exits only if the error [is fatal](StorageError::is_fatal).
+/// Handles the failure of a housekeeping task, which the server can do without, as when the disk is
+/// full or no descriptor is free. Logs at most once a minute for each `task`, and exits only if the
+/// error [is fatal](StorageError::is_fatal).
 pub fn warn_or_exit(task: &'static str, error: &StorageError) {
     static FILTERS: Mutex<BTreeMap<&str, RepeatFilter>> = Mutex::new(BTreeMap::new());
     if error.is_fatal() {
@@ -354,7 +356,8 @@ pub fn warn_or_exit(task: &'static str, error: &StorageError) {
 
 static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
-/// Makes [`fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end the process.
+/// Makes [`fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end
+/// the process.
 pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
     RESTART.get_or_init(|| Box::new(restart));
 }

@@ -1,7 +1,7 @@
 //! A group: the concatenated transactions of one group commit.
 //!
-//! `[u32 big-endian length][transaction]`, repeated. A transaction starts with Java's `TxnHeader`, of which only the
-//! zxid is read here. The same bytes are proposed and logged without re-encoding.
+//! `[u32 big-endian length][transaction]`, repeated. A transaction starts with Java's `TxnHeader`,
+//! of which only the zxid is read here. The same bytes are proposed and logged without re-encoding.
 
 use base::ids::Zxid;
 

@@ -2,17 +2,21 @@
 //!
 //! Either server must be able to start after a crash between any two steps:
 //!
-//! - A snapshot that is newer than all files takes effect with its rename. The old files are removed afterwards, or
-//!   stay until a purge, so that an operator can still undo a mistake ([`Install::keep_history`]).
-//! - Otherwise the old files are removed first, from the newest on, so a crash leaves a prefix of the old history. Only a
-//!   member takes this way, after it has recorded that it may have lost data.
+//! - A snapshot that is newer than all files takes effect with its rename. The old files are
+//!   removed afterwards, or stay until a purge, so that an operator can still undo a mistake
+//!   ([`Install::keep_history`]).
+//! - Otherwise the old files are removed first, from the newest on, so a crash leaves a prefix of
+//!   the old history. Only a member takes this way, after it has recorded that it may have lost
+//!   data.
 //!
-//! Old logs that do not reach the snapshot must not stay, because Java 3.8 would send a DIFF across the gap. The **install
-//! mark** names the snapshot until they are gone, so that the start after a crash removes the rest ([`resume`]). The files
-//! alone cannot tell such leftovers from a history that was kept on purpose, by this server or by Java.
+//! Old logs that do not reach the snapshot must not stay, because Java 3.8 would send a DIFF across
+//! the gap. The **install mark** names the snapshot until they are gone, so that the start after a
+//! crash removes the rest ([`resume`]). The files alone cannot tell such leftovers from a history
+//! that was kept on purpose, by this server or by Java.
 //!
-//! The log starts anew, so no old file is sent as if it led to the snapshot (ZOOKEEPER-2846). A later checkpoint writes
-//! the state. Corresponds to how Java's `Learner` and `ZKDatabase` handle a snapshot from the leader.
+//! The log starts anew, so no old file is sent as if it led to the snapshot (ZOOKEEPER-2846). A
+//! later checkpoint writes the state. Corresponds to how Java's `Learner` and `ZKDatabase` handle a
+//! snapshot from the leader.
 
 use std::path::Path;
 
@@ -48,7 +52,8 @@ impl Files {
         Ok(install)
     }
 
-    /// Like [`Files::stage`], for a final snapshot, after which a start needs no log. The caller must append nothing more.
+    /// Like [`Files::stage`], for a final snapshot, after which a start needs no log. The caller
+    /// must append nothing more.
     pub fn stage_final(&self, tree: &Tree) -> Result<Install, StorageError> {
         let mut install = Install::begin(self, tree)?;
         SnapshotWriter::whole_final_file(tree, |bytes| install.staged.write(bytes))?;
@@ -56,8 +61,9 @@ impl Files {
         Ok(install)
     }
 
-    /// Whether a snapshot of this tree would have all that the files have. A member's log may end with proposals that are
-    /// not known to be committed. No snapshot may hold those, and yet a leader may have counted their acknowledgements.
+    /// Whether a snapshot of this tree would have all that the files have. A member's log may end
+    /// with proposals that are not known to be committed. No snapshot may hold those, and yet a
+    /// leader may have counted their acknowledgements.
     pub fn are_covered_by(&self, tree: &Tree) -> bool {
         self.damage().is_none()
             && !tree.is_placeholder()
@@ -73,7 +79,8 @@ impl Files {
             .map_err(|e| StorageError::io("writing the stop mark", &layout.data.files, e))
     }
 
-    /// Lets the next start catch up from the log, if that leaves the reserve alone. Call if a leader's snapshot does not fit.
+    /// Lets the next start catch up from the log, if that leaves the reserve alone. Call if a
+    /// leader's snapshot does not fit.
     pub fn fall_back_to_log(&self) {
         self.0.log.budget().fall_back_to_log();
     }
@@ -90,8 +97,9 @@ impl Install {
         })
     }
 
-    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the disks have spare space.
-    /// Call only for a leader's snapshot, and if the log lacks no transaction before that snapshot.
+    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the
+    /// disks have spare space. Call only for a leader's snapshot, and if the log lacks no
+    /// transaction before that snapshot.
     pub fn keep_history(&mut self) {
         let files = &self.files;
         self.keeps_history = files.damage().is_none()
@@ -106,8 +114,8 @@ impl Install {
         quarantine::keep(&self.files.0.config, reason, why).map(drop)
     }
 
-    /// If an interim log is in use, gives up the damaged files. They go into the quarantine, unless only the log is
-    /// missing, as expected: the caller then decides what to keep.
+    /// If an interim log is in use, gives up the damaged files. They go into the quarantine, unless
+    /// only the log is missing, as expected: the caller then decides what to keep.
     pub fn replace_damaged(&self, epochs: &mut Epochs) -> Result<(), StorageError> {
         let Some(damage) = self.files.damage() else {
             return Ok(());
@@ -129,8 +137,8 @@ impl Install {
         Ok(())
     }
 
-    /// Durably replaces the files. The caller borrows `log` from the log writer, so no append runs concurrently. After an
-    /// error the process must stop.
+    /// Durably replaces the files. The caller borrows `log` from the log writer, so no append runs
+    /// concurrently. After an error the process must stop.
     pub fn switch(self, log: &mut Log, state: &StateStore) -> Result<(), StorageError> {
         let Install {
             files,
@@ -143,8 +151,8 @@ impl Install {
         let failed = |e| StorageError::io("installing a snapshot", &layout.data.files, e);
         let remove = |path: &Path| atomic_file::remove(path).map_err(failed);
 
-        // The state is removed first. Otherwise a crash could leave a state with transactions that the files lack,
-        // which would look like a rollback by the operator.
+        // The state is removed first. Otherwise a crash could leave a state with transactions that
+        // the files lack, which would look like a rollback by the operator.
         state.abandon_checkpoint();
         state.discard()?;
 
@@ -154,12 +162,14 @@ impl Install {
         let mut old = [snapshots.clone(), java::logs(&config.data_log_dir)?].concat();
         let acknowledged = AckMark::read(&layout.log);
         let known = old.iter().map(|(zxid, _)| *zxid).chain(acknowledged);
-        // This is the highest zxid that the old files show. A snapshot below it would not supersede those files at the
-        // next start, so they have to be removed before the snapshot is published.
+        // This is the highest zxid that the old files show. A snapshot below it would not supersede
+        // those files at the next start, so they have to be removed before the snapshot is
+        // published.
         let reached = known.fold(log.last_zxid(), Zxid::max);
 
         if keeps_history && zxid >= reached {
-            // The old log stays, so its last file is synced and closed. Later entries begin a new file.
+            // The old log stays, so its last file is synced and closed. Later entries begin a new
+            // file.
             files.0.log.end_file()?;
             // Only a compressed snapshot of the same zxid would be in the way.
             old = snapshots;
@@ -168,20 +178,22 @@ impl Install {
 
         log.restart_after(zxid, layout, || {
             if zxid < reached {
-                // The ack mark is lowered first, or the shorter log would look like a restored copy. Logs are removed
-                // before snapshots, each from the newest on, so that a crash leaves a prefix of the old history.
+                // The ack mark is lowered first, or the shorter log would look like a restored
+                // copy. Logs are removed before snapshots, each from the newest on, so that a crash
+                // leaves a prefix of the old history.
                 AckMark::create(&layout.log, Zxid::ZERO).map_err(failed)?;
                 old.iter().rev().try_for_each(|(_, path)| remove(path))?;
             } else if !keeps_history {
                 write_mark(&layout.data, zxid);
             }
 
-            // The snapshot takes effect with its rename, before the caller stores its epoch. After a crash in between,
-            // Java starts only if `currentEpoch.tmp` announces that epoch.
+            // The snapshot takes effect with its rename, before the caller stores its epoch. After
+            // a crash in between, Java starts only if `currentEpoch.tmp` announces that epoch.
             epochs::announce(&layout.data, zxid.epoch()).map_err(failed)?;
             let new = staged.publish(zxid)?;
 
-            // The install mark is removed last, so that the start after a crash removes the remaining files.
+            // The install mark is removed last, so that the start after a crash removes the
+            // remaining files.
             let mut obsolete = old.iter().filter(|(_, path)| *path != new);
             obsolete.try_for_each(|(_, path)| remove(path))?;
             remove(&layout.data.files.join(INSTALL_MARK))
@@ -195,16 +207,19 @@ impl Install {
             // The stop mark lets the next start do without a log, as with a new, empty dataLogDir.
             files.mark_final(zxid)?;
         } else {
-            // Writes will follow this snapshot, so no stop mark may say that a start needs no log. A normal start
-            // removes that mark, but a start with an interim log has left it in place.
+            // Writes will follow this snapshot, so no stop mark may say that a start needs no log.
+            // A normal start removes that mark, but a start with an interim log has left it in
+            // place.
             StopMark::remove(layout).map_err(failed)?;
         }
-        // During a self-repair, an interim log has stood in for the damaged files. The snapshot makes it obsolete.
+        // During a self-repair, an interim log has stood in for the damaged files. The snapshot
+        // makes it obsolete.
         os::remove(&layout::interim_dir(config)).map_err(failed)
     }
 }
 
-/// Writes the install mark. The install goes on without one, because that may be what frees a full disk.
+/// Writes the install mark. The install goes on without one, because that may be what frees a full
+/// disk.
 fn write_mark(dir: &Directory, zxid: Zxid) {
     if let Err(e) = dir.replace(INSTALL_MARK, &mark::encode([zxid.0])) {
         let error = StorageError::io("writing", &dir.files, e);
@@ -212,8 +227,9 @@ fn write_mark(dir: &Directory, zxid: Zxid) {
     }
 }
 
-/// Removes the old files that an interrupted install has left. `loaded` is the zxid of the snapshot that the start has
-/// loaded, if no log follows. With any other data the install never took effect, or another server has run here since.
+/// Removes the old files that an interrupted install has left. `loaded` is the zxid of the snapshot
+/// that the start has loaded, if no log follows. With any other data the install never took effect,
+/// or another server has run here since.
 pub(crate) fn resume(config: &StorageConfig, loaded: Option<Zxid>) -> Result<(), StorageError> {
     let remove =
         |path: &Path| atomic_file::remove(path).map_err(|e| StorageError::io("removing", path, e));

@@ -1,9 +1,10 @@
 //! Storage: makes the tree and its history durable.
 //!
-//! The in-memory tree is the primary copy. On disk, **`version-2` decides**: it holds a **snapshot**, the **log** of every
-//! acknowledged transaction since, the epochs and the member record, so Java can start there at any time. The **state** in
-//! RocksDB holds the tree as of one exact transaction, the **marker**, and background checkpoints keep it up to date. The
-//! state only lets a start skip the snapshot and most of the log. `disk/layout.rs` lists the files.
+//! The in-memory tree is the primary copy. On disk, **`version-2` decides**: it holds a
+//! **snapshot**, the **log** of every acknowledged transaction since, the epochs and the member
+//! record, so Java can start there at any time. The **state** in RocksDB holds the tree as of one
+//! exact transaction, the **marker**, and background checkpoints keep it up to date. The state only
+//! lets a start skip the snapshot and most of the log. `disk/layout.rs` lists the files.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -17,48 +18,51 @@
 //! | `java`, `snapshot`, `group` | the formats of ZooKeeper's files, of a snapshot and of one append |
 //! | `os` | helpers for directories, memory and thread priorities |
 //!
-//! Each module uses only those below it. All calls block, so they belong on dedicated threads. Corresponds to Java's
-//! `FileTxnSnapLog`.
+//! Each module uses only those below it. All calls block, so they belong on dedicated threads.
+//! Corresponds to Java's `FileTxnSnapLog`.
 //!
 //! # A start
 //!
-//! If Java would start from `version-2` with data, the server has the same tree (`start/view.rs`). The exceptions are
-//! damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry that was acknowledged. After a
-//! **final snapshot** a start needs no log (`disk/stop_mark.rs`).
+//! If Java would start from `version-2` with data, the server has the same tree (`start/view.rs`).
+//! The exceptions are damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry
+//! that was acknowledged. After a **final snapshot** a start needs no log (`disk/stop_mark.rs`).
 //!
-//! The state names its snapshot and its last transaction by their checksums. If `version-2` has both, and no later
-//! snapshot, the server loads the state. Otherwise the server loads the snapshot as Java would, and writes the state in the
-//! background. So older files are served, with an alarm, and a state with writes that they lack goes into the quarantine.
+//! The state names its snapshot and its last transaction by their checksums. If `version-2` has
+//! both, and no later snapshot, the server loads the state. Otherwise the server loads the snapshot
+//! as Java would, and writes the state in the background. So older files are served, with an alarm,
+//! and a state with writes that they lack goes into the quarantine.
 //!
-//! A start changes no file that has another hard link, because the directory may be a backup of a running server. Such a
-//! file is left alone or replaced.
+//! A start changes no file that has another hard link, because the directory may be a backup of a
+//! running server. Such a file is left alone or replaced.
 //!
 //! # A running server
 //!
-//! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power failure, unless syncs
-//! are turned off. After a failed write the log takes no more, and the process must restart. Each file's header names
-//! the zxid that the file continues, in a field that Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound
-//! on what was acknowledged: a bad entry after the mark is a torn tail, and one before the mark is damage. A log that
-//! simply ends before the mark was restored.
+//! **The log** (`log/writer.rs`). An append is one write and one sync, and then survives a power
+//! failure, unless syncs are turned off. After a failed write the log takes no more, and the
+//! process must restart. Each file's header names the zxid that the file continues, in a field that
+//! Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound on what was acknowledged: a bad
+//! entry after the mark is a torn tail, and one before the mark is damage. A log that simply ends
+//! before the mark was restored.
 //!
-//! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a remote backup needs an
-//! exact snapshot, and reads the state (`snapshot/state.rs`).
+//! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a
+//! remote backup needs an exact snapshot, and reads the state (`snapshot/state.rs`).
 //!
-//! **Lost files** (`files/mod.rs`). Every two seconds and at a clean stop, the server writes vanished files again. The
-//! snapshot and the log that a start has skipped are verified in the background, and a new snapshot supersedes a damaged
-//! part.
+//! **Lost files** (`files/mod.rs`). Every two seconds and at a clean stop, the server writes
+//! vanished files again. The snapshot and the log that a start has skipped are verified in the
+//! background, and a new snapshot supersedes a damaged part.
 //!
 //! # Damage
 //!
-//! **Self-repair** (`start/repair.rs`). A member that cannot start from its files leaves them in place, and runs on an
-//! empty interim log as a member that lost its data. Nothing but the accepted epoch is written until a leader's
-//! snapshot is installed. Later damage that memory cannot repair restarts the process ([`restart_after_damage`]). There
-//! is at most one repair an hour, unless `version-2` was deleted, and none without another voter. The install keeps the
-//! old files in the **quarantine** (`disk/quarantine.rs`), where only the operator deletes them. A log that is
+//! **Self-repair** (`start/repair.rs`). A member that cannot start from its files leaves them in
+//! place, and runs on an empty interim log as a member that lost its data. Nothing but the accepted
+//! epoch is written until a leader's snapshot is installed. Later damage that memory cannot repair
+//! restarts the process ([`restart_after_damage`]). There is at most one repair an hour, unless
+//! `version-2` was deleted, and none without another voter. The install keeps the old files in the
+//! **quarantine** (`disk/quarantine.rs`), where only the operator deletes them. A log that is
 //! missing under `snapshot.atStop` is replaced in the same way, but counts as no repair.
 //!
-//! **Salvage** (`start/salvage.rs`) is how `recover` and the other tools read files that the server refuses: the state or a
-//! snapshot, and the log up to the first gap, whichever reaches furthest.
+//! **Salvage** (`start/salvage.rs`) is how `recover` and the other tools read files that the server
+//! refuses: the state or a snapshot, and the log up to the first gap, whichever reaches furthest.
 
 mod disk;
 mod epochs;
@@ -101,7 +105,8 @@ use snapshot::Limits;
 pub use start::{Opened, Storage, open, preview, repair, view};
 pub use state::{Checkpoint, CheckpointBatch, DbMetrics, StateStore, StateView};
 
-/// The file in dataLogDir with which the operator declares that an empty server is new, and has not lost data.
+/// The file in dataLogDir with which the operator declares that an empty server is new, and has not
+/// lost data.
 pub const INITIALIZE: &str = "initialize";
 /// How often a long startup logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -137,8 +142,8 @@ pub struct StorageConfig {
 pub enum Replay {
     /// For a standalone server, where every logged transaction is committed.
     All,
-    /// For an ensemble member, which learns later what is committed. Until then the transactions after the marker stay
-    /// in the log.
+    /// For an ensemble member, which learns later what is committed. Until then the transactions
+    /// after the marker stay in the log.
     None,
 }
 

@@ -100,7 +100,8 @@ impl Storage {
 }
 
 impl StateStore {
-    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was replaced since startup.
+    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree was
+    /// replaced since startup.
     pub fn write(&self, batch: CheckpointBatch) -> Result<bool, StorageError> {
         self.write_after(0, batch)
     }

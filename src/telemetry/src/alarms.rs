@@ -1,9 +1,9 @@
-//! The conditions that need an operator's attention. Each server has one list, which the log, `ferrokeeper status`, the
-//! dashboard and the metrics all show. The module that detects a condition raises and clears the alarm. Java has no
-//! equivalent.
+//! The conditions that need an operator's attention. Each server has one list, which the log,
+//! `ferrokeeper status`, the dashboard and the metrics all show. The module that detects a
+//! condition raises and clears the alarm. Java has no equivalent.
 //!
-//! The list's lock is followed only by that of the events, so alarms may be raised under any other lock. Nothing here
-//! belongs on the request path.
+//! The list's lock is followed only by that of the events, so alarms may be raised under any other
+//! lock. Nothing here belongs on the request path.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ const PER_KIND_MAX: usize = 16;
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
         base::named_enum! {
-            /// In the order of display: critical alarms first, and causes before their effects. The names appear in logs
-            /// and in the metric's label.
+            /// In the order of display: critical alarms first, and causes before their effects. The
+            /// names appear in logs and in the metric's label.
             pub enum AlarmKind {
                 $($(#[$doc])* $kind = $name,)*
             }
@@ -42,7 +42,8 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// This member holds the data of another ensemble or of another branch of the history, and stays out.
+    /// This member holds the data of another ensemble or of another branch of the history, and
+    /// stays out.
     ForeignData: "foreign_data", Critical;
     /// This member lost its data, and does not vote.
     LostData: "lost_data", Critical;
@@ -222,7 +223,8 @@ impl Alarms {
         all.values().map(|raised| raised.alarm.clone()).collect()
     }
 
-    /// Ends the alarms whose lifetime is over, and repeats the others in the log. Call about once a second.
+    /// Ends the alarms whose lifetime is over, and repeats the others in the log. Call about once a
+    /// second.
     pub fn sweep(&self, now: Instant) {
         self.end(|raised| {
             let age = now.saturating_duration_since(raised.raised_at);

@@ -1,5 +1,5 @@
-//! The format of the audit log: one line of tab-separated `key=value` fields for each operation. Corresponds to Java's
-//! `AuditEvent` and `Slf4jAuditLogger`.
+//! The format of the audit log: one line of tab-separated `key=value` fields for each operation.
+//! Corresponds to Java's `AuditEvent` and `Slf4jAuditLogger`.
 
 use std::fmt::Write as _;
 use std::sync::OnceLock;
@@ -36,7 +36,8 @@ pub fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> AuditRecord 
     AuditRecord { text, outcome }
 }
 
-/// Logs a record. The caller must hold no lock, because a full queue of audit records makes the caller wait.
+/// Logs a record. The caller must hold no lock, because a full queue of audit records makes the
+/// caller wait.
 pub fn write(record: &AuditRecord) {
     let text = &record.text;
     match record.outcome {

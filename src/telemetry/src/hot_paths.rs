@@ -1,9 +1,10 @@
-//! Estimates the request rates of the busiest paths by sampling. In each interval of about a second, a sample stands in
-//! for all requests: a busy server briefly considers one request in sixteen, and records the paths of a few hundred.
-//! Outside of sampling, the cost is one flag check per batch.
+//! Estimates the request rates of the busiest paths by sampling. In each interval of about a
+//! second, a sample stands in for all requests: a busy server briefly considers one request in
+//! sixteen, and records the paths of a few hundred. Outside of sampling, the cost is one flag check
+//! per batch.
 //!
-//! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept: about 2 MiB with the
-//! longest paths. Java has no equivalent except a log line.
+//! Memory is bounded by the samples of an interval, and by the paths and intervals that are kept:
+//! about 2 MiB with the longest paths. Java has no equivalent except a log line.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -43,7 +44,8 @@ pub struct HotPaths {
 
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct HotPath {
-    /// `/parent/*` stands for children that are too many, or too rarely requested, to be listed one by one.
+    /// `/parent/*` stands for children that are too many, or too rarely requested, to be listed one
+    /// by one.
     pub path: Box<str>,
     pub reads_per_s: f64,
     pub writes_per_s: f64,
@@ -111,8 +113,8 @@ impl HotPaths {
         }
     }
 
-    /// Ends the current interval, and starts the next. Call about once a second, and before a reading that must be up
-    /// to date.
+    /// Ends the current interval, and starts the next. Call about once a second, and before a
+    /// reading that must be up to date.
     pub fn end_interval(&self, received: &Counter) {
         let mut began = self.began.lock();
         let now = Instant::now();
@@ -149,7 +151,8 @@ impl HotPaths {
         intervals.push_front(Interval { length, paths });
     }
 
-    /// The average rates in the latest intervals that lie mostly within `window`. The busiest path comes first.
+    /// The average rates in the latest intervals that lie mostly within `window`. The busiest path
+    /// comes first.
     pub fn top(&self, window: Duration) -> Vec<HotPath> {
         let intervals = self.intervals.lock();
         let mut sums = BTreeMap::<&str, (f64, f64)>::new();
@@ -180,8 +183,9 @@ impl HotPaths {
 
 /// Estimates the busiest paths from samples that each represent `weight` requests.
 ///
-/// A single sample says little about its path, and a queue or a lock never uses one path twice. So such samples, and
-/// the paths for which there is no space, count for the parent's children together.
+/// A single sample says little about its path, and a queue or a lock never uses one path twice. So
+/// such samples, and the paths for which there is no space, count for the parent's children
+/// together.
 fn estimate(mut sampled: Vec<Requests>, weight: f64) -> Vec<Requests> {
     let busiest_first = |a: &Requests, b: &Requests| b.count().total_cmp(&a.count());
     sampled.sort_by(busiest_first);

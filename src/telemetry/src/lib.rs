@@ -1,4 +1,5 @@
-//! Records what a server does, for its operator. This crate knows neither connections nor the stages of a request.
+//! Records what a server does, for its operator. This crate knows neither connections nor the
+//! stages of a request.
 //!
 //! | Module | Records | Read through |
 //! |---|---|---|
@@ -10,8 +11,8 @@
 //! | [`slow_log`] | slow requests, and what they waited for | `slow` |
 //! | [`hot_paths`] | the busiest paths, by sampling | `top` |
 //!
-//! The module that detects a condition raises its alarm, and the server's housekeeping polls the rest. An alarm that all
-//! members may share never fails `/ready`.
+//! The module that detects a condition raises its alarm, and the server's housekeeping polls the
+//! rest. An alarm that all members may share never fails `/ready`.
 
 pub mod alarms;
 pub mod audit;

@@ -1,5 +1,5 @@
-//! Files with one JSON record per line, for the client log and the events. They are not part of the data, and are never
-//! synced: a lost record only leaves a question unanswered.
+//! Files with one JSON record per line, for the client log and the events. They are not part of the
+//! data, and are never synced: a lost record only leaves a question unanswered.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -62,8 +62,8 @@ impl LineFile {
         all.filter_map(|line| serde_json::from_slice(&line).ok())
     }
 
-    /// Replaces the file with a copy, because its other hard link may belong to a running server. The file stays shared on
-    /// a nearly full disk, where the transaction log needs the space.
+    /// Replaces the file with a copy, because its other hard link may belong to a running server.
+    /// The file stays shared on a nearly full disk, where the transaction log needs the space.
     fn unshare(&self) -> io::Result<()> {
         let disk = statvfs(&self.path)?;
         let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());

@@ -1,7 +1,7 @@
 //! Operating system data about this process: file descriptors, memory, environment.
 //!
-//! Everything is read from /proc on demand, with defaults for unreadable values. Corresponds to Java's `OSMXBean` and
-//! `Environment`.
+//! Everything is read from /proc on demand, with defaults for unreadable values. Corresponds to
+//! Java's `OSMXBean` and `Environment`.
 
 use std::fs;
 use std::net::ToSocketAddrs;
@@ -100,7 +100,8 @@ pub struct Usage {
 impl Usage {
     pub fn read() -> Usage {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The program name may contain any character, but ends at the last parenthesis. Field 3 comes next.
+        // The program name may contain any character, but ends at the last parenthesis. Field 3
+        // comes next.
         let behind = stat.rsplit_once(") ").map_or("", |(_, behind)| behind);
         let fields: Vec<u64> = behind
             .split(' ')
@@ -136,8 +137,9 @@ pub fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     end_process(code)
 }
 
-/// Exits without running exit handlers, because stores may be open. A normal exit would wait for RocksDB's compaction
-/// of the state while other threads keep serving, and would destroy objects that they use.
+/// Exits without running exit handlers, because stores may be open. A normal exit would wait for
+/// RocksDB's compaction of the state while other threads keep serving, and would destroy objects
+/// that they use.
 pub fn end_process(code: i32) -> ! {
     crate::logging::flush();
     // SAFETY: no code runs after this.

@@ -1,5 +1,5 @@
-//! The Prometheus text format, as written by the Prometheus Java client in ZooKeeper 3.9: names without suffixes, the
-//! name repeated as help text, doubles in Java's format.
+//! The Prometheus text format, as written by the Prometheus Java client in ZooKeeper 3.9: names
+//! without suffixes, the name repeated as help text, doubles in Java's format.
 //!
 //! Formatting only: the caller supplies the values. Corresponds to that client's `TextFormat`.
 
@@ -34,7 +34,8 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// With `has_totals`, each counter is also written with the suffix `_total`, as in ZooKeeper 3.10.
+    /// With `has_totals`, each counter is also written with the suffix `_total`, as in ZooKeeper
+    /// 3.10.
     pub fn new(wanted: Vec<String>, has_totals: bool) -> Exposition {
         Exposition {
             wanted,

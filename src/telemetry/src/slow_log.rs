@@ -1,11 +1,12 @@
-//! The slow log: the requests that waited longer than `slowRequest.thresholdMs`, and what they waited for. Java has no
-//! equivalent.
+//! The slow log: the requests that waited longer than `slowRequest.thresholdMs`, and what they
+//! waited for. Java has no equivalent.
 //!
-//! A request carries no trace. The stages compare durations that they measure anyway with the threshold, and
-//! `connection::waits` infers the cause afterwards, from pauses, the disk's stalls and the gate's history.
+//! A request carries no trace. The stages compare durations that they measure anyway with the
+//! threshold, and `connection::waits` infers the cause afterwards, from pauses, the disk's stalls
+//! and the gate's history.
 //!
-//! Each cause has its own records, so a client that does not read cannot displace the records of an election. With the
-//! longest paths and identities the records take about 3 MiB.
+//! Each cause has its own records, so a client that does not read cannot displace the records of an
+//! election. With the longest paths and identities the records take about 3 MiB.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -23,7 +24,8 @@ const RECORDS_MAX: usize = 300;
 const RECORDS_PER_SECOND: usize = 3;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DISK_STALLS_MAX: usize = 256;
-/// A request may wait for several log writes, so a write counts as a stall from this fraction of the threshold.
+/// A request may wait for several log writes, so a write counts as a stall from this fraction of
+/// the threshold.
 pub const STALL_FRACTION: u32 = 8;
 
 base::named_enum! {
@@ -101,7 +103,8 @@ impl SlowLog {
         recent.map(|stall| stall.end - stall.start.max(since)).sum()
     }
 
-    /// Keeps the first requests of each second and the slowest of the others. Returns whether a log line is due.
+    /// Keeps the first requests of each second and the slowest of the others. Returns whether a log
+    /// line is due.
     pub fn add(&self, request: &SlowRequest) -> bool {
         self.counts.add(request.cause, request.count);
 

@@ -54,7 +54,8 @@ impl Stats {
         self.metrics.sync_processor_batch_size.record(txns as i64);
         self.stages.sync.record(took.as_micros() as i64);
 
-        // Requests leave a stage right after entering, so the per-stage counters are all updated here.
+        // Requests leave a stage right after entering, so the per-stage counters are all updated
+        // here.
         for counter in [
             &self.metrics.commit_count,
             &self.metrics.prep_processor_request_queued,
@@ -79,7 +80,8 @@ impl Stats {
         self.response_sizes.reset();
     }
 
-    /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper operation.
+    /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper
+    /// operation.
     #[inline]
     pub fn count_requests(&self, op: OpCode, count: u64) {
         let metrics = &self.metrics;

@@ -1,5 +1,6 @@
-//! `ferrokeeper digest`: the id for `superDigest` or for an ACL of the scheme `digest`. Corresponds to the `main` of
-//! Java's `DigestAuthenticationProvider`, which takes the password from the command line, where others can read it.
+//! `ferrokeeper digest`: the id for `superDigest` or for an ACL of the scheme `digest`. Corresponds
+//! to the `main` of Java's `DigestAuthenticationProvider`, which takes the password from the
+//! command line, where others can read it.
 
 use std::io::{self, IsTerminal, Write};
 

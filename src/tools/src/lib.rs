@@ -1,9 +1,10 @@
-//! The commands for znodes, diagnosis and operation. Each tool takes arguments, prints lines and returns an exit code.
+//! The commands for znodes, diagnosis and operation. Each tool takes arguments, prints lines and
+//! returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 //!
-//! This file only dispatches. The commands are grouped by what they work on, and a command's module has the command's name.
-//! Each module may use only those above it:
+//! This file only dispatches. The commands are grouped by what they work on, and a command's module
+//! has the command's name. Each module may use only those above it:
 //!
 //! | Module | Has |
 //! |---|---|
@@ -44,15 +45,18 @@ pub enum Tool {
     Dev(Box<dev::DevArgs>),
     #[command(flatten)]
     Znode(Box<znodes::ZnodeTool>),
-    /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does not serve
+    /// Show whether a server serves, and whether it leads or follows. The exit code is 1 if it does
+    /// not serve
     Status(status::StatusArgs),
     /// Measure how fast a server is. Do not point this at production
     Bench(Box<bench::BenchArgs>),
-    /// Back up a server, over the network or from its files. The next backup into the same directory adds what is new
+    /// Back up a server, over the network or from its files. The next backup into the same
+    /// directory adds what is new
     Backup(backup::command::BackupArgs),
     /// Create the data of a new server from a backup
     Restore(restore::RestoreArgs),
-    /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old files
+    /// Check the files of a stopped server, and offer a way on if they are damaged. Keeps the old
+    /// files
     Recover(recover::RecoverArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     History(history::HistoryArgs),
@@ -93,7 +97,8 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
         progress::enable();
     }
 
-    // `bench` and `dev` handle these signals themselves. If this call fails, a signal leaves the sessions to expire.
+    // `bench` and `dev` handle these signals themselves. If this call fails, a signal leaves the
+    // sessions to expire.
     if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
         let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
     }

@@ -17,7 +17,8 @@ use storage::{Storage, group};
 pub(crate) type Txns = [(Zxid, Vec<u8>)];
 
 pub(crate) fn config(dir: &Path) -> Config {
-    // `recover` binds the client port to see that it is free, so tests that run at the same time need their own addresses.
+    // `recover` binds the client port to see that it is free, so tests that run at the same time
+    // need their own addresses.
     static SERVERS: AtomicU32 = AtomicU32::new(0);
     let address = Ipv4Addr::from(0x7f01_0001 + SERVERS.fetch_add(1, Ordering::Relaxed));
 

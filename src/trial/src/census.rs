@@ -1,7 +1,7 @@
 //! Counts the clients that the capture does not show.
 //!
-//! `srvr` gives only the number of a member's connections, so this compares numbers: the connections at the time of the
-//! trial with those at the end of the capture.
+//! `srvr` gives only the number of a member's connections, so this compares numbers: the
+//! connections at the time of the trial with those at the end of the capture.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -68,7 +68,8 @@ impl Census {
         }
     }
 
-    /// An address that no member is known by, such as that of a second interface, counts for this machine's member.
+    /// An address that no member is known by, such as that of a second interface, counts for this
+    /// machine's member.
     fn covers(&self, member: &Member, all: &[Member]) -> bool {
         self.servers.iter().any(|server| {
             let is_unknown = || !all.iter().any(|any| any.resolved.contains(server));

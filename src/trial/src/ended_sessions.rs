@@ -1,7 +1,7 @@
 //! Recognises the deletes that Java refuses with NotEmpty just after the end of a session.
 //!
-//! `PrepRequestProcessor` does not lower a parent's child count for the ephemerals that a closeSession deletes. The count
-//! is right again once the parent has no outstanding change.
+//! `PrepRequestProcessor` does not lower a parent's child count for the ephemerals that a
+//! closeSession deletes. The count is right again once the parent has no outstanding change.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use proto::{ErrorCode, OpCode};
 
 use crate::history::operations;
 
-/// How long a change is taken to be outstanding at most. The log does not tell when a transaction was applied.
+/// How long a change is taken to be outstanding at most. The log does not tell when a transaction
+/// was applied.
 const OUTSTANDING_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -43,7 +44,8 @@ impl EndedSessions {
         }
     }
 
-    /// Whether two transactions first differ in a delete that Java has refused although the znode had no child left.
+    /// Whether two transactions first differ in a delete that Java has refused although the znode
+    /// had no child left.
     pub(crate) fn explain(
         &self,
         tree: &Tree,
@@ -93,7 +95,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a delete at `time` is explained by a session that had ephemerals below two znodes, and ended at time 0.
+    /// Whether a delete at `time` is explained by a session that had ephemerals below two znodes,
+    /// and ended at time 0.
     fn is_explained(path: &str, error: ErrorCode, time: i64) -> bool {
         let parents = ["/zookeeper", "/zookeeper/quota"];
         let ended = EndedSessions {

@@ -11,7 +11,8 @@ use serde::{Serialize, Serializer};
 
 /// Further differences of one kind are only counted.
 const EXAMPLES_MAX: usize = 5;
-/// A verdict of "ready" allows one response, event or client that was not compared for this many that were.
+/// A verdict of "ready" allows one response, event or client that was not compared for this many
+/// that were.
 pub(crate) const UNCHECKED_PART: u64 = 9;
 const RESPONSES_MIN: u64 = 100;
 

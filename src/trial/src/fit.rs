@@ -1,4 +1,5 @@
-//! Estimates the resources that Ferrokeeper needs here, by the rules of the handbook's page on sizing.
+//! Estimates the resources that Ferrokeeper needs here, by the rules of the handbook's page on
+//! sizing.
 
 use serde::Serialize;
 use tools::common::text::bytes;

@@ -1,9 +1,11 @@
 //! Replays Java's files from the oldest snapshot on, and compares the tree with Java's on the way.
 //!
-//! Since 3.6 each transaction carries the digest of Java's tree. Without digests, each later snapshot is loaded as a
-//! **witness**. A snapshot is fuzzy, so the witness gets the same transactions as the tree until the two agree.
+//! Since 3.6 each transaction carries the digest of Java's tree. Without digests, each later
+//! snapshot is loaded as a **witness**. A snapshot is fuzzy, so the witness gets the same
+//! transactions as the tree until the two agree.
 //!
-//! A member's log has a gap wherever a leader sent a snapshot instead. The replay then continues from that snapshot.
+//! A member's log has a gap wherever a leader sent a snapshot instead. The replay then continues
+//! from that snapshot.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -25,7 +27,8 @@ use crate::findings::{Findings, JavaFault, Location, Outcome, Subject, Unchecked
 use crate::interrupt;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A poll reads the current log file from its start, so the trial rests this many times as long as that took.
+/// A poll reads the current log file from its start, so the trial rests this many times as long as
+/// that took.
 const REST_FACTOR: u32 = 10;
 const DIGEST_BYTES: usize = 12;
 
@@ -95,7 +98,8 @@ impl History {
         self.peak_bytes.max(self.tree.content_bytes()) as u64
     }
 
-    /// Checks that the tree is the one that Java had at `zxid`. An epoch begins at a zxid without a transaction.
+    /// Checks that the tree is the one that Java had at `zxid`. An epoch begins at a zxid without a
+    /// transaction.
     pub(crate) fn check_at(&self, zxid: Zxid) -> Result<(), Unchecked> {
         let applied = self.tree.applied_zxid();
         let begins_epoch = zxid.counter() == 0 && applied < zxid && self.next.is_some();
@@ -235,7 +239,8 @@ impl History {
         Ok(())
     }
 
-    /// Reads the transaction that follows the tree. Crosses a gap only if `wanted` lies beyond the gap.
+    /// Reads the transaction that follows the tree. Crosses a gap only if `wanted` lies beyond the
+    /// gap.
     fn read_next(&mut self, wanted: Zxid, findings: &mut Findings) -> Result<(), Error> {
         if self.next.is_none() && !self.is_at_end {
             let snapshot = self.snapshots.front().map(|(zxid, _)| *zxid);
@@ -264,7 +269,8 @@ impl History {
         Ok(())
     }
 
-    /// Looks for new files. Starts over if the last transaction is gone: purged, or truncated after an election.
+    /// Looks for new files. Starts over if the last transaction is gone: purged, or truncated after
+    /// an election.
     fn reopen(&mut self, findings: &mut Findings) -> Result<(), Error> {
         let applied = self.tree.applied_zxid();
         let is_from_log = applied > self.origin;
@@ -387,7 +393,8 @@ fn split_digest(zxid: Zxid, txn: &[u8]) -> (&[u8], Option<u64>) {
     (txn, None)
 }
 
-/// Removes snapshots from the front until one can be loaded. The server may have purged some since they were listed.
+/// Removes snapshots from the front until one can be loaded. The server may have purged some since
+/// they were listed.
 fn load_oldest(
     config: &StorageConfig,
     snapshots: &mut VecDeque<(Zxid, PathBuf)>,

@@ -1,8 +1,9 @@
-//! `ferrokeeper trial`: runs beside a ZooKeeper server, and tells whether Ferrokeeper would have given the same
-//! responses.
+//! `ferrokeeper trial`: runs beside a ZooKeeper server, and tells whether Ferrokeeper would have
+//! given the same responses.
 //!
-//! Each of Java's responses names the zxid of the tree that it came from, and Java's files lead to that tree. So a
-//! trial needs no cooperation from the server: it reads files, and sends nothing but `srvr`, `conf` and `mntr`.
+//! Each of Java's responses names the zxid of the tree that it came from, and Java's files lead to
+//! that tree. So a trial needs no cooperation from the server: it reads files, and sends nothing
+//! but `srvr`, `conf` and `mntr`.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -15,8 +16,8 @@
 //! | `findings`, `report` | count what was equal, different or not compared, and give the verdict |
 //! | `restraint` | leaves the CPU and the memory to the server |
 //!
-//! **Whatever was not compared is counted with a reason, and never as equal.** No finding holds a value or a
-//! credential.
+//! **Whatever was not compared is counted with a reason, and never as equal.** No finding holds a
+//! value or a credential.
 
 mod census;
 mod ended_sessions;
@@ -56,7 +57,8 @@ pub struct TrialArgs {
     /// Keep following the server's log for this long, as 24h, or until Ctrl-C
     #[arg(long = "for", value_name = "DURATION", value_parser = tools::common::time::duration)]
     follow: Option<Duration>,
-    /// Give up beyond this much memory. The default is a quarter of the machine's or container's, and at most half of what is free
+    /// Give up beyond this much memory. The default is a quarter of the machine's or container's,
+    /// and at most half of what is free
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     #[command(flatten)]

@@ -13,8 +13,9 @@ pub(crate) fn lower_priority() {
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
 }
 
-/// Starts a thread that ends the process once it exceeds the limit. A trial writes nothing, so it may end at any point.
-/// An rlimit would count the allocator's reserved address space, and abort without advice.
+/// Starts a thread that ends the process once it exceeds the limit. A trial writes nothing, so it
+/// may end at any point. An rlimit would count the allocator's reserved address space, and abort
+/// without advice.
 pub(crate) fn limit_memory(mib: Option<u32>) -> io::Result<()> {
     let default = || {
         let of_total = base::memory::available_bytes().map(|bytes| (bytes / 4) >> 20);

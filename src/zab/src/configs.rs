@@ -1,7 +1,8 @@
 //! The committed and the last seen configuration, and the rules for activating a new one.
 //!
-//! Must not know about roles. While a newer configuration is known but not yet active, decisions need a quorum of both.
-//! Corresponds to Java's `QuorumPeer.setLastSeenQuorumVerifier` and `QuorumPeer.processReconfig`.
+//! Must not know about roles. While a newer configuration is known but not yet active, decisions
+//! need a quorum of both. Corresponds to Java's `QuorumPeer.setLastSeenQuorumVerifier` and
+//! `QuorumPeer.processReconfig`.
 
 use base::ids::ServerId;
 use proto::membership::{Membership, Role};
@@ -69,7 +70,8 @@ impl Configs {
         self.newer.as_ref().map(|newer| &newer.quorum)
     }
 
-    /// Whether the servers for which `agrees` holds form a quorum of the committed configuration and of any newer one.
+    /// Whether the servers for which `agrees` holds form a quorum of the committed configuration
+    /// and of any newer one.
     pub(super) fn met(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         let newer = self.newer_quorum();
         self.quorum().met(&agrees) && newer.is_none_or(|quorum| quorum.met(&agrees))
@@ -103,9 +105,9 @@ impl Configs {
         }
     }
 
-    /// Adopts the configuration of an elected leader. If this server has seen a newer one that the leader does not
-    /// know, the newer one is dropped: a quorum has accepted the leader's epoch, so no quorum ever acknowledged the
-    /// newer configuration, and none ever will.
+    /// Adopts the configuration of an elected leader. If this server has seen a newer one that the
+    /// leader does not know, the newer one is dropped: a quorum has accepted the leader's epoch, so
+    /// no quorum ever acknowledged the newer configuration, and none ever will.
     pub(super) fn learn(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
         let known = self.last_seen().version;
         if self.reconfig_enabled && config.version != known {
@@ -116,7 +118,8 @@ impl Configs {
         }
     }
 
-    /// Activates a configuration. Returns true if this server becomes an observer or stops being one.
+    /// Activates a configuration. Returns true if this server becomes an observer or stops being
+    /// one.
     pub(super) fn commit(
         &mut self,
         config: Membership,
@@ -148,7 +151,8 @@ impl Configs {
     }
 }
 
-/// Whether the server votes in the new configuration and has the same addresses there as in the old one.
+/// Whether the server votes in the new configuration and has the same addresses there as in the old
+/// one.
 pub(super) fn stays(id: ServerId, old: &Membership, new: &Membership) -> bool {
     let place = |membership: &Membership| {
         let server = membership.servers.get(&id)?;

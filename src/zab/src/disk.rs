@@ -1,8 +1,8 @@
 //! Tracks what is durable on this server's disk and which writes are in flight.
 //!
-//! Must not know why something is written. Roles consult it before they acknowledge anything. What is committed is
-//! delivered at once, even if it is not durable here (`peer::backlog`). Corresponds to Java's epoch files and
-//! `SyncRequestProcessor`, as the roles see them.
+//! Must not know why something is written. Roles consult it before they acknowledge anything. What
+//! is committed is delivered at once, even if it is not durable here (`peer::backlog`). Corresponds
+//! to Java's epoch files and `SyncRequestProcessor`, as the roles see them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,8 @@ use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 pub(super) struct Disk {
     accepted_epoch: Epoch,
     current_epoch: Epoch,
-    /// What the leader of the current epoch announced: see `fencing`. Not durable, because `None` is always safe.
+    /// What the leader of the current epoch announced: see `fencing`. Not durable, because `None`
+    /// is always safe.
     pub(super) fenced_since: Option<Epoch>,
     /// The log, including entries that are not durable yet.
     log: LogShape,
@@ -25,12 +26,15 @@ pub(super) struct Disk {
     durable: Zxid,
     /// The log is known to be committed up to here, and has been delivered.
     committed: Zxid,
-    /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and before any later zxid.
+    /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and
+    /// before any later zxid.
     after_delivery: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
-    /// The server started without a history or with an imported one, and no current epoch has become durable since.
+    /// The server started without a history or with an imported one, and no current epoch has
+    /// become durable since.
     is_empty: bool,
-    /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded again.
+    /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded
+    /// again.
     has_tree: bool,
     /// The last zxid of a history that was restored from a backup.
     restored: Option<Zxid>,
@@ -40,8 +44,8 @@ pub(super) struct Disk {
     far_behind: Option<Zxid>,
     /// Like the epochs, the record may not be durable yet.
     record: MemberRecord,
-    /// Only one peer's claim supports the record, so the record is not written until a leader's snapshot arrives, or
-    /// the voters have made this server their leader.
+    /// Only one peer's claim supports the record, so the record is not written until a leader's
+    /// snapshot arrives, or the voters have made this server their leader.
     is_record_provisional: bool,
     /// How often the record has changed since startup.
     record_changes: u64,
@@ -125,7 +129,8 @@ impl Disk {
         self.is_record_provisional = true;
     }
 
-    /// Older positions remain true, so no write is requested. The driver stores the positions periodically.
+    /// Older positions remain true, so no write is requested. The driver stores the positions
+    /// periodically.
     pub(super) fn set_reached(&mut self, reached: BTreeMap<ServerId, Zxid>) {
         self.record_changes += u64::from(reached != self.record.reached);
         self.record.reached = reached;
@@ -181,8 +186,8 @@ impl Disk {
         self.may_have_lost_data
     }
 
-    /// Whether `zxid` belongs to a restored history. Another server may have different transactions under the same
-    /// zxid.
+    /// Whether `zxid` belongs to a restored history. Another server may have different transactions
+    /// under the same zxid.
     pub(super) fn is_from_backup(&self, zxid: Zxid) -> bool {
         self.restored.is_some_and(|end| zxid <= end)
     }
@@ -191,12 +196,14 @@ impl Disk {
         self.far_behind = self.far_behind.max(Some(zxid));
     }
 
-    /// Whether a learner at `zxid` is missing too many bytes for a DIFF, and a snapshot would advance it.
+    /// Whether a learner at `zxid` is missing too many bytes for a DIFF, and a snapshot would
+    /// advance it.
     pub(super) fn is_far_behind(&self, zxid: Zxid) -> bool {
         Some(zxid) <= self.far_behind && zxid < self.committed
     }
 
-    /// Whether this server wants a snapshot because the log is out of space: the leader's tree may be smaller.
+    /// Whether this server wants a snapshot because the log is out of space: the leader's tree may
+    /// be smaller.
     pub(super) fn is_outgrown(&self) -> bool {
         self.is_outgrown
     }
@@ -302,7 +309,8 @@ impl Disk {
             self.write(Write::Record(Box::new(self.record.clone())), out);
         }
 
-        // A snapshot without the transactions after it must neither win an election nor hold one up.
+        // A snapshot without the transactions after it must neither win an election nor hold one
+        // up.
         let end_copy = |record: &mut MemberRecord| {
             if record.copy_of.take().is_some() && record.has_lost_data {
                 record.is_imported = false;
@@ -363,8 +371,9 @@ impl Disk {
         }
     }
 
-    /// Emits the response to a sync after `zxid`, which may not be in the log yet, and before any later commit: the
-    /// client may have pipelined more requests after the sync, and gets all responses in order.
+    /// Emits the response to a sync after `zxid`, which may not be in the log yet, and before any
+    /// later commit: the client may have pipelined more requests after the sync, and gets all
+    /// responses in order.
     pub(super) fn emit_after(&mut self, zxid: Zxid, output: Output, out: &mut Vec<Output>) {
         let at = self
             .after_delivery

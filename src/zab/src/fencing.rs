@@ -1,8 +1,9 @@
 //! Tracks since which epoch every leader has fenced the sessions that moved.
 //!
-//! A member may resend a write only if the log would show that the write's session has moved (`pipeline::forward`). A
-//! Java leader logs no such fence, and may have served an epoch that the member never saw. So each leader announces in
-//! NEWLEADER the first epoch of an unbroken series of fencing leaders. Java has no counterpart.
+//! A member may resend a write only if the log would show that the write's session has moved
+//! (`pipeline::forward`). A Java leader logs no such fence, and may have served an epoch that the
+//! member never saw. So each leader announces in NEWLEADER the first epoch of an unbroken series of
+//! fencing leaders. Java has no counterpart.
 
 use base::ids::Epoch;
 
@@ -11,8 +12,9 @@ use crate::role::Ctx;
 
 /// What a new leader of `epoch` announces. Call before the record and the current epoch change.
 pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> Option<Epoch> {
-    // An epoch serves only once it is the current epoch of a quorum, and no voter of the new leader's quorum is ahead
-    // of that leader. So no epoch has served since the leader's current one, unless voters have forgotten.
+    // An epoch serves only once it is the current epoch of a quorum, and no voter of the new
+    // leader's quorum is ahead of that leader. So no epoch has served since the leader's current
+    // one, unless voters have forgotten.
     let after_current = ctx.disk.current_epoch().next();
     let is_nothing_forgotten =
         counting == Counting::IntactVoters && ctx.disk.record().copy_of.is_none();

@@ -1,4 +1,5 @@
-//! A follower in the broadcast phase: logs proposals, acknowledges them once durable, and delivers commits.
+//! A follower in the broadcast phase: logs proposals, acknowledges them once durable, and delivers
+//! commits.
 //!
 //! See `learner` for how it joins. Corresponds to Java's `Follower` and `SendAckRequestProcessor`.
 

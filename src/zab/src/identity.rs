@@ -1,7 +1,8 @@
-//! Keeps out members with the data of another ensemble, or of another branch of this ensemble's history.
+//! Keeps out members with the data of another ensemble, or of another branch of this ensemble's
+//! history.
 //!
-//! Zxids and epochs only compare histories of one ensemble. A volume from elsewhere may have higher ones, and would
-//! then replace everybody's tree. Java has no counterpart.
+//! Zxids and epochs only compare histories of one ensemble. A volume from elsewhere may have higher
+//! ones, and would then replace everybody's tree. Java has no counterpart.
 //!
 //! ```text
 //!        a leader chooses one,              a quorum of Ferrokeeper
@@ -10,17 +11,20 @@
 //!                                       ^                                   |
 //!                                       +---- the leader is a Java server --+
 //! ```
-//! Two members are **foreign** to each other if both identities are confirmed and differ, or if their
-//! [timelines](crate::timeline) show a fork. So Java servers and new, imported or upgraded members are never foreign.
+//! Two members are **foreign** to each other if both identities are confirmed and differ, or if
+//! their [timelines](crate::timeline) show a fork. So Java servers and new, imported or upgraded
+//! members are never foreign.
 //!
-//! One history never has two confirmed identities: every voter stores the identity before it enters the epoch, and a
-//! later leader has entered that epoch or a later one. A Java leader breaks this chain, because the others may all be
-//! replaced while it leads. That is why the learners of a Java leader make their identity tentative again.
+//! One history never has two confirmed identities: every voter stores the identity before it enters
+//! the epoch, and a later leader has entered that epoch or a later one. A Java leader breaks this
+//! chain, because the others may all be replaced while it leads. That is why the learners of a Java
+//! leader make their identity tentative again.
 //!
-//! Foreign members ignore each other's votes, epochs and configurations. A server that logs a transaction while
-//! standalone counts as recovered, and gets a new identity.
+//! Foreign members ignore each other's votes, epochs and configurations. A server that logs a
+//! transaction while standalone counts as recovered, and gets a new identity.
 //!
-//! This module has the rules. `peer::foreign` applies them at the election port, and the roles at the quorum port.
+//! This module has the rules. `peer::foreign` applies them at the election port, and the roles at
+//! the quorum port.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
@@ -55,13 +59,15 @@ impl Foreign {
 pub enum Exclusion {
     /// These voters are foreign, and the rest cannot form a quorum.
     Outnumbered(Vec<ServerId>),
-    /// These voters are on another branch, and the rest cannot form a quorum. The fork is with the first of them.
+    /// These voters are on another branch, and the rest cannot form a quorum. The fork is with the
+    /// first of them.
     Forked(Vec<ServerId>, Fork),
     /// This server is heard from, and its ensemble continues the history of the member's ensemble.
     Superseded(ServerId),
 }
 
-/// Why the senders of two trailers are foreign to each other, if they are. A Java server sends no trailer.
+/// Why the senders of two trailers are foreign to each other, if they are. A Java server sends no
+/// trailer.
 pub fn foreign(own: &Trailer, other: Option<&Trailer>) -> Option<Foreign> {
     let other = other?;
     match foreign_identity(&own.record, other) {
@@ -83,16 +89,17 @@ fn contradicts(own: &MemberRecord, other: Identity) -> bool {
     other.is_confirmed && own.identity.is_some_and(|own| own.id != other.id)
 }
 
-/// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A recovery always
-/// does, because its epoch is above all earlier ones. A standalone run does unless the ensemble has gone further.
+/// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A
+/// recovery always does, because its epoch is above all earlier ones. A standalone run does unless
+/// the ensemble has gone further.
 pub fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
     let predecessor = foreign_identity(own, other).and_then(|identity| identity.predecessor);
     own.identity.is_some_and(|own| predecessor == Some(own.id))
         && other.history.is_none_or(|history| history > last)
 }
 
-/// A new leader stores the identity of its epoch. `brought` are the identities of the voters that have promised.
-/// If nobody has one, the leader takes `continued`, or draws a new one.
+/// A new leader stores the identity of its epoch. `brought` are the identities of the voters that
+/// have promised. If nobody has one, the leader takes `continued`, or draws a new one.
 pub(super) fn choose(
     brought: impl Iterator<Item = Identity>,
     continued: Option<EnsembleId>,
@@ -130,8 +137,9 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) 
     }
 }
 
-/// A learner that has the leader's history takes over the leader's identity and the voters' positions. Called at
-/// NEWLEADER, before the current epoch is written, and with each later trailer. `None`: the leader is a Java server.
+/// A learner that has the leader's history takes over the leader's identity and the voters'
+/// positions. Called at NEWLEADER, before the current epoch is written, and with each later
+/// trailer. `None`: the leader is a Java server.
 pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
@@ -166,9 +174,10 @@ pub(super) fn check_greeting(
     Err(other.describe(server))
 }
 
-/// Fails if a leader must not replace this learner's history, although the greeting was accepted. The leader may have
-/// entered its epoch since, may have chosen or confirmed its identity, or may be about to confirm it. Only a leader that
-/// serves with a tentative identity, as among Java servers, takes a learner with any identity.
+/// Fails if a leader must not replace this learner's history, although the greeting was accepted.
+/// The leader may have entered its epoch since, may have chosen or confirmed its identity, or may
+/// be about to confirm it. Only a leader that serves with a tentative identity, as among Java
+/// servers, takes a learner with any identity.
 pub(super) fn check_sync(
     server: ServerId,
     learner: Option<&Trailer>,
@@ -187,8 +196,8 @@ pub(super) fn check_sync(
     }
 }
 
-/// The record for a server that starts standalone, with a log that ends at `last`. The identity is drawn now, so that
-/// copies of the data directory can form an ensemble together.
+/// The record for a server that starts standalone, with a log that ends at `last`. The identity is
+/// drawn now, so that copies of the data directory can form an ensemble together.
 pub fn start_standalone(record: &MemberRecord, fresh: EnsembleId, last: Zxid) -> MemberRecord {
     let run = StandaloneRun {
         id: fresh,
@@ -200,8 +209,9 @@ pub fn start_standalone(record: &MemberRecord, fresh: EnsembleId, last: Zxid) ->
     }
 }
 
-/// The record for a server that starts as a member. If the server has logged anything standalone, its history is a new
-/// one, because the former ensemble may use the same zxids for other transactions. That counts as a recovery.
+/// The record for a server that starts as a member. If the server has logged anything standalone,
+/// its history is a new one, because the former ensemble may use the same zxids for other
+/// transactions. That counts as a recovery.
 pub fn start_as_member(record: &MemberRecord, last: Zxid) -> MemberRecord {
     match record.standalone {
         Some(run) if run.began_at != last => {

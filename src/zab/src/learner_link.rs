@@ -1,8 +1,8 @@
 //! The leader's view of one learner: how far it has got in joining.
 //!
-//! Must not know about other learners. A learner's position is a zxid, not a queue: transactions held back for the
-//! learner stay in the log or among the proposals, and are read from there later. Corresponds to Java's
-//! `LearnerHandler`.
+//! Must not know about other learners. A learner's position is a zxid, not a queue: transactions
+//! held back for the learner stay in the log or among the proposals, and are read from there later.
+//! Corresponds to Java's `LearnerHandler`.
 //!
 //! ```text
 //! Connected -> Greeted -> Promising -> Promised ----------> Syncing -> Synced -> Live
@@ -42,19 +42,20 @@ pub(super) struct LearnerLink {
     /// When the learner's bytes were last seen waiting in the socket.
     pub(super) unread_at: PeerTime,
     pub(super) accepted_at: PeerTime,
-    /// The number of log ranges and snapshots being sent to the learner, which is silent until they arrive. The driver
-    /// monitors their progress.
+    /// The number of log ranges and snapshots being sent to the learner, which is silent until they
+    /// arrive. The driver monitors their progress.
     pub(super) receiving: u32,
-    /// The sequence number of the last ping that the learner answered. Pings from before it went live count as
-    /// answered.
+    /// The sequence number of the last ping that the learner answered. Pings from before it went
+    /// live count as answered.
     pub(super) answered: u64,
     pub(super) phase: Phase,
-    /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older connection with the same
-    /// server id may be alive.
+    /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older
+    /// connection with the same server id may be alive.
     pub(super) conflict_since: Option<(PeerTime, QuorumPacket)>,
     /// From the learner's greeting. `None` for a Java server.
     pub(super) trailer: Option<Trailer>,
-    /// A Java learner's DIFF is logged only on success, because 3.4 rejoins in a loop if it cannot read a transaction.
+    /// A Java learner's DIFF is logged only on success, because 3.4 rejoins in a loop if it cannot
+    /// read a transaction.
     pub(super) deferred_log_line: Option<String>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
@@ -69,11 +70,13 @@ pub(super) enum Phase {
     Greeted,
     /// LEADERINFO was sent.
     Promising,
-    /// ACKEPOCH arrived, with the learner's last zxid. The leader is still waiting for a quorum of them.
+    /// ACKEPOCH arrived, with the learner's last zxid. The leader is still waiting for a quorum of
+    /// them.
     Promised(Zxid),
     /// A snapshot is being sent. The transactions committed since it started will follow.
     Receiving,
-    /// Everything up to `position` was sent, then NEWLEADER. Further proposals and commits are held back.
+    /// Everything up to `position` was sent, then NEWLEADER. Further proposals and commits are held
+    /// back.
     Syncing {
         position: Zxid,
         by_snapshot: bool,
@@ -84,7 +87,8 @@ pub(super) enum Phase {
     },
     Live {
         acked: Zxid,
-        /// By this time the learner had received everything up to this zxid, which it has not acknowledged yet.
+        /// By this time the learner had received everything up to this zxid, which it has not
+        /// acknowledged yet.
         ack_due: Option<(Zxid, PeerTime)>,
     },
 }
@@ -127,7 +131,8 @@ impl LearnerLink {
         self.trailer = greeting.trailer();
     }
 
-    /// Proposes `epoch`, and announces the timeline that the learner stores with that epoch's history.
+    /// Proposes `epoch`, and announces the timeline that the learner stores with that epoch's
+    /// history.
     pub(super) fn send_leader_info(
         &mut self,
         link: LinkId,
@@ -142,8 +147,8 @@ impl LearnerLink {
         ctx.send(link, self.stamped_with(packet, ctx.disk, add_timeline));
     }
 
-    /// Sends the transactions (after, up_to] from the log, if there are any. Returns the zxid after which the rest
-    /// has to come from memory.
+    /// Sends the transactions (after, up_to] from the log, if there are any. Returns the zxid after
+    /// which the rest has to come from memory.
     pub(super) fn send_from_log(
         &mut self,
         link: LinkId,
@@ -185,7 +190,8 @@ impl LearnerLink {
         })
     }
 
-    /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of them.
+    /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of
+    /// them.
     pub(super) fn send_up_to_date(
         &mut self,
         link: LinkId,
@@ -229,8 +235,8 @@ impl LearnerLink {
         ctx.send(link, self.stamped(simple(PacketKind::PING, zxid), ctx.disk));
     }
 
-    /// Call after a ping response has gone to the driver. Returns true if the learner is new or was silent, so that its
-    /// clients may be waiting for a lease.
+    /// Call after a ping response has gone to the driver. Returns true if the learner is new or was
+    /// silent, so that its clients may be waiting for a lease.
     pub(super) fn responded(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> bool {
         let Some(heartbeat) = ctx.config.heartbeat else {
             return false;
@@ -243,7 +249,8 @@ impl LearnerLink {
         is_waiting
     }
 
-    /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.
+    /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer
+    /// only after a change.
     fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
         self.stamped_with(packet, disk, |_| {})
     }
@@ -275,7 +282,8 @@ impl LearnerLink {
         }
     }
 
-    /// Whether this is a Ferrokeeper learner whose zxids name the same transactions as this server's.
+    /// Whether this is a Ferrokeeper learner whose zxids name the same transactions as this
+    /// server's.
     pub(super) fn shares_identity(&self, disk: &Disk) -> bool {
         let other = self
             .trailer
@@ -293,7 +301,8 @@ impl LearnerLink {
         self.server == server && !self.is_observer && self.is_greeted()
     }
 
-    /// Whether transactions that may exist only in the log are being sent to the learner, or held back for it.
+    /// Whether transactions that may exist only in the log are being sent to the learner, or held
+    /// back for it.
     pub(super) fn needs_log(&self) -> bool {
         let is_half_way = matches!(self.phase, Phase::Syncing { .. } | Phase::Synced { .. });
         is_half_way || self.receiving > 0
@@ -305,7 +314,8 @@ impl LearnerLink {
         self.heard = now;
     }
 
-    /// Part of a packet arrived. Until the learner is live its packets are short, so only complete ones count.
+    /// Part of a packet arrived. Until the learner is live its packets are short, so only complete
+    /// ones count.
     pub(super) fn note_activity(&mut self, now: PeerTime) {
         if self.is_live() {
             self.heard = now;
@@ -321,7 +331,8 @@ impl LearnerLink {
         matches!(self.phase, Phase::Live { .. })
     }
 
-    /// Whether this is a live follower that takes early commits, and forms a quorum with this server alone.
+    /// Whether this is a live follower that takes early commits, and forms a quorum with this
+    /// server alone.
     pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
         let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
         let is_in_pair = |id: ServerId| id == ctx.config.id || self.is_follower(id);
@@ -331,7 +342,8 @@ impl LearnerLink {
             && ctx.configs.met(is_in_pair)
     }
 
-    /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is alive.
+    /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is
+    /// alive.
     pub(super) fn is_pinged(&self) -> bool {
         self.is_synced() || matches!(self.phase, Phase::Syncing { .. })
     }
@@ -357,7 +369,8 @@ impl LearnerLink {
         now <= lately || (!self.is_live() && now <= at_first)
     }
 
-    /// Whether the learner has timed out. Never while the learner waits for this server, or for a transfer to finish.
+    /// Whether the learner has timed out. Never while the learner waits for this server, or for a
+    /// transfer to finish.
     pub(super) fn is_silent(&self, now: PeerTime, config: &PeerConfig) -> bool {
         let limit = match self.phase {
             _ if self.receiving > 0 => return false,
@@ -380,8 +393,9 @@ pub(super) struct IdConflict {
     pub(super) is_rejected: bool,
 }
 
-/// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
-/// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
+/// A server that reconnects has usually lost its older connection. But if the older connection
+/// shows activity, two servers have the same id. Then the second is rejected, so that the first and
+/// its clients are not disturbed.
 pub(super) fn decided_id_conflicts(
     links: &Links,
     now: PeerTime,

@@ -1,5 +1,5 @@
-//! What a leader and an observer master do alike for their learners: admit them, start their synchronisation, and
-//! disconnect them. Corresponds to Java's `LearnerMaster`.
+//! What a leader and an observer master do alike for their learners: admit them, start their
+//! synchronisation, and disconnect them. Corresponds to Java's `LearnerMaster`.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::time::PeerTime;
@@ -66,8 +66,8 @@ pub(super) trait LearnerMaster {
         }
     }
 
-    /// Assigns the link to the learner's server id. Returns false if that id already has a live link: the greeting is
-    /// then held until [`Self::resolve_id_conflict`].
+    /// Assigns the link to the learner's server id. Returns false if that id already has a live
+    /// link: the greeting is then held until [`Self::resolve_id_conflict`].
     fn admit(
         &mut self,
         link: LinkId,
@@ -109,7 +109,8 @@ pub(super) trait LearnerMaster {
 
     /// Sends DIFF or TRUNC and completes the synchronisation up to `end`, or starts a snapshot.
     ///
-    /// Only observers are throttled, because all other learners are needed. Corresponds to Java's `LearnerSyncThrottler`.
+    /// Only observers are throttled, because all other learners are needed. Corresponds to Java's
+    /// `LearnerSyncThrottler`.
     fn open_sync(
         &mut self,
         link: LinkId,
@@ -154,8 +155,9 @@ pub(super) trait LearnerMaster {
         Ok(())
     }
 
-    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner serving from that
-    /// state could expose half of a multi. Those transactions therefore follow before NEWLEADER.
+    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner
+    /// serving from that state could expose half of a multi. Those transactions therefore follow
+    /// before NEWLEADER.
     fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
         let learner = self.links().get(&link);
         if learner.is_some_and(|learner| learner.phase == Phase::Receiving) {

@@ -1,5 +1,5 @@
-//! The steps that followers and observers share, during synchronisation and broadcast: logging a transaction,
-//! validating a commit, and activating a configuration.
+//! The steps that followers and observers share, during synchronisation and broadcast: logging a
+//! transaction, validating a commit, and activating a configuration.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::membership::Membership;
@@ -18,8 +18,8 @@ pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
     }
 }
 
-/// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy snapshot, or the
-/// leader may have lost track of what it sent to this learner.
+/// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy
+/// snapshot, or the leader may have lost track of what it sent to this learner.
 pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
     let log = ctx.disk.log();
     let last = log.last();
@@ -68,8 +68,8 @@ pub(super) fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
     Ok(())
 }
 
-/// Activates a configuration. Ends the role if the leader changes, or if this server becomes an observer or stops being
-/// one.
+/// Activates a configuration. Ends the role if the leader changes, or if this server becomes an
+/// observer or stops being one.
 pub(super) fn activate(
     designated: ServerId,
     leader: ServerId,

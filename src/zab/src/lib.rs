@@ -1,10 +1,11 @@
-//! ZAB: election, discovery, synchronisation and broadcast, as state machines without sockets, clock, tasks, disk or
-//! randomness. Transactions are opaque bytes with a zxid.
+//! ZAB: election, discovery, synchronisation and broadcast, as state machines without sockets,
+//! clock, tasks, disk or randomness. Transactions are opaque bytes with a zxid.
 //!
-//! [`Peer::step`] takes an input and the time, and returns the actions to perform. The driver performs them, preserving
-//! their order for each destination and for the disk. **An acknowledgement is sent only after what it acknowledges is
-//! durable**: the peer emits it only after the [`Input::Persisted`] of that write. The simulator drives the same code.
-//! Corresponds to Java's `QuorumPeer`, `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and
+//! [`Peer::step`] takes an input and the time, and returns the actions to perform. The driver
+//! performs them, preserving their order for each destination and for the disk. **An
+//! acknowledgement is sent only after what it acknowledges is durable**: the peer emits it only
+//! after the [`Input::Persisted`] of that write. The simulator drives the same code. Corresponds to
+//! Java's `QuorumPeer`, `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and
 //! `FastLeaderElection`.
 //!
 //! Deliberately absent: the oracle for two-server ensembles.
@@ -72,13 +73,13 @@ pub struct PeerConfig {
     pub max_notification: Duration,
     /// How long an election waits for better votes after it has a quorum.
     pub finalize_wait: Duration,
-    /// How long an observer that lost its leader waits before looking for another. The driver chooses the value,
-    /// because this module has no randomness.
+    /// How long an observer that lost its leader waits before looking for another. The driver
+    /// chooses the value, because this module has no randomness.
     pub observer_election_delay: Duration,
     /// The longest that an observer's driver may delay an [`Output::Dial`].
     pub observer_dial_delay_max: Duration,
-    /// The counter at which an epoch ends. No transaction gets this value (ZOOKEEPER-1277). `u32::MAX`, except in
-    /// rollover tests.
+    /// The counter at which an epoch ends. No transaction gets this value (ZOOKEEPER-1277).
+    /// `u32::MAX`, except in rollover tests.
     pub counter_end: u32,
     pub reconfig_enabled: bool,
     /// Whether a follower accepts observers (`observerMasterPort`).
@@ -88,21 +89,22 @@ pub struct PeerConfig {
     /// As leader, this server has a fence logged for each session that moves.
     pub fences_sessions: bool,
     pub committed: Membership,
-    /// The configuration in `.dynamic.next`. Ignored unless its version is above the committed one's.
+    /// The configuration in `.dynamic.next`. Ignored unless its version is above the committed
+    /// one's.
     pub last_seen: Option<Membership>,
     /// A learner that lacks more transactions than this gets a snapshot.
     pub history_sent_max: u64,
     /// Every learner gets a snapshot (`forceSnapshotSync`).
     pub always_snapshot: bool,
-    /// Limits on concurrent snapshot syncs and on concurrent DIFF or TRUNC syncs. An observer over the limit has to
-    /// reconnect later.
+    /// Limits on concurrent snapshot syncs and on concurrent DIFF or TRUNC syncs. An observer over
+    /// the limit has to reconnect later.
     pub snapshot_syncs_max: u64,
     pub diff_syncs_max: u64,
-    /// A leader that has waited longer than this for epochs gives up when one of its voters is LOOKING again. With
-    /// `None` the leader waits until `init_limit`.
+    /// A leader that has waited longer than this for epochs gives up when one of its voters is
+    /// LOOKING again. With `None` the leader waits until `init_limit`.
     pub epoch_wait_max: Option<Duration>,
-    /// A random number from the driver. Becomes the identity of an ensemble that has none when this server leads.
-    /// Also names this process in its leases, and seeds the tags of its epochs.
+    /// A random number from the driver. Becomes the identity of an ensemble that has none when this
+    /// server leads. Also names this process in its leases, and seeds the tags of its epochs.
     pub fresh_identity: EnsembleId,
 }
 
@@ -122,92 +124,106 @@ pub struct Durable {
     pub log: LogShape,
     /// The zxid of the tree: that of the on-disk state, or the last one delivered during startup.
     pub delivered: Zxid,
-    /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot, the server neither
-    /// votes nor counts towards a quorum. [`MemberRecord::has_lost_data`] has the same effect.
+    /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot,
+    /// the server neither votes nor counts towards a quorum. [`MemberRecord::has_lost_data`] has
+    /// the same effect.
     pub may_have_lost_data: bool,
-    /// The operator wants this server to start empty, so it may found an ensemble beside a voter that has data.
+    /// The operator wants this server to start empty, so it may found an ensemble beside a voter
+    /// that has data.
     pub is_declared_new: bool,
-    /// The data was restored from a backup and has not been served since. Other servers may have used the same zxids
-    /// for different transactions.
+    /// The data was restored from a backup and has not been served since. Other servers may have
+    /// used the same zxids for different transactions.
     pub is_restored: bool,
     pub record: MemberRecord,
 }
 
-/// An event for the peer, which handles every input immediately. The driver must not hold an input back because earlier
-/// outputs are still being carried out.
+/// An event for the peer, which handles every input immediately. The driver must not hold an input
+/// back because earlier outputs are still being carried out.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Time passed. Needed at [`Peer::deadline`], allowed at any time.
     Tick,
     /// A notification arrived on the election port.
     Notification(ServerId, Notification),
-    /// Leader: a learner connected. Serving follower: an observer connected. Nothing has been read from the link yet.
+    /// Leader: a learner connected. Serving follower: an observer connected. Nothing has been read
+    /// from the link yet.
     Accepted(LinkId),
     /// An [`Output::Dial`] succeeded. Nothing has been sent or read yet.
     Connected(ServerId, LinkId),
     /// An [`Output::Dial`] failed on every attempt.
     Unreachable(ServerId),
-    /// A packet, in arrival order. A SNAP is passed in when it arrives, and the next packet once the snapshot stream is
-    /// complete. Of consecutive ACKs with counters above 0, the last one is enough.
+    /// A packet, in arrival order. A SNAP is passed in when it arrives, and the next packet once
+    /// the snapshot stream is complete. Of consecutive ACKs with counters above 0, the last one is
+    /// enough.
     Packet(LinkId, QuorumPacket),
-    /// Serving follower: passed instead of the leader's SYNC if that responds to a sync from this observer. The
-    /// observer gets its response after everything committed so far, and before any later commit.
+    /// Serving follower: passed instead of the leader's SYNC if that responds to a sync from this
+    /// observer. The observer gets its response after everything committed so far, and before any
+    /// later commit.
     Synced(LinkId),
-    /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a silent server.
+    /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a
+    /// silent server.
     Heard(LinkId),
-    /// Bytes are waiting in the link's socket, so the other end is not silent. Needed before an [`Input::Tick`] if
-    /// [`Peer::is_contact_overdue`].
+    /// Bytes are waiting in the link's socket, so the other end is not silent. Needed before an
+    /// [`Input::Tick`] if [`Peer::is_contact_overdue`].
     Unread(LinkId),
     /// The connection ended. Also allowed after [`Output::Close`].
     Down(LinkId),
-    /// Serving leader: one or more new transactions from prep, contiguous with the earlier ones. Ignored if this server
-    /// is no longer the serving leader. One of them may carry a new configuration, whose version is its zxid. Prep
-    /// makes no other reconfiguration until that one is active.
+    /// Serving leader: one or more new transactions from prep, contiguous with the earlier ones.
+    /// Ignored if this server is no longer the serving leader. One of them may carry a new
+    /// configuration, whose version is its zxid. Prep makes no other reconfiguration until that one
+    /// is active.
     Propose(Vec<Txn>),
-    /// Leader: a learner's sync. Responds with SYNC on that link once everything proposed so far is committed, as well
-    /// as this zxid, the last that prep has assigned. So earlier requests from the link get their COMMIT before the
-    /// response.
+    /// Leader: a learner's sync. Responds with SYNC on that link once everything proposed so far is
+    /// committed, as well as this zxid, the last that prep has assigned. So earlier requests from
+    /// the link get their COMMIT before the response.
     Sync(LinkId, Zxid),
     /// The same for one of this server's own clients. The response is [`Output::SyncedHere`].
     SyncHere(Zxid),
-    /// An [`Output::SendHistory`] was sent completely. The learner's timeout applies from now on. Until then, and while
-    /// a snapshot is being received, the driver monitors the transfer's progress.
+    /// An [`Output::SendHistory`] was sent completely. The learner's timeout applies from now on.
+    /// Until then, and while a snapshot is being received, the driver monitors the transfer's
+    /// progress.
     Sent(LinkId),
-    /// An [`Output::SendSnapshot`] was sent completely. The tree was at this zxid when the snapshot started. The
-    /// snapshot is fuzzy, so everything delivered so far has to follow before the learner can serve.
+    /// An [`Output::SendSnapshot`] was sent completely. The tree was at this zxid when the snapshot
+    /// started. The snapshot is fuzzy, so everything delivered so far has to follow before the
+    /// learner can serve.
     SentSnapshot(LinkId, Zxid),
-    /// An [`Output::Persist`] has completed. Writes complete in order. Of consecutive appends, the last one's mark is
-    /// enough.
+    /// An [`Output::Persist`] has completed. Writes complete in order. Of consecutive appends, the
+    /// last one's mark is enough.
     Persisted(Mark),
-    /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
+    /// Leader: this server rejects writes because the disk is full. The leader steps down if the
+    /// others form a quorum.
     OutOfSpace,
     /// Periodically, while the appends that are not durable fill their memory budget.
     BacklogFull,
     /// About once a second, in every role. This also lets the backlog age between roles.
     DataDir(DataDirHealth),
-    /// In any role: asks the leader to hand over, to this server or to any. The result is [`Output::HandOverRefused`]
-    /// with this ticket, or a new epoch. Nothing happens if `to` leads already.
+    /// In any role: asks the leader to hand over, to this server or to any. The result is
+    /// [`Output::HandOverRefused`] with this ticket, or a new epoch. Nothing happens if `to` leads
+    /// already.
     HandOver { to: Option<ServerId>, ticket: i64 },
-    /// The server is about to stop. A leader tries to hand over, for as long as [`Peer::is_handing_over`].
+    /// The server is about to stop. A leader tries to hand over, for as long as
+    /// [`Peer::is_handing_over`].
     Stopping,
     /// The response to [`Output::PausePrep`]: the last zxid that prep has assigned.
     PrepPaused(Zxid),
-    /// Another member has this identity, and either was just recovered or outnumbers this server together with others.
-    /// No client has changed a znode here up to this zxid. If the log has no more, this server gives up its ensemble.
+    /// Another member has this identity, and either was just recovered or outnumbers this server
+    /// together with others. No client has changed a znode here up to this zxid. If the log has no
+    /// more, this server gives up its ensemble.
     Recovered(Identity, Zxid),
-    /// Periodically, in every role. A leader starts a comparison of the members' trees. `may_repair`: this server may
-    /// replace a tree that proves wrong.
+    /// Periodically, in every role. A leader starts a comparison of the members' trees.
+    /// `may_repair`: this server may replace a tree that proves wrong.
     CompareTrees { may_repair: bool },
     /// The response to [`Output::MeasureTree`]: the tree's digest.
     TreeMeasured(Zxid, u64),
-    /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
-    /// the log, or without [`Peer::has_tree`].
+    /// Looking: this zxid was known to be committed before a restart, and should be delivered.
+    /// Ignored if it is not in the log, or without [`Peer::has_tree`].
     WasCommitted(Zxid),
-    /// The log will drop all entries up to this zxid, and continue from the state at this zxid. Must be passed in
-    /// before the entries are deleted. Unless the disk is full, only allowed while [`Peer::needs_log`] is false.
+    /// The log will drop all entries up to this zxid, and continue from the state at this zxid.
+    /// Must be passed in before the entries are deleted. Unless the disk is full, only allowed
+    /// while [`Peer::needs_log`] is false.
     Purged(Zxid),
-    /// The log after this zxid is too large for a DIFF. Must be passed in before the ACKEPOCH of a learner at this
-    /// zxid.
+    /// The log after this zxid is too large for a DIFF. Must be passed in before the ACKEPOCH of a
+    /// learner at this zxid.
     FarBehind(Zxid),
 }
 
@@ -224,75 +240,78 @@ pub enum DataDirHealth {
 /// An action for the driver. Order must be preserved for each link, each server and the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Send this to the server's election port, connecting first if necessary. Replaces an older message that is still
-    /// queued.
+    /// Send this to the server's election port, connecting first if necessary. Replaces an older
+    /// message that is still queued.
     Notify(ServerId, Notification),
-    /// Close the connection to the server's election port, and forget the last message. A foreign server holds that
-    /// connection, so the next message has to go to the configured address.
+    /// Close the connection to the server's election port, and forget the last message. A foreign
+    /// server holds that connection, so the next message has to go to the configured address.
     CloseElection(ServerId),
     /// A server with this id and foreign data was turned away.
     Foreign(ServerId, Foreign),
-    /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`] allows. A new `Dial`
-    /// replaces the current one, and [`Output::Became`] cancels it.
+    /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`]
+    /// allows. A new `Dial` replaces the current one, and [`Output::Became`] cancels it.
     Dial(ServerId),
     Send(LinkId, QuorumPacket),
-    /// Read (after, up_to] from the local log, as far as it is durable, and send it. On failure, close the link and
-    /// pass in [`Input::Down`].
+    /// Read (after, up_to] from the local log, as far as it is durable, and send it. On failure,
+    /// close the link and pass in [`Input::Down`].
     SendHistory {
         link: LinkId,
         after: Zxid,
         up_to: Zxid,
         form: HistoryForm,
     },
-    /// Send SNAP with the tree's current zxid, the snapshot, and `BenWasHere`. Nothing else is sent on the link until
-    /// [`Input::SentSnapshot`].
+    /// Send SNAP with the tree's current zxid, the snapshot, and `BenWasHere`. Nothing else is sent
+    /// on the link until [`Input::SentSnapshot`].
     SendSnapshot(LinkId),
     /// Write this, in order, and report completion with [`Input::Persisted`].
     Persist(Write),
-    /// Apply the local log up to this zxid, which is committed. The appends may not have completed yet.
+    /// Apply the local log up to this zxid, which is committed. The appends may not have completed
+    /// yet.
     Deliver(Zxid),
     /// A packet for the driver to handle.
     ///
     /// - Leader: a learner's REQUEST, REVALIDATE, SESSIONS or PING (with its live sessions).
     /// - Follower: the same from an observer, to be forwarded to the leader.
-    /// - Learner, only after [`Output::Serve`]: the leader's SYNC, REVALIDATE or SESSIONS. A SYNC comes after the
-    ///   Deliver that it waits for, and before any later one.
+    /// - Learner, only after [`Output::Serve`]: the leader's SYNC, REVALIDATE or SESSIONS. A SYNC
+    ///   comes after the Deliver that it waits for, and before any later one.
     Forwarded(LinkId, QuorumPacket),
-    /// Learner: respond with a PING that carries this zxid and the live sessions. The zxid is -1 if no ping has arrived
-    /// for a while.
+    /// Learner: respond with a PING that carries this zxid and the live sessions. The zxid is -1 if
+    /// no ping has arrived for a while.
     AnswerPing(LinkId, Zxid),
-    /// Step the [`leases`] machine with this input, and send its packets, before any later output. The same goes for a
-    /// forwarded PING or SESSIONS, and for [`Output::AnswerPing`].
+    /// Step the [`leases`] machine with this input, and send its packets, before any later output.
+    /// The same goes for a forwarded PING or SESSIONS, and for [`Output::AnswerPing`].
     Leases(leases::Input),
-    /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
-    /// leader opens the port before anything else. Clients are not served until [`Output::Serve`]. Each link of the
-    /// previous role gets its own [`Output::Close`].
+    /// The role changed. This is the first output of the new role. A former leader closes its
+    /// quorum port, and a new leader opens the port before anything else. Clients are not served
+    /// until [`Output::Serve`]. Each link of the previous role gets its own [`Output::Close`].
     Became(Status),
-    /// Clients may be served. A leader's prep starts at (epoch, 0). A learner may send REQUEST and REVALIDATE on
-    /// `upstream` until the role ends. But see [`Peer::withholds_tree`].
+    /// Clients may be served. A leader's prep starts at (epoch, 0). A learner may send REQUEST and
+    /// REVALIDATE on `upstream` until the role ends. But see [`Peer::withholds_tree`].
     Serve {
         epoch: Epoch,
         upstream: Option<LinkId>,
     },
-    /// Leader: the response to the oldest [`Input::SyncHere`]. Comes after the Deliver that it waits for, and before
-    /// any later one.
+    /// Leader: the response to the oldest [`Input::SyncHere`]. Comes after the Deliver that it
+    /// waits for, and before any later one.
     SyncedHere,
-    /// Pass the tree's digest in with [`Input::TreeMeasured`], unless digests are disabled. Comes after the Deliver of
-    /// this zxid, and before any later one.
+    /// Pass the tree's digest in with [`Input::TreeMeasured`], unless digests are disabled. Comes
+    /// after the Deliver of this zxid, and before any later one.
     MeasureTree(Zxid),
-    /// These configurations now apply to election addresses, client ports and the quorum port. The znode
-    /// `/zookeeper/config` holds the text of the committed configuration, with its version as the mzxid.
+    /// These configurations now apply to election addresses, client ports and the quorum port. The
+    /// znode `/zookeeper/config` holds the text of the committed configuration, with its version as
+    /// the mzxid.
     Configure {
         committed: Membership,
         last_seen: Option<Box<Membership>>,
     },
-    /// Leader: the followers that have this leader's initial history. A new configuration may only be proposed if they
-    /// and this server form a quorum of it.
+    /// Leader: the followers that have this leader's initial history. A new configuration may only
+    /// be proposed if they and this server form a quorum of it.
     Synced(Vec<ServerId>),
-    /// Leader: have prep make a no-op transaction, and pass it in with [`Input::Propose`] like any other.
+    /// Leader: have prep make a no-op transaction, and pass it in with [`Input::Propose`] like any
+    /// other.
     ProposeEmpty,
-    /// Leader: keep new requests from prep until [`Output::ResumePrep`] or the end of the role. Respond with
-    /// [`Input::PrepPaused`].
+    /// Leader: keep new requests from prep until [`Output::ResumePrep`] or the end of the role.
+    /// Respond with [`Input::PrepPaused`].
     PausePrep,
     ResumePrep,
     /// The ticket may be that of a request at another member.
@@ -300,9 +319,9 @@ pub enum Output {
         why: Refusal,
         ticket: i64,
     },
-    /// Learner: a snapshot follows on this link. Free the tree to make space for the snapshot, and leave the disk as
-    /// it is. Until a [`Write::Snapshot`] or a [`Write::DropSnapshot`] completes, this server delivers nothing, serves
-    /// nobody and takes no part in an election.
+    /// Learner: a snapshot follows on this link. Free the tree to make space for the snapshot, and
+    /// leave the disk as it is. Until a [`Write::Snapshot`] or a [`Write::DropSnapshot`] completes,
+    /// this server delivers nothing, serves nobody and takes no part in an election.
     ReceiveSnapshot(LinkId),
     Close(LinkId),
     /// Stop the server, because continuing is unsafe.
@@ -329,18 +348,19 @@ pub enum Write {
     Append(Vec<Txn>),
     /// Truncate the log after this zxid, which is an entry or the base.
     Truncate(Zxid),
-    /// Replace the tree and the on-disk state with the snapshot from that link, and start a new log after it.
+    /// Replace the tree and the on-disk state with the snapshot from that link, and start a new log
+    /// after it.
     Snapshot {
         link: LinkId,
         zxid: Zxid,
     },
-    /// Discard the snapshot from that link, complete or not, and load the tree from the disk again, up to the last
-    /// delivered zxid.
+    /// Discard the snapshot from that link, complete or not, and load the tree from the disk again,
+    /// up to the last delivered zxid.
     DropSnapshot(LinkId),
     /// Write `.dynamic.next`.
     SeenConfig(Membership),
-    /// Write the dynamic configuration file, and the reference to it in the static file. Delete `.dynamic.next` unless
-    /// its version is above this one's.
+    /// Write the dynamic configuration file, and the reference to it in the static file. Delete
+    /// `.dynamic.next` unless its version is above this one's.
     CommittedConfig(Membership),
     /// Replace the record that [`Durable`] has at the next start.
     Record(Box<MemberRecord>),
@@ -398,7 +418,8 @@ pub struct LearnerStatus {
     pub is_ferrokeeper: bool,
     /// The learner has acknowledged NEWLEADER.
     pub is_synced: bool,
-    /// The learner is a follower, and was sent a COMMIT for a proposal that it has not acknowledged yet.
+    /// The learner is a follower, and was sent a COMMIT for a proposal that it has not acknowledged
+    /// yet.
     pub is_behind: bool,
 }
 

@@ -1,8 +1,8 @@
 //! The zxids in the log, without the transactions: runs of contiguous zxids after a base.
 //!
-//! Must not touch the disk. The shape alone decides whether a learner can be synchronised from the log. There are never
-//! gaps, because installing a snapshot starts a new log (ZOOKEEPER-2846). Corresponds to Java's `committedLog` and
-//! `TxnLogProposalIterator`.
+//! Must not touch the disk. The shape alone decides whether a learner can be synchronised from the
+//! log. There are never gaps, because installing a snapshot starts a new log (ZOOKEEPER-2846).
+//! Corresponds to Java's `committedLog` and `TxnLogProposalIterator`.
 
 use base::ids::Zxid;
 
@@ -79,8 +79,8 @@ impl LogShape {
         Ok(())
     }
 
-    /// The shape of a log with these runs, given an on-disk state at zxid `state`. If the state includes the first
-    /// entry, the zxid that preceded that entry is unknown.
+    /// The shape of a log with these runs, given an on-disk state at zxid `state`. If the state
+    /// includes the first entry, the zxid that preceded that entry is unknown.
     pub fn read(
         state: Zxid,
         runs: impl IntoIterator<Item = (Zxid, Zxid)>,
@@ -138,7 +138,8 @@ impl LogShape {
         true
     }
 
-    /// Drops the entries up to `zxid`, which the state already includes. `zxid` is clamped to the last entry.
+    /// Drops the entries up to `zxid`, which the state already includes. `zxid` is clamped to the
+    /// last entry.
     pub fn purge(&mut self, zxid: Zxid) {
         let Some(base) = self.floor(zxid) else { return };
         self.runs.retain(|run| run.last > base);
@@ -150,7 +151,8 @@ impl LogShape {
         self.base = base;
     }
 
-    /// The entry after `zxid`, which is an entry or the base. `None` if `zxid` is the last entry or is not in the log.
+    /// The entry after `zxid`, which is an entry or the base. `None` if `zxid` is the last entry or
+    /// is not in the log.
     pub fn successor(&self, zxid: Zxid) -> Option<Zxid> {
         if !self.contains(zxid) {
             return None;

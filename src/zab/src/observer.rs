@@ -1,4 +1,5 @@
-//! An observer in the broadcast phase: logs and delivers what the leader has committed, and acknowledges nothing.
+//! An observer in the broadcast phase: logs and delivers what the leader has committed, and
+//! acknowledges nothing.
 //!
 //! See `learner` for how it joins. Corresponds to Java's `Observer`.
 

@@ -1,13 +1,13 @@
-//! A follower that serves observers to take load off the leader. The follower synchronises them from its own log and
-//! forwards the leader's commits.
+//! A follower that serves observers to take load off the leader. The follower synchronises them
+//! from its own log and forwards the leader's commits.
 //!
-//! Only committed transactions are forwarded, so no quorum is needed, and the follower acknowledges nothing on the
-//! observers' behalf. Must not know who the leader is or how the link to the leader works. Requests go to the driver,
-//! which forwards them. Corresponds to Java's `ObserverMaster`.
+//! Only committed transactions are forwarded, so no quorum is needed, and the follower acknowledges
+//! nothing on the observers' behalf. Must not know who the leader is or how the link to the leader
+//! works. Requests go to the driver, which forwards them. Corresponds to Java's `ObserverMaster`.
 //!
 //! Three differences from Java:
-//! - Everything committed is sent, including what was proposed before the observer master started, so observers miss
-//!   nothing.
+//! - Everything committed is sent, including what was proposed before the observer master started,
+//!   so observers miss nothing.
 //! - NEWLEADER carries the committed configuration, not a proposed one.
 //! - There is no packet queue: transactions that are no longer in memory are read from the log.
 
@@ -27,8 +27,8 @@ use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
 pub(super) struct ObserverMaster {
     epoch: Epoch,
     links: Links,
-    /// Proposals received since the observer master started. Each is kept until it has been forwarded and can be read
-    /// from the log.
+    /// Proposals received since the observer master started. Each is kept until it has been
+    /// forwarded and can be read from the log.
     recent: Proposals,
     /// All proposals above this zxid are in `recent`.
     recent_after: Zxid,
@@ -80,7 +80,8 @@ impl ObserverMaster {
     }
 
     /// Forwards the committed transactions. Call after a commit or a completed log write.
-    /// `activated` is the zxid of a reconfiguration that was just committed, and its designated leader.
+    /// `activated` is the zxid of a reconfiguration that was just committed, and its designated
+    /// leader.
     pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut Ctx<'_>) {
         if let Some((at, _)) = activated {
             self.activated = activated;
@@ -94,8 +95,9 @@ impl ObserverMaster {
         self.recent_after = self.recent_after.max(self.told.min(durable));
     }
 
-    /// Disconnects observers that would miss the configuration activated at this zxid: NEWLEADER gave them the old one,
-    /// or they would get the transaction from the log, where it looks like any other.
+    /// Disconnects observers that would miss the configuration activated at this zxid: NEWLEADER
+    /// gave them the old one, or they would get the transaction from the log, where it looks like
+    /// any other.
     fn disconnect_stale_observers(&mut self, activated: Zxid, ctx: &mut Ctx<'_>) {
         let is_in_log_alone = activated <= self.recent_after;
         let misses = |observer: &LearnerLink| {
@@ -117,16 +119,17 @@ impl ObserverMaster {
         }
     }
 
-    /// The leader responded to an observer's sync. The response is forwarded after everything committed so far and
-    /// before any later commit: the observer may have pipelined more requests after the sync, and expects responses in
-    /// order.
+    /// The leader responded to an observer's sync. The response is forwarded after everything
+    /// committed so far and before any later commit: the observer may have pipelined more requests
+    /// after the sync, and expects responses in order.
     pub(super) fn answered(&self, link: LinkId, ctx: &mut Ctx<'_>) {
         if self.links.contains_key(&link) {
             ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO));
         }
     }
 
-    /// Sends the transactions (after, up_to], reading from the log those that are no longer in memory.
+    /// Sends the transactions (after, up_to], reading from the log those that are no longer in
+    /// memory.
     fn inform(&mut self, link: LinkId, after: Zxid, up_to: Zxid, ctx: &mut Ctx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
@@ -176,7 +179,8 @@ impl ObserverMaster {
                 }
                 _ => Ok(()),
             },
-            // Of these phases only Receiving occurs here, because observers need not wait for a quorum.
+            // Of these phases only Receiving occurs here, because observers need not wait for a
+            // quorum.
             Phase::Greeted | Phase::Promised(_) | Phase::Receiving | Phase::Synced { .. } => Ok(()),
         };
 
@@ -337,7 +341,8 @@ impl LearnerMaster for ObserverMaster {
             ctx.send_committed(link, txn, form);
         }
 
-        // Java observers activate this configuration. One that is only proposed follows when it is committed.
+        // Java observers activate this configuration. One that is only proposed follows when it is
+        // committed.
         let config = ctx.configs.committed();
         ctx.send(link, observer.new_leader(self.epoch, config, end, ctx.disk));
     }

@@ -1,4 +1,5 @@
-//! The proposals that a leader still needs in memory. Corresponds to Java's `Leader.outstandingProposals` and `toBeApplied`.
+//! The proposals that a leader still needs in memory. Corresponds to Java's
+//! `Leader.outstandingProposals` and `toBeApplied`.
 
 use std::collections::VecDeque;
 
@@ -9,8 +10,8 @@ use crate::Txn;
 
 #[derive(Debug)]
 pub(super) struct Proposals {
-    /// Proposals of this epoch that are not yet both committed and locally durable, so they cannot be read from the
-    /// log.
+    /// Proposals of this epoch that are not yet both committed and locally durable, so they cannot
+    /// be read from the log.
     kept: VecDeque<Txn>,
     kept_bytes: usize,
     last: Zxid,

@@ -1,7 +1,8 @@
-//! Decides whether a set of voters is a quorum, and finds the highest value that a quorum has reached.
+//! Decides whether a set of voters is a quorum, and finds the highest value that a quorum has
+//! reached.
 //!
-//! Pure functions, without messages or time. Corresponds to Java's `QuorumMaj`, `QuorumHierarchical` and the ack sets
-//! of `SyncedLearnerTracker`.
+//! Pure functions, without messages or time. Corresponds to Java's `QuorumMaj`,
+//! `QuorumHierarchical` and the ack sets of `SyncedLearnerTracker`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +21,8 @@ pub struct Quorum {
 enum Groups {
     /// A quorum is more than half of the voters.
     None,
-    /// A quorum has more than half of the weight in more than half of the groups that have any weight. Only voters are
-    /// listed here, but the weight of a group includes its observers.
+    /// A quorum has more than half of the weight in more than half of the groups that have any
+    /// weight. Only voters are listed here, but the weight of a group includes its observers.
     Weighted(Vec<Group>),
 }
 
@@ -55,8 +56,8 @@ impl Quorum {
         self.voters.binary_search(&id).is_ok()
     }
 
-    /// Whether this server can lead. A zero-weight server never wins an election. An unknown server has weight 0 if
-    /// there are groups, and 1 otherwise.
+    /// Whether this server can lead. A zero-weight server never wins an election. An unknown server
+    /// has weight 0 if there are groups, and 1 otherwise.
     pub fn has_weight(&self, id: ServerId) -> bool {
         match &self.groups {
             Groups::None => true,
@@ -76,8 +77,8 @@ impl Quorum {
     pub fn highest_reached<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
         match &self.groups {
             Groups::None => reached_by_most(self.voters.iter().map(|id| reached(*id))),
-            // A group whose voters cannot exceed half of the group's weight never agrees. The group still counts, with
-            // `None`, which is below every value.
+            // A group whose voters cannot exceed half of the group's weight never agrees. The group
+            // still counts, with `None`, which is below every value.
             Groups::Weighted(groups) => {
                 reached_by_most(groups.iter().map(|group| group.highest_reached(&reached)))?
             }
@@ -109,7 +110,8 @@ impl Group {
     }
 }
 
-/// A negative weight counts as 0, but its group still counts, as in Java. So every quorum here contains a Java quorum.
+/// A negative weight counts as 0, but its group still counts, as in Java. So every quorum here
+/// contains a Java quorum.
 fn groups(membership: &Membership) -> Vec<Group> {
     let weights = membership.effective_weights();
     let mut groups: BTreeMap<i64, Group> = BTreeMap::new();

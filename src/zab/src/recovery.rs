@@ -1,13 +1,14 @@
 //! What `ferrokeeper ensemble recover` changes in a member's record after the quorum is lost.
 //!
-//! A recovery starts a new ensemble with the history of one stopped member, which gets a new epoch and a new identity.
-//! The new identity names the old one as its predecessor, so old members that return count for nothing. Java has no
-//! counterpart.
+//! A recovery starts a new ensemble with the history of one stopped member, which gets a new epoch
+//! and a new identity. The new identity names the old one as its predecessor, so old members that
+//! return count for nothing. Java has no counterpart.
 //!
-//! Empty voters count for the recovered member until it knows that a quorum has its history. Old members that are not
-//! serving abstain while they hear from the new ensemble (`peer::foreign`). An ensemble in which no client has changed
-//! a znode yields to the recovered member (`quorum::records::recovery`). A member with data persists neither decision
-//! before a leader's snapshot has arrived.
+//! Empty voters count for the recovered member until it knows that a quorum has its history. Old
+//! members that are not serving abstain while they hear from the new ensemble (`peer::foreign`). An
+//! ensemble in which no client has changed a znode yields to the recovered member
+//! (`quorum::records::recovery`). A member with data persists neither decision before a leader's
+//! snapshot has arrived.
 
 use base::ids::{ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
@@ -15,11 +16,12 @@ use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
 use crate::disk::Disk;
 use crate::role::End;
 
-/// The record of the member whose history the new ensemble starts with. `predecessor` is used if the member's own data
-/// has no identity, as after a restore.
+/// The record of the member whose history the new ensemble starts with. `predecessor` is used if
+/// the member's own data has no identity, as after a restore.
 ///
-/// Repeating a recovery keeps the predecessor. The id is kept too, because other members may have joined it, unless the
-/// member has sent its history to others: those may have served without the member.
+/// Repeating a recovery keeps the predecessor. The id is kept too, because other members may have
+/// joined it, unless the member has sent its history to others: those may have served without the
+/// member.
 pub fn recovered(
     old: &MemberRecord,
     fresh: EnsembleId,
@@ -38,20 +40,23 @@ pub fn recovered(
     MemberRecord {
         identity: Some(identity),
         is_recovering: true,
-        // An emptied member must count as lost until it has the new identity, or it could elect an old member.
+        // An emptied member must count as lost until it has the new identity, or it could elect an
+        // old member.
         had_data: old.had_data.clone(),
         ..MemberRecord::default()
     }
 }
 
-/// Records that a recovered leader sends its history up to `last`, so that another recovery draws a new id.
+/// Records that a recovered leader sends its history up to `last`, so that another recovery draws a
+/// new id.
 pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid) {
     if record.is_recovering {
         record.reached.insert(id, last);
     }
 }
 
-/// The record of a member that the operator has emptied, so that it takes the history of server `source`.
+/// The record of a member that the operator has emptied, so that it takes the history of server
+/// `source`.
 pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
     MemberRecord {
         awaits: Some(source),
@@ -59,8 +64,8 @@ pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
     }
 }
 
-/// The record of a member that has given up its history for that of another ensemble. The member counts as lost, so
-/// such members elect neither each other nor an empty leader.
+/// The record of a member that has given up its history for that of another ensemble. The member
+/// counts as lost, so such members elect neither each other nor an empty leader.
 fn without_history(ensemble: Identity) -> MemberRecord {
     MemberRecord {
         identity: Some(ensemble),
@@ -69,7 +74,8 @@ fn without_history(ensemble: Identity) -> MemberRecord {
     }
 }
 
-/// Handles [`Input::Recovered`](crate::Input::Recovered). A member without an identity has nothing to give up.
+/// Handles [`Input::Recovered`](crate::Input::Recovered). A member without an identity has nothing
+/// to give up.
 pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) -> Result<(), End> {
     let own = disk.record();
     let is_other = own.identity.is_some_and(|own| own.id != recovered.id);

@@ -47,8 +47,9 @@ impl Ctx<'_> {
 
     /// How to synchronise a learner whose log ends at `learner` up to `end`.
     ///
-    /// A snapshot would cost a Ferrokeeper learner its clients, so that learner drops its tail and gets the rest from
-    /// the log. A learner that has applied a part of the tail refuses, and asks for a snapshot.
+    /// A snapshot would cost a Ferrokeeper learner its clients, so that learner drops its tail and
+    /// gets the rest from the log. A learner that has applied a part of the tail refuses, and asks
+    /// for a snapshot.
     pub(super) fn plan_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
         if link.shares_identity(self.disk)
             && let Some(to) = fork_point(learner, self.disk.log(), end)
@@ -69,10 +70,10 @@ impl Ctx<'_> {
         }
     }
 
-    /// The plan of a leader that is not serving yet. Its snapshot has no zxid of the new epoch, so the snapshot may be
-    /// behind the learner's log. Java learners keep that log and replay its tail on restart, so the tail is truncated
-    /// instead. A learner with a transaction of a later epoch has `end`, because that epoch started with all of this
-    /// leader's history.
+    /// The plan of a leader that is not serving yet. Its snapshot has no zxid of the new epoch, so
+    /// the snapshot may be behind the learner's log. Java learners keep that log and replay its
+    /// tail on restart, so the tail is truncated instead. A learner with a transaction of a later
+    /// epoch has `end`, because that epoch started with all of this leader's history.
     pub(super) fn plan_first_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
         let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
         let may_truncate = !self.config.always_snapshot && !self.disk.is_from_backup(end);
@@ -83,7 +84,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// If the transaction proposes a configuration, returns that configuration and records it as the last seen.
+    /// If the transaction proposes a configuration, returns that configuration and records it as
+    /// the last seen.
     pub(super) fn see(&mut self, txn: &Txn) -> Option<Membership> {
         let config = reconfig_of(txn)?;
         self.configs.see(config.clone(), self.disk, self.out);
@@ -98,11 +100,13 @@ pub(super) enum End {
     Look(String),
     /// The same, because other members are silent or have closed their links.
     NoContact(String),
-    /// Start an election after a pause. Without the pause the same unsuitable leader would be found again.
+    /// Start an election after a pause. Without the pause the same unsuitable leader would be found
+    /// again.
     LookLater(String),
     /// Leave the election to the other servers, which form a quorum.
     StepDown(&'static str),
-    /// Start an election. The next leader's epoch has to be above this one, which a voter has accepted.
+    /// Start an election. The next leader's epoch has to be above this one, which a voter has
+    /// accepted.
     Outdated(Epoch),
     /// Rejoin the same leader to get a snapshot.
     Resync(String),

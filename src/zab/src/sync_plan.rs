@@ -1,7 +1,9 @@
-//! Chooses how a leader synchronises a learner: learner's last zxid, leader's log -> DIFF, TRUNC or SNAP.
+//! Chooses how a leader synchronises a learner: learner's last zxid, leader's log -> DIFF, TRUNC or
+//! SNAP.
 //!
-//! A pure function with table-driven tests. Unless the log certainly continues the learner's history, the plan is SNAP,
-//! which is always safe. Corresponds to Java's `LearnerHandler.syncFollower`.
+//! A pure function with table-driven tests. Unless the log certainly continues the learner's
+//! history, the plan is SNAP, which is always safe. Corresponds to Java's
+//! `LearnerHandler.syncFollower`.
 
 use base::ids::Zxid;
 
@@ -13,9 +15,9 @@ pub(crate) enum SyncPlan {
     Diff {
         after: Zxid,
     },
-    /// The learner has `to`, and has to drop everything after it. Transactions may follow only for a Ferrokeeper
-    /// learner: until NEWLEADER, Java learners apply them only in memory. If the connection breaks at that point, they
-    /// continue with that tree and a gap in the log.
+    /// The learner has `to`, and has to drop everything after it. Transactions may follow only for
+    /// a Ferrokeeper learner: until NEWLEADER, Java learners apply them only in memory. If the
+    /// connection breaks at that point, they continue with that tree and a gap in the log.
     Trunc {
         to: Zxid,
     },
@@ -34,8 +36,8 @@ impl SyncPlan {
     }
 }
 
-/// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that lacks more than
-/// `history_max` transactions gets a snapshot.
+/// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that
+/// lacks more than `history_max` transactions gets a snapshot.
 pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
     let plan = place(learner, log, end);
     let after = match plan {
@@ -51,8 +53,9 @@ pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u
     }
 }
 
-/// The entry at which a learner's log leaves the leader's history, as that of a deposed leader does. Nothing in the
-/// learner's log after that entry is committed. The base does not qualify, because the base may be a restored backup.
+/// The entry at which a learner's log leaves the leader's history, as that of a deposed leader
+/// does. Nothing in the learner's log after that entry is committed. The base does not qualify,
+/// because the base may be a restored backup.
 pub fn fork_point(learner: Zxid, log: &LogShape, end: Zxid) -> Option<Zxid> {
     let floor = log.floor(learner.min(end))?;
     let has_tail = floor < learner && learner.counter() != 0;
@@ -71,9 +74,10 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
         return SyncPlan::Snap;
     };
     if learner.counter() == 0 {
-        // The learner led an epoch, or got a snapshot from a leader, before anything was proposed in that epoch. That
-        // leader was established, so all history before the epoch is committed, and this leader has it. But a log with
-        // only later epochs may continue a restored backup that lacks part of that history.
+        // The learner led an epoch, or got a snapshot from a leader, before anything was proposed
+        // in that epoch. That leader was established, so all history before the epoch is committed,
+        // and this leader has it. But a log with only later epochs may continue a restored backup
+        // that lacks part of that history.
         let may_be_restored = floor == log.base() && !log.contains(learner.next());
         return if learner < end && !may_be_restored {
             SyncPlan::Diff { after: floor }
@@ -82,8 +86,9 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
         };
     }
 
-    // Within an epoch, proposals reach a learner without gaps. So a learner with a later zxid of the same epoch has
-    // `floor`. If the epochs differ, nothing is certain. A zxid with counter 0 is not a transaction.
+    // Within an epoch, proposals reach a learner without gaps. So a learner with a later zxid of
+    // the same epoch has `floor`. If the epochs differ, nothing is certain. A zxid with counter 0
+    // is not a transaction.
     let learner_has_floor = floor.epoch() == learner.epoch() && floor.counter() != 0;
     if floor == end && learner_has_floor {
         SyncPlan::Trunc { to: floor }

@@ -1,4 +1,5 @@
-//! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for the server.
+//! Drives a peer's [`leases`] machine for tests and the protocol simulator, as `quorum` does for
+//! the server.
 
 use base::ids::{LinkId, Zxid};
 use base::time::{PeerTime, SessionTime, millis};

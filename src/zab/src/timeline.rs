@@ -1,18 +1,20 @@
 //! Tells the branches of one ensemble's history apart.
 //!
-//! A majority that is restored from older copies uses the numbers of epochs again, so equal zxids can name different
-//! writes. Each leader therefore draws a random tag for its epoch, and each member keeps the recent tags of its history
-//! as a [`Timeline`] in its member record. PostgreSQL's timelines have the same job. Java has no counterpart.
+//! A majority that is restored from older copies uses the numbers of epochs again, so equal zxids
+//! can name different writes. Each leader therefore draws a random tag for its epoch, and each
+//! member keeps the recent tags of its history as a [`Timeline`] in its member record. PostgreSQL's
+//! timelines have the same job. Java has no counterpart.
 //!
 //! ```text
 //!  1:a --- 2:b --- 3:c     a member that was not restored, with a transaction of epoch 3
 //!     \
 //!      --- 2:x --- 4:y     a majority that was restored to epoch 1: its timeline covers epoch 3, and lacks 3:c
 //! ```
-//! **Two histories have forked if one timeline covers the epoch of the other's last transaction, and lacks that epoch's
-//! tag.** That evidence is certain: an epoch has transactions only after a quorum has entered it, and every later leader
-//! descends from that quorum, unless a voter has forgotten what it had. An epoch without transactions may never have had
-//! a quorum, so nobody has to know its tag.
+//! **Two histories have forked if one timeline covers the epoch of the other's last transaction,
+//! and lacks that epoch's tag.** That evidence is certain: an epoch has transactions only after a
+//! quorum has entered it, and every later leader descends from that quorum, unless a voter has
+//! forgotten what it had. An epoch without transactions may never have had a quorum, so nobody has
+//! to know its tag.
 //!
 //! This module has the rules. [`crate::identity`] treats a member on another branch as foreign.
 
@@ -41,8 +43,9 @@ pub struct Fork {
 impl<'a> Lineage<'a> {
     /// The lineage of a member whose log ends at `last`.
     ///
-    /// A timeline is stored before its history, so epochs beyond the history do not count yet. A timeline that ends
-    /// before the history does not count at all, because a server without timelines has changed the files since.
+    /// A timeline is stored before its history, so epochs beyond the history do not count yet. A
+    /// timeline that ends before the history does not count at all, because a server without
+    /// timelines has changed the files since.
     pub fn new(timeline: &'a Timeline, current_epoch: Epoch, last: Zxid) -> Lineage<'a> {
         let reached = vote::history(current_epoch, last).epoch();
         let stored = timeline.epochs();
@@ -57,7 +60,8 @@ impl<'a> Lineage<'a> {
         }
     }
 
-    /// The lineage of a trailer's sender. It is empty if the trailer lacks the epoch or the end of the log.
+    /// The lineage of a trailer's sender. It is empty if the trailer lacks the epoch or the end of
+    /// the log.
     pub fn of(sender: &'a Trailer) -> Lineage<'a> {
         match (sender.current_epoch, sender.log_end) {
             (Some(current), Some(last)) => Lineage::new(&sender.record.timeline, current, last),
@@ -86,7 +90,8 @@ impl<'a> Lineage<'a> {
         })
     }
 
-    /// Whether this history provably has the epoch in which the other's log ends, so that equal zxids name equal writes.
+    /// Whether this history provably has the epoch in which the other's log ends, so that equal
+    /// zxids name equal writes.
     pub fn has_end_of(self, other: Lineage<'_>) -> bool {
         other.end().is_some_and(|end| self.epochs.contains(&end))
     }

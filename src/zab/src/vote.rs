@@ -34,7 +34,8 @@ impl Vote {
         }
     }
 
-    /// Whether the proposed leader has logged a transaction or entered an epoch, and has not lost that.
+    /// Whether the proposed leader has logged a transaction or entered an epoch, and has not lost
+    /// that.
     pub fn has_history(&self) -> bool {
         self.zxid != Vote::LOST_DATA && (self.peer_epoch > Epoch::ZERO || self.zxid > Zxid::ZERO)
     }
@@ -46,24 +47,27 @@ impl Vote {
     }
 }
 
-/// How far a member's history reaches: the end of its log, or the start of its current epoch if that is later.
+/// How far a member's history reaches: the end of its log, or the start of its current epoch if
+/// that is later.
 pub fn history(current_epoch: Epoch, last: Zxid) -> Zxid {
     last.max(Zxid::new(current_epoch, 0))
 }
 
-/// The position that a leader records for a voter. Only committed transactions count, because others may be truncated.
+/// The position that a leader records for a voter. Only committed transactions count, because
+/// others may be truncated.
 pub fn position(epoch: Epoch, acked: Zxid, committed: Zxid) -> Zxid {
     history(epoch, acked.min(committed))
 }
 
-/// Whether a member has lost its vote, because a witness has recorded a later position for that member. A witness is
-/// believed only up to its own history, so the best history of all is never stale.
+/// Whether a member has lost its vote, because a witness has recorded a later position for that
+/// member. A witness is believed only up to its own history, so the best history of all is never
+/// stale.
 pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_witness: Zxid) -> bool {
     position.is_some_and(|position| history < history_of_witness.min(*position))
 }
 
-/// Orders the histories in an election with lost voters. `end` is a voter's [`history`], but for a copy the end of
-/// its log, because the copy's epoch file may be newer than its log.
+/// Orders the histories in an election with lost voters. `end` is a voter's [`history`], but for a
+/// copy the end of its log, because the copy's epoch file may be newer than its log.
 pub fn rank(end: Zxid, is_copy: bool, server: ServerId) -> impl Ord {
     (end, !is_copy, server)
 }
@@ -78,9 +82,10 @@ pub struct Received {
 }
 
 impl Received {
-    /// Whether both support the same leader. For servers that have a leader, zxid and round are not compared: they come
-    /// from the election that found the leader, or from what the server heard later (ZOOKEEPER-1805). Servers that send
-    /// no version do not update the epoch of their vote either (ZOOKEEPER-1732).
+    /// Whether both support the same leader. For servers that have a leader, zxid and round are not
+    /// compared: they come from the election that found the leader, or from what the server heard
+    /// later (ZOOKEEPER-1805). Servers that send no version do not update the epoch of their vote
+    /// either (ZOOKEEPER-1732).
     pub(crate) fn agrees_with(&self, other: &Received) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote;

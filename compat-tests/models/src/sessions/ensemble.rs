@@ -1,5 +1,5 @@
-//! What surrounds the machines: three voters, an observer, their links, and one client. Elections and joins take no time.
-//! Packets arrive at once unless their direction is stalled.
+//! What surrounds the machines: three voters, an observer, their links, and one client. Elections
+//! and joins take no time. Packets arrive at once unless their direction is stalled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -117,7 +117,8 @@ impl Ensemble {
         self.expiry().is_some_and(|at| at <= self.now)
     }
 
-    /// Whether a member serves without a lease, although a quorum could still replace the leader before `syncLimit`.
+    /// Whether a member serves without a lease, although a quorum could still replace the leader
+    /// before `syncLimit`.
     pub(super) fn waives_lease_early(&self) -> bool {
         let waives =
             |member: &Arc<Member>| member.leases.is_mixed() && member.leases.contact().is_none();
@@ -125,7 +126,8 @@ impl Ensemble {
         self.has_java && self.members.iter().any(waives) && !Majority.is_quorum(&knows)
     }
 
-    /// The client gets a byte at the very end of the lease, as late as A1 allows, and gives up as late as A2 allows.
+    /// The client gets a byte at the very end of the lease, as late as A1 allows, and gives up as
+    /// late as A2 allows.
     fn check_holders(&mut self) {
         if let Some(contact) = self.clients_contact()
             && let Some(expiry) = self.expiry()
@@ -143,7 +145,8 @@ impl Ensemble {
         }
     }
 
-    /// The heartbeats come last, so that a touch just misses them. `None` if the client has to send first.
+    /// The heartbeats come last, so that a touch just misses them. `None` if the client has to send
+    /// first.
     pub(super) fn tick(&mut self, heartbeats: i64) -> Option<()> {
         if let Client::Connected { sent_at, .. } = self.client {
             (self.now < sent_at + TIMEOUT / 2).then_some(())?;

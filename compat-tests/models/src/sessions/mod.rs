@@ -1,8 +1,10 @@
-//! Sessions and leases. Each member is the server's own [`Leases`] machine, and `ensemble` plays `zab` and the network.
+//! Sessions and leases. Each member is the server's own [`Leases`] machine, and `ensemble` plays
+//! `zab` and the network.
 //!
-//! A scenario lists a few events. The model tries every subset of them, in every order and at every tick, with every
-//! timing of the client's touches. Ticks are coarse, but the checks are exact to the millisecond: after each step of a
-//! machine they ask what would happen if the network failed for good at that moment.
+//! A scenario lists a few events. The model tries every subset of them, in every order and at every
+//! tick, with every timing of the client's touches. Ticks are coarse, but the checks are exact to
+//! the millisecond: after each step of a machine they ask what would happen if the network failed
+//! for good at that moment.
 
 mod ensemble;
 
@@ -64,7 +66,8 @@ enum Client {
     Orphaned {
         contact: SessionTime,
     },
-    /// Was connected when an outage began, or when a mixed ensemble lost its leader. The next leader began at that time.
+    /// Was connected when an outage began, or when a mixed ensemble lost its leader. The next
+    /// leader began at that time.
     Reconnecting {
         since: SessionTime,
     },
@@ -84,8 +87,8 @@ struct Scenario {
     lagging: Option<usize>,
     events: &'static [Event],
     ticks: u8,
-    /// Per tick. With one, events fall between a report and its lease. With more, contacts are fresh, so that an election
-    /// credits the sessions with next to nothing.
+    /// Per tick. With one, events fall between a report and its lease. With more, contacts are
+    /// fresh, so that an election credits the sessions with next to nothing.
     heartbeats: i64,
     /// The bugs with which the scenario must break this promise.
     finds: (&'static str, &'static [InjectedBug]),

@@ -1,8 +1,8 @@
 //! A superuser session on one server: dumps the tree, empties the tree, and aligns two servers.
 //!
-//! Two servers are aligned when the next script sees the same zxid, and the same counters on the znodes that cannot be
-//! deleted. A difference leaves the servers misaligned. Instead of restarting both, the lagging server is moved
-//! forward.
+//! Two servers are aligned when the next script sees the same zxid, and the same counters on the
+//! znodes that cannot be deleted. A difference leaves the servers misaligned. Instead of restarting
+//! both, the lagging server is moved forward.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -276,8 +276,8 @@ fn counter(zxid: i64) -> i64 {
     zxid & 0xffff_ffff
 }
 
-/// Empties both trees and makes the servers equal in everything that a script can observe. Returns their zxids, which
-/// differ only in the epoch.
+/// Empties both trees and makes the servers equal in everything that a script can observe. Returns
+/// their zxids, which differ only in the epoch.
 pub(crate) fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     let emptied = |admin: &mut Admin| {
         admin.wipe()?;

@@ -1,4 +1,5 @@
-//! Counts responses by operation and error code, and reports required combinations that never occurred.
+//! Counts responses by operation and error code, and reports required combinations that never
+//! occurred.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Requests that would stop or mislead a Java server, and so are not compared. The server must respond as the list of
-//! deliberate differences says, and must keep serving.
+//! Requests that would stop or mislead a Java server, and so are not compared. The server must
+//! respond as the list of deliberate differences says, and must keep serving.
 
 use std::path::Path;
 

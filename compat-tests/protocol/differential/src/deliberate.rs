@@ -1,8 +1,8 @@
-//! The complete list of cases where Ferrokeeper deliberately differs from the Java server, or where the Java server is
-//! nondeterministic.
+//! The complete list of cases where Ferrokeeper deliberately differs from the Java server, or where
+//! the Java server is nondeterministic.
 //!
-//! Most cases are harm that a client must not be able to do to a server. Such requests are left out of the comparison
-//! (`avoided`), and are tested against Ferrokeeper alone (`--defects`).
+//! Most cases are harm that a client must not be able to do to a server. Such requests are left out
+//! of the comparison (`avoided`), and are tested against Ferrokeeper alone (`--defects`).
 
 use crate::reply::Cursor;
 use crate::request::{Field, Request};
@@ -110,7 +110,8 @@ pub(crate) fn body_is_ignored(op: i32, err: i32) -> bool {
     matches!((op, err), (22, -5 | -8))
 }
 
-/// Sorts adjacent digest entries with equal permissions. Entries have the form `perms:"scheme":"id"`.
+/// Sorts adjacent digest entries with equal permissions. Entries have the form
+/// `perms:"scheme":"id"`.
 pub(crate) fn sort_expanded_auth(entries: &mut [String]) {
     let key = |e: &str| {
         e.split_once(":\"digest\":")

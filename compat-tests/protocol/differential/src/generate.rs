@@ -1,5 +1,5 @@
-//! Generates a script from a seed: mostly valid requests on a few paths, so that they conflict, plus every kind of bad
-//! argument.
+//! Generates a script from a seed: mostly valid requests on a few paths, so that they conflict,
+//! plus every kind of bad argument.
 
 use crate::deliberate::{BurstPosition, avoided, burst_position, stops_followers};
 use crate::profile::Profile;

@@ -1,4 +1,5 @@
-//! Sends the same generated operations to two ZooKeeper servers and compares all responses and notifications.
+//! Sends the same generated operations to two ZooKeeper servers and compares all responses and
+//! notifications.
 //!
 //! `../test_differential.py` runs this program.
 
@@ -43,7 +44,8 @@ struct Arguments {
     /// An empty directory for the servers' files and for the scripts that fail.
     #[arg(long)]
     directory: PathBuf,
-    /// A kind of server, or several kinds separated by commas: an ensemble whose first server leads.
+    /// A kind of server, or several kinds separated by commas: an ensemble whose first server
+    /// leads.
     #[arg(long, default_value = "java")]
     left: String,
     #[arg(long, default_value = "ferrokeeper")]
@@ -185,7 +187,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// If the servers differ, saves the script as `name`.script and returns a description of the difference.
+    /// If the servers differ, saves the script as `name`.script and returns a description of the
+    /// difference.
     fn check(&mut self, name: &str, script: &Script) -> Result<Option<String>> {
         let played = self.pair.play(script, LONG_TIMEOUTS)?;
         self.coverage.add(&played.left);
@@ -280,7 +283,8 @@ impl Pair {
         })
     }
 
-    /// Resets both servers to the same state, restarting them if that fails, and plays the script on both at the same time.
+    /// Resets both servers to the same state, restarting them if that fails, and plays the script
+    /// on both at the same time.
     fn play(&mut self, script: &Script, timeouts: Timeouts) -> Result<Played> {
         let (left_base, right_base) = match self.level() {
             Ok(base) => base,

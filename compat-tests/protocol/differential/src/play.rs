@@ -1,11 +1,11 @@
 //! Plays a script on one server and records the responses.
 //!
-//! The clients act one at a time: the player waits for a step's responses and then pings every connection, so that all
-//! notifications of the step arrive before the next step. The transcript therefore depends only on the script and the
-//! server.
+//! The clients act one at a time: the player waits for a step's responses and then pings every
+//! connection, so that all notifications of the step arrive before the next step. The transcript
+//! therefore depends only on the script and the server.
 //!
-//! In an ensemble each client stays on its own member, and a step ends when all members have applied the highest zxid
-//! that any member has reported.
+//! In an ensemble each client stays on its own member, and a step ends when all members have
+//! applied the highest zxid that any member has reported.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub(crate) struct Entry {
     notification_zxid: Option<i64>,
 }
 
-/// The entries of each step. The script's steps are followed by steps that close all sessions and dump the tree.
+/// The entries of each step. The script's steps are followed by steps that close all sessions and
+/// dump the tree.
 pub(crate) struct Transcript {
     pub steps: Vec<Vec<Entry>>,
 }
@@ -64,9 +65,11 @@ pub(crate) struct Player<'a> {
     clients: Vec<Client>,
     patience: Timeouts,
     entries: Vec<Entry>,
-    /// Sessions that a client abandoned for a new one. Unless closed, they would expire during a later script.
+    /// Sessions that a client abandoned for a new one. Unless closed, they would expire during a
+    /// later script.
     left_behind: Vec<(usize, Session)>,
-    /// Zxids of the session closes in this step. Their ephemerals are deleted in no particular order.
+    /// Zxids of the session closes in this step. Their ephemerals are deleted in no particular
+    /// order.
     closings: Vec<i64>,
     has_model: bool,
 }
@@ -92,7 +95,8 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Sets whether the model of ClickHouse Keeper's extensions sits between the clients and the server.
+    /// Sets whether the model of ClickHouse Keeper's extensions sits between the clients and the
+    /// server.
     pub(crate) fn with_model(self, has_model: bool) -> Self {
         Player { has_model, ..self }
     }
@@ -120,8 +124,8 @@ impl<'a> Player<'a> {
         Ok(Transcript { steps })
     }
 
-    /// An ensemble that Ferrokeeper leads logs one transaction for a reconnect, and Java's logs none. A failed write
-    /// makes up for that, so that later zxids can still be compared.
+    /// An ensemble that Ferrokeeper leads logs one transaction for a reconnect, and Java's logs
+    /// none. A failed write makes up for that, so that later zxids can still be compared.
     fn step(&mut self, step: &Step) -> Result<()> {
         if self.admins.len() == 1 || !matches!(step.action, Action::Reconnect(_, Password::Own)) {
             self.act(step);
@@ -137,7 +141,8 @@ impl<'a> Player<'a> {
         self.await_members()
     }
 
-    /// Waits for the transaction of a reconnect. The handshake's response can precede it, but a read cannot.
+    /// Waits for the transaction of a reconnect. The handshake's response can precede it, but a
+    /// read cannot.
     fn await_fence(&mut self, client: usize) {
         let Some(mut connection) = self.clients[client].connection.take() else {
             return;
@@ -304,7 +309,8 @@ impl<'a> Player<'a> {
                 Incoming::Closed => {
                     return self.note(client, &op_name(request.op), &cause, "closed".into());
                 }
-                // Stop here: if this response were merely late, it could not be told apart from the following ones.
+                // Stop here: if this response were merely late, it could not be told apart from the
+                // following ones.
                 Incoming::Silence => {
                     return self.note(client, &op_name(request.op), &cause, "silence".into());
                 }
@@ -342,7 +348,8 @@ impl<'a> Player<'a> {
         request.op == -11 || matches!(h.err, -115 | -124) || (h.err == -6 && h.zxid == -1)
     }
 
-    /// Returns the next frame that is not a notification, and records the notifications before that frame.
+    /// Returns the next frame that is not a notification, and records the notifications before that
+    /// frame.
     fn await_reply(&mut self, client: usize, connection: &mut Connection) -> Incoming {
         loop {
             match connection.receive(self.patience.reply) {
@@ -372,7 +379,8 @@ impl<'a> Player<'a> {
                 Incoming::Closed => return self.note(client, cause, "", "closed".into()),
                 Incoming::Silence => {
                     self.note(client, cause, "", "left open".into());
-                    // Drop the connection, so that the script continues as on a server that closed it.
+                    // Drop the connection, so that the script continues as on a server that closed
+                    // it.
                     return;
                 }
                 Incoming::Frame(frame) => match header(&frame) {
@@ -399,8 +407,8 @@ impl<'a> Player<'a> {
     /// Waits for the step's notifications, and sorts the entries that have no defined order.
     fn finish_step(&mut self) -> Result<Vec<Entry>> {
         if self.admins.len() > 1 {
-            // Learn the zxid of each client's member, which includes a new session's transaction. Then wait for all
-            // members to catch up.
+            // Learn the zxid of each client's member, which includes a new session's transaction.
+            // Then wait for all members to catch up.
             self.ping_all(false);
             self.await_members()?;
         }

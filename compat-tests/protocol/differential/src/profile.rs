@@ -24,7 +24,8 @@ pub(crate) enum Covers {
     Nothing,
 }
 
-/// Session expiry and container cleanup must not happen, because their timing would differ between two runs.
+/// Session expiry and container cleanup must not happen, because their timing would differ between
+/// two runs.
 pub(crate) const COMMON: &[&str] = &["minSessionTimeout=60000", "maxSessionTimeout=600000"];
 
 /// Properties that zoo.cfg cannot set.

@@ -1,12 +1,14 @@
-//! Renders responses as comparable text. Every field is shown, and values that may differ between servers are
-//! normalized:
+//! Renders responses as comparable text. Every field is shown, and values that may differ between
+//! servers are normalized:
 //!
 //! * zxids are relative to the start of the script (when both servers are aligned),
-//! * session ids are numbered in opening order, and passwords are shown by whether they match the id,
+//! * session ids are numbered in opening order, and passwords are shown by whether they match the
+//!   id,
 //! * timestamps are shown by whether they are consistent: one transaction has one timestamp,
 //! * unordered lists are sorted.
 //!
-//! A body that cannot be decoded completely is shown in hexadecimal, so no byte escapes the comparison.
+//! A body that cannot be decoded completely is shown in hexadecimal, so no byte escapes the
+//! comparison.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -65,9 +67,11 @@ impl View {
         }
     }
 
-    /// Renders a transaction's timestamp. The value is not comparable, but must be the same every time.
+    /// Renders a transaction's timestamp. The value is not comparable, but must be the same every
+    /// time.
     fn time(&mut self, zxid: i64, time: i64) -> &'static str {
-        // Not from a transaction: each member writes the config znode locally, with its own timestamp.
+        // Not from a transaction: each member writes the config znode locally, with its own
+        // timestamp.
         if zxid & 0xffff_ffff == 0 && time != 0 {
             return "its own";
         }
@@ -98,7 +102,8 @@ impl View {
         )
     }
 
-    /// Renders the body of the response to `request`, and returns the outcomes for the coverage table.
+    /// Renders the body of the response to `request`, and returns the outcomes for the coverage
+    /// table.
     pub(crate) fn body(
         &mut self,
         request: &Request,
@@ -223,7 +228,8 @@ impl View {
         ))
     }
 
-    /// Renders a handshake response. Also returns the session id and password if a session was granted.
+    /// Renders a handshake response. Also returns the session id and password if a session was
+    /// granted.
     pub(crate) fn hello(&mut self, body: &[u8]) -> (String, Option<(i64, Vec<u8>)>) {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
@@ -370,8 +376,8 @@ impl<'a> Cursor<'a> {
         )
     }
 
-    /// Renders a listRecursive response. Siblings are unordered, so a list that hits the limit may contain any znodes
-    /// of its last level.
+    /// Renders a listRecursive response. Siblings are unordered, so a list that hits the limit may
+    /// contain any znodes of its last level.
     fn descendants(&mut self, request: &Request) -> Option<String> {
         let mut paths = self.vector(Self::string)??;
         let depth = |path: &String| path.matches('/').count().to_string();

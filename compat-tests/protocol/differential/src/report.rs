@@ -1,4 +1,5 @@
-//! Prints the result of each case in the format of Rust's test runner, which the pytest harness parses.
+//! Prints the result of each case in the format of Rust's test runner, which the pytest harness
+//! parses.
 
 use anyhow::{Result, ensure};
 

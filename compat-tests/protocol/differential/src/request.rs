@@ -1,7 +1,7 @@
 //! A request as a list of wire fields, and its encoding.
 //!
-//! Knows no record layouts: the generator chooses the fields, valid or not, so a request with a missing, extra or
-//! invalid field is as easy to express as a valid one.
+//! Knows no record layouts: the generator chooses the fields, valid or not, so a request with a
+//! missing, extra or invalid field is as easy to express as a valid one.
 
 /// Operation names and codes, in the order of the coverage table.
 pub(crate) const OPCODES: &[(&str, i32)] = &[

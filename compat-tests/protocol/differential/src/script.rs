@@ -25,7 +25,8 @@ pub(crate) enum Action {
     Connect(Hello),
     /// Like `Connect`, with requests pipelined in the same socket write.
     ConnectSend(Hello, Vec<Request>),
-    /// Sends the handshake for the client's last session, even if that session still has a live connection.
+    /// Sends the handshake for the client's last session, even if that session still has a live
+    /// connection.
     Reconnect(Hello, Password),
     /// Closes the connection without closing the session.
     Drop,
@@ -224,7 +225,8 @@ fn field_text(field: &Field) -> String {
     }
 }
 
-/// Keeps printable ASCII and writes everything else as `\xNN`, so that any bytes round-trip through a file.
+/// Keeps printable ASCII and writes everything else as `\xNN`, so that any bytes round-trip through
+/// a file.
 pub(crate) fn escape(bytes: &[u8]) -> String {
     let mut out = String::new();
     for &b in bytes {

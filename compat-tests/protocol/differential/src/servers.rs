@@ -1,4 +1,5 @@
-//! One side of the comparison: a standalone server or an ensemble, which `harness/launch supervise` runs.
+//! One side of the comparison: a standalone server or an ensemble, which `harness/launch supervise`
+//! runs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -96,7 +97,8 @@ impl Server {
         self.addresses[0]
     }
 
-    /// The addresses for a script's clients, rotated by `turn`. Each client gets its own member, if there are enough.
+    /// The addresses for a script's clients, rotated by `turn`. Each client gets its own member, if
+    /// there are enough.
     pub(crate) fn addresses(&self, turn: u64) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
         let members = addresses.len().max(1) as u64;
@@ -113,7 +115,8 @@ impl Server {
         Ok(())
     }
 
-    /// How many transactions carried a digest that differed from the tree's digest after the transaction was applied.
+    /// How many transactions carried a digest that differed from the tree's digest after the
+    /// transaction was applied.
     pub(crate) fn digest_mismatches(&self) -> Result<u64> {
         let counts = self.addresses.iter().map(digest_mismatches_at);
         Ok(counts.collect::<Result<Vec<u64>>>()?.iter().sum())

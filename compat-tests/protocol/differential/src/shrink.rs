@@ -1,4 +1,5 @@
-//! Minimizes a script that shows a difference, by delta debugging: removes chunks, starting with halves.
+//! Minimizes a script that shows a difference, by delta debugging: removes chunks, starting with
+//! halves.
 
 use crate::request::{Field, Request};
 use crate::script::{Action, Script, Step};

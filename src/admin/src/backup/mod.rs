@@ -1,5 +1,5 @@
-//! The AdminServer's `snapshot` and `restore` commands, in Java's snapshot format. Corresponds to Java's
-//! `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
+//! The AdminServer's `snapshot` and `restore` commands, in Java's snapshot format. Corresponds to
+//! Java's `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
 
 pub mod restore;
 
@@ -50,7 +50,8 @@ impl Backup {
             .map_err(|_| io::Error::other("another snapshot or restore is in progress"))
     }
 
-    /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in `version-2`. Blocks.
+    /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in
+    /// `version-2`. Blocks.
     pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();
@@ -75,9 +76,10 @@ impl Backup {
             return Err(io::ErrorKind::StorageFull.into());
         }
 
-        // Purges only if `autopurge.purgeInterval` is set. Otherwise the retention is zero, only the count of snapshots
-        // protects the history, and a few calls would purge what an operator needs for an undo. With an interval,
-        // frequent calls must purge, because no regular snapshot is ever due.
+        // Purges only if `autopurge.purgeInterval` is set. Otherwise the retention is zero, only
+        // the count of snapshots protects the history, and a few calls would purge what an operator
+        // needs for an undo. With an interval, frequent calls must purge, because no regular
+        // snapshot is ever due.
         let after = match self.config.log_retention {
             Some(Duration::ZERO) => AfterSnapshot::Keep,
             _ => AfterSnapshot::Purge,
@@ -148,10 +150,12 @@ impl Backup {
         )
     }
 
-    /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has proved valid, so
-    /// both trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
+    /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has
+    /// proved valid, so both trees are charged to the memory budget. Fails with
+    /// [`io::ErrorKind::OutOfMemory`] if they do not fit.
     ///
-    /// `authorized` is awaited after the upload, which may take so long that the tree has gained protected znodes.
+    /// `authorized` is awaited after the upload, which may take so long that the tree has gained
+    /// protected znodes.
     pub(crate) async fn restore<Denied: Send + 'static>(
         &self,
         body: &mut Body<'_>,
@@ -171,7 +175,8 @@ impl Backup {
         let account = &self.pipeline.context().settings.memory.tree;
         while let Some(chunk) = body.next().await? {
             reader.push(&chunk).map_err(io::Error::other)?;
-            // Checked after each chunk, so that a snapshot that is too large is refused before it exhausts the memory.
+            // Checked after each chunk, so that a snapshot that is too large is refused before it
+            // exhausts the memory.
             reader.tree().charge_to(account);
             if account.is_exceeded() {
                 account.count_refusal();

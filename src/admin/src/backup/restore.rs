@@ -1,5 +1,6 @@
-//! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in memory. Corresponds
-//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the in-memory tree.
+//! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in
+//! memory. Corresponds to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the
+//! in-memory tree.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -31,8 +32,8 @@ pub enum RestoreError {
     /// Nothing has changed, so the server resumes with the old tree.
     #[error(transparent)]
     BeforeSwitch(StorageError),
-    /// A restart may find either tree, so clients must not see the old one again. The sync thread stops the process with
-    /// the original error, so only the message is kept here.
+    /// A restart may find either tree, so clients must not see the old one again. The sync thread
+    /// stops the process with the original error, so only the message is kept here.
     #[error("{0}")]
     InSwitch(String),
 }
@@ -48,8 +49,9 @@ impl RestoreError {
     }
 }
 
-/// Replaces the tree with `new`, and moves all history into the quarantine. Clients are disconnected and reconnect to
-/// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
+/// Replaces the tree with `new`, and moves all history into the quarantine. Clients are
+/// disconnected and reconnect to the new tree. Blocks. After an error either nothing has changed,
+/// or the server is stopping.
 pub fn restore(
     pipeline: &Pipeline,
     mut new: Tree,
@@ -71,7 +73,8 @@ pub fn restore(
     let (done, outcome) = sync_channel(1);
     replica.log_job(Box::new(move |log| {
         let seen = await_applied(&context, log);
-        // So after a crash at any point, a restart finds either the old tree or one that accepts the old clients.
+        // So after a crash at any point, a restart finds either the old tree or one that accepts
+        // the old clients.
         if seen > new.applied_zxid() {
             begin_epoch(&mut new, &context.rules, seen.epoch().next());
         }
@@ -91,7 +94,8 @@ pub fn restore(
     }));
 
     let result = outcome.recv().map_err(|_| RestoreError::Stopping)?;
-    // After a failure in the switch a restart may find either tree, so the old one must not be served again.
+    // After a failure in the switch a restart may find either tree, so the old one must not be
+    // served again.
     if !matches!(result, Err(RestoreError::InSwitch(_))) {
         replica.set_role(NewRole::Standalone);
     }
@@ -106,7 +110,8 @@ fn prepare(state: &StateStore, new: &Tree, last: Zxid) -> Result<Install, Storag
     Ok(install)
 }
 
-/// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse these zxids.
+/// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse
+/// these zxids.
 fn await_applied(context: &Context, log: &Log) -> Zxid {
     while context.tree.read().applied_zxid() < log.last_zxid() {
         std::thread::sleep(Duration::from_millis(1));
@@ -114,11 +119,11 @@ fn await_applied(context: &Context, log: &Log) -> Zxid {
     log.last_zxid()
 }
 
-/// Starts an epoch that no client has seen, and closes all sessions, in a tree that is about to be installed. The first
-/// transaction for this is a no-op. Returns the zxid of the last one.
+/// Starts an epoch that no client has seen, and closes all sessions, in a tree that is about to be
+/// installed. The first transaction for this is a no-op. Returns the zxid of the last one.
 ///
-/// Without the new epoch, every server would reject clients that have seen a later zxid. And if such a client resumed
-/// its session, the client would rely on locks that are gone.
+/// Without the new epoch, every server would reject clients that have seen a later zxid. And if
+/// such a client resumed its session, the client would rely on locks that are gone.
 pub fn begin_epoch(tree: &mut Tree, rules: &Rules, epoch: Epoch) -> Zxid {
     let sessions = tree.sessions().map(|(id, _)| (Write::CloseSession, id));
     let nothing = (Write::Unknown, SessionId::NONE);
@@ -207,7 +212,8 @@ mod tests {
         assert!(rig.pipeline.tree().get("/lock").is_none(), "of no session");
     }
 
-    /// Servers reject a client that has seen a later zxid, and no session may continue with stale knowledge.
+    /// Servers reject a client that has seen a later zxid, and no session may continue with stale
+    /// knowledge.
     #[test]
     fn restoring_older_tree_advances_zxid_and_closes_sessions() {
         let dir = tempfile::tempdir().unwrap();
@@ -228,7 +234,8 @@ mod tests {
             let pipeline = rig.pipeline.clone();
             let (restored, is_restored) = channel();
             let (found, finds) = channel();
-            // Block writes until the restore returns: the disk then holds what a restart would find.
+            // Block writes until the restore returns: the disk then holds what a restart would
+            // find.
             rig.pipeline.replica().log_job(Box::new(move |_| {
                 wait_until(|| pipeline.has_queued_log_job());
                 pipeline.replica().log_job(Box::new(move |log| {

@@ -1,8 +1,8 @@
 //! Lets a second process with a member's `myid` report itself.
 //!
-//! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial the configured
-//! address, so they may never hear from the copy. The copy finds out by asking who responds at that address. Other
-//! cases are detected by `quorum::election::duplicates`.
+//! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial
+//! the configured address, so they may never hear from the copy. The copy finds out by asking who
+//! responds at that address. Other cases are detected by `quorum::election::duplicates`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,8 @@ pub(crate) async fn watch(status: Arc<Status>) {
             alarms.clear_about(AlarmKind::DuplicateId, id);
         }
 
-        // Some networks never connect a server to its own address. Serving, the server is evidently no copy.
+        // Some networks never connect a server to its own address. Serving, the server is evidently
+        // no copy.
         let is_original = is_self || !is_duplicate && member.outage().is_none();
         if is_original {
             return;

@@ -8,8 +8,9 @@ use datatree::auth::{AclEntry, Id, Providers, is_super, perm, scheme};
 use datatree::tree::Tree;
 use pipeline::AdminRequest;
 
-/// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they get no data over HTTP
-/// either. The super user is always accepted, because there is no SASL login over HTTP.
+/// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they
+/// get no data over HTTP either. The super user is always accepted, because there is no SASL login
+/// over HTTP.
 pub(crate) fn is_served(context: &Context, ids: &[Id]) -> bool {
     let providers = &context.rules.providers;
     passes_enforcement(
@@ -28,8 +29,9 @@ pub(crate) fn is_public(context: &Context, path: &str) -> bool {
     is_served(context, &[]) && may_find(&context.tree.read(), &context.rules.providers, path, &[])
 }
 
-/// Whether these identities may see a path that was recorded at a given time. [`may_find`] alone would hide a lock whose
-/// container has been deleted. The tree knows whether deleted znodes were protected, but only since it was loaded.
+/// Whether these identities may see a path that was recorded at a given time. [`may_find`] alone
+/// would hide a lock whose container has been deleted. The tree knows whether deleted znodes were
+/// protected, but only since it was loaded.
 pub(crate) fn history_filter<'a>(
     context: &'a Context,
     ids: &'a [Id],
@@ -49,9 +51,10 @@ pub(crate) fn history_filter<'a>(
 /// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.
 const PATH_ENTRIES_MAX: usize = 4096;
 
-/// Whether these identities could discover the path by listing children from the root down. A path reveals the names of
-/// all its ancestors. A deleted ancestor has no known ACL, and then only the super user sees the path. The same
-/// applies if the ancestors' ACLs have too many entries in total.
+/// Whether these identities could discover the path by listing children from the root down. A path
+/// reveals the names of all its ancestors. A deleted ancestor has no known ACL, and then only the
+/// super user sees the path. The same applies if the ancestors' ACLs have too many entries in
+/// total.
 pub(crate) fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
     let unknown = [AclEntry::new(perm::READ, scheme::SUPER, "")];
     let ends = path.match_indices('/').map(|(at, _)| at);

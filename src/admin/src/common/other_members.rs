@@ -1,10 +1,11 @@
-//! Asks the other members for their reports. Ferrokeeper members are queried on the election port, which every member
-//! has. Java members are queried with `srvr` on the client port.
+//! Asks the other members for their reports. Ferrokeeper members are queried on the election port,
+//! which every member has. Java members are queried with `srvr` on the client port.
 //!
-//! The dashboard asks for itself. The four-letter command `mbrs` asks for a tool that reaches only this member. That needs no
-//! credentials, because each member shows the same report to anybody. A stranger cannot choose who is dialled, or cause more
-//! than one round of queries at a time. The dashboard's cache would not do: a restart may follow the tool's verdict, so a
-//! response has only reports that were made after its request.
+//! The dashboard asks for itself. The four-letter command `mbrs` asks for a tool that reaches only
+//! this member. That needs no credentials, because each member shows the same report to anybody. A
+//! stranger cannot choose who is dialled, or cause more than one round of queries at a time. The
+//! dashboard's cache would not do: a restart may follow the tool's verdict, so a response has only
+//! reports that were made after its request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,14 +27,16 @@ use crate::report::{RelayedReport, Report, Role};
 const SRVR_TIMEOUT: Duration = Duration::from_millis(500);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 4096;
-/// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
+/// Back-off after a member did not understand the election-port query. A Java server logs an error
+/// each time.
 const QUERY_BACK_OFF: Duration = Duration::from_secs(600);
 /// The pause between two rounds for `mbrs`.
 const RELAY_PAUSE: Duration = Duration::from_millis(250);
 
 type RelayRequest = oneshot::Sender<Vec<RelayedReport>>;
 
-/// The handle to the task that collects the reports for `mbrs`, away from the threads that serve clients.
+/// The handle to the task that collects the reports for `mbrs`, away from the threads that serve
+/// clients.
 pub(crate) struct ReportRelay(mpsc::Sender<RelayRequest>);
 
 impl ReportRelay {
@@ -44,7 +47,8 @@ impl ReportRelay {
         ReportRelay(sender)
     }
 
-    /// Blocks until the next round is complete, so use it only in the pool for the ensemble. `None` while the server stops.
+    /// Blocks until the next round is complete, so use it only in the pool for the ensemble. `None`
+    /// while the server stops.
     pub(crate) fn reports(&self) -> Option<Vec<RelayedReport>> {
         let (request, response) = oneshot::channel();
         self.0.blocking_send(request).ok()?;
@@ -85,7 +89,8 @@ async fn ask_all(
             continue;
         };
         match method {
-            // Ferrokeeper has replaced Java there, and `srvr` would hide its alarms. The next round asks anew.
+            // Ferrokeeper has replaced Java there, and `srvr` would hide its alarms. The next round
+            // asks anew.
             QueryMethod::Srvr if !report.is_java && report.is_in_quorum() => continue,
             QueryMethod::Srvr | QueryMethod::ElectionPort => {
                 reports.push(RelayedReport::new(id, report))

@@ -1,13 +1,15 @@
-//! The pools in which operators' requests run: four-letter commands, AdminServer commands, the dashboard and
-//! Prometheus scrapes. Most of these need no authentication, so anybody can ask for any amount of such work.
+//! The pools in which operators' requests run: four-letter commands, AdminServer commands, the
+//! dashboard and Prometheus scrapes. Most of these need no authentication, so anybody can ask for
+//! any amount of such work.
 //!
-//! The work runs on blocking threads, never on a thread that serves clients or members. Requests wait for a permit, one
-//! request per connection, and waiting addresses are served round-robin. There are several pools so that monitoring
-//! keeps working while a listing is built, a disk hangs or a member is frozen. Probes bypass all: `/live`, `/ready`,
-//! and the four-letter commands that take constant time.
+//! The work runs on blocking threads, never on a thread that serves clients or members. Requests
+//! wait for a permit, one request per connection, and waiting addresses are served round-robin.
+//! There are several pools so that monitoring keeps working while a listing is built, a disk hangs
+//! or a member is frozen. Probes bypass all: `/live`, `/ready`, and the four-letter commands that
+//! take constant time.
 //!
-//! Clients determine the size of a listing, and its reader may be slow. Large listings are therefore charged to the
-//! memory budget for output, and refused if there is no space.
+//! Clients determine the size of a listing, and its reader may be slow. Large listings are
+//! therefore charged to the memory budget for output, and refused if there is no space.
 
 use std::io;
 use std::net::IpAddr;
@@ -22,7 +24,8 @@ use net::http::{Response, StatusCode};
 const CHEAP_THREADS: usize = 2;
 const EXPENSIVE_THREADS: usize = 1;
 pub(crate) const ENSEMBLE_THREADS: usize = 2;
-/// Smaller listings are never refused, so that operators can inspect a server that is short of memory.
+/// Smaller listings are never refused, so that operators can inspect a server that is short of
+/// memory.
 const LARGE_BYTES_MIN: usize = 1 << 20;
 /// Limit on the paths in one listing of watches or ephemerals, however much memory there is.
 const LISTING_BYTES_MAX: usize = 64 << 20;
@@ -51,12 +54,14 @@ impl Pools {
         }
     }
 
-    /// The size at which a listing is truncated, so that it can be sent while little other output is waiting.
+    /// The size at which a listing is truncated, so that it can be sent while little other output
+    /// is waiting.
     pub(crate) fn listing_bytes_max(&self) -> usize {
         LISTING_BYTES_MAX.min(self.output.limit() / 4)
     }
 
-    /// Listings may fill half of the account, so that a stranger cannot cause the eviction of clients.
+    /// Listings may fill half of the account, so that a stranger cannot cause the eviction of
+    /// clients.
     pub(crate) fn check_space(&self, listing: &str) -> Result<(), NoSpace> {
         let bytes = listing.len();
         if bytes >= LARGE_BYTES_MIN && self.output.used() + bytes > self.output.limit() / 2 {
@@ -66,7 +71,8 @@ impl Pools {
         Ok(())
     }
 
-    /// Builds a listing in the expensive pool. The listing stays charged until the last of its bytes is dropped.
+    /// Builds a listing in the expensive pool. The listing stays charged until the last of its
+    /// bytes is dropped.
     pub(crate) async fn list(
         self: &Arc<Self>,
         remote: IpAddr,

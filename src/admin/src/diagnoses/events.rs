@@ -1,5 +1,5 @@
-//! Merges the [`telemetry::events`] of all members in the order of time, for `ferrokeeper events` and the dashboard. The
-//! order relies on the members' clocks.
+//! Merges the [`telemetry::events`] of all members in the order of time, for `ferrokeeper events`
+//! and the dashboard. The order relies on the members' clocks.
 
 use std::collections::BTreeSet;
 
@@ -42,8 +42,8 @@ pub(crate) fn merge(records: impl IntoIterator<Item = Sourced<EventRecord>>) -> 
     lines
 }
 
-/// Marks the first learner to join a new epoch as the election, if the leader's own event is missing. That happens if the
-/// leader is Java, is down or has lost its files.
+/// Marks the first learner to join a new epoch as the election, if the leader's own event is
+/// missing. That happens if the leader is Java, is down or has lost its files.
 fn mark_elections(lines: &mut [Line]) {
     let elected = lines.iter().filter_map(|line| match line.record.event {
         ServerEvent::Elected { epoch } => Some(epoch),

@@ -1,7 +1,7 @@
 //! Finds a lock's holders, waiters and watchers, for `ferrokeeper lock` and the dashboard.
 //!
-//! A lock is a convention among clients, so this module infers the recipe from the names of the znodes. Every member
-//! knows the queue, but only its own clients and watches.
+//! A lock is a convention among clients, so this module infers the recipe from the names of the
+//! znodes. Every member knows the queue, but only its own clients and watches.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,7 +25,8 @@ const SEARCH_WORK_MAX: usize = 50_000;
 /// Limits on the size of a report.
 const LOCKS_BELOW_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
-/// The longest path that can be asked for. Looking up all its ancestors takes quadratic time under the tree's lock.
+/// The longest path that can be asked for. Looking up all its ancestors takes quadratic time under
+/// the tree's lock.
 const QUERIED_PATH_BYTES_MAX: usize = 4 << 10;
 const LISTED_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 128;
@@ -62,7 +63,8 @@ pub struct Participant {
     pub mode: String,
     /// A contender's name, or a watched path.
     pub znode: String,
-    /// This and the remaining fields need the permission to read the znode. `None` unless the znode is ephemeral.
+    /// This and the remaining fields need the permission to read the znode. `None` unless the znode
+    /// is ephemeral.
     pub session: Option<String>,
     #[serde(rename = "age_ms")]
     pub age: Option<Millis>,
@@ -136,7 +138,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
     let mut lock = newest.lock;
     let mut clients = BTreeMap::new();
     let mut watcher_count = 0;
-    // Each member sees a busy lock at another moment, so a second round asks for the owners of this very queue.
+    // Each member sees a busy lock at another moment, so a second round asks for the owners of this
+    // very queue.
     for Sourced { record, server } in ask(newest.owners)? {
         let connections = record.clients.into_iter();
         clients.extend(connections.map(|(session, record)| (session, Sourced { record, server })));
@@ -154,7 +157,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, path: &str) -> Result<Lock, NoResponse>
     Ok(lock)
 }
 
-/// Describes a lock, and the connections of `sessions`. The caller has checked that the user may operate the server.
+/// Describes a lock, and the connections of `sessions`. The caller has checked that the user may
+/// operate the server.
 pub(crate) fn report(
     context: &Context,
     connections: &Connections,
@@ -353,8 +357,8 @@ impl LockReport {
     }
 }
 
-/// The contenders in order: the sequential children, or else the ephemeral children, or the ephemeral znode itself.
-/// An error completes a sentence about the path.
+/// The contenders in order: the sequential children, or else the ephemeral children, or the
+/// ephemeral znode itself. An error completes a sentence about the path.
 fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Contender<'_>>, String> {
     let node = tree.node(id);
     if is_ephemeral(tree, node) {
@@ -420,8 +424,8 @@ fn ends_with_word(text: &str, word: &str) -> bool {
     text.strip_suffix(word).is_some_and(is_separate)
 }
 
-/// How many contenders at the front of the queue hold the lock. Curator's writer takes the read lock too by reusing its
-/// sequence number, and znodes without a number do not exclude each other.
+/// How many contenders at the front of the queue hold the lock. Curator's writer takes the read
+/// lock too by reusing its sequence number, and znodes without a number do not exclude each other.
 fn holders(queue: &[Contender<'_>]) -> usize {
     let holds = |entry: &&Contender<'_>| {
         entry.sequence == queue[0].sequence || entry.shares && queue[0].shares

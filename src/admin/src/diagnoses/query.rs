@@ -1,8 +1,10 @@
-//! The diagnostic queries, and how one is put to all members. The tools and the dashboard share this code.
+//! The diagnostic queries, and how one is put to all members. The tools and the dashboard share
+//! this code.
 //!
-//! Every diagnosis takes the same steps. An [`Inquiry`] sends a [`Query`] to all [`Members`]. Each member responds in JSON
-//! with the records that the user may see (`requests::answer`). The `gather` function of `events`, `slow`, `sessions`,
-//! `lock` or `clients` merges the [`Sourced`] records into a result, which a tool prints or the dashboard draws.
+//! Every diagnosis takes the same steps. An [`Inquiry`] sends a [`Query`] to all [`Members`]. Each
+//! member responds in JSON with the records that the user may see (`requests::answer`). The
+//! `gather` function of `events`, `slow`, `sessions`, `lock` or `clients` merges the [`Sourced`]
+//! records into a result, which a tool prints or the dashboard draws.
 
 use base::ids::{ServerId, SessionId};
 use base::time::{Millis, WallTime};
@@ -12,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::diagnoses::ensemble::survey::{AskError, Member};
 
-/// A question to one member. No query changes data or settings, and each needs the right to operate the server.
+/// A question to one member. No query changes data or settings, and each needs the right to operate
+/// the server.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
@@ -25,13 +28,15 @@ pub enum Query {
         path: String,
         sessions: Vec<SessionId>,
     },
-    /// Finds the sessions of an id, an address or a user. An empty `who` finds the sessions that expired.
+    /// Finds the sessions of an id, an address or a user. An empty `who` finds the sessions that
+    /// expired.
     FindSessions { who: String, period: Period },
     /// Lists the entries of the client log about these sessions, and about the server itself.
     ClientLog { sessions: Vec<SessionId> },
     /// Ranks the clients by a column of the dashboard, up to the end of the page at `offset`.
     Clients { order: String, offset: u16 },
-    /// Lists one page of all clients. The first page, `from` zero, also has the busiest paths of the last `window`.
+    /// Lists one page of all clients. The first page, `from` zero, also has the busiest paths of
+    /// the last `window`.
     Top { from: i64, window: Millis },
 }
 
@@ -72,7 +77,8 @@ pub(crate) fn sourced<T>(
         .map(move |record| Sourced { record, server })
 }
 
-/// Sends a query to all members with one user's rights. Blocks until each member has responded, or has failed to.
+/// Sends a query to all members with one user's rights. Blocks until each member has responded, or
+/// has failed to.
 pub type Members<'a> = &'a dyn Fn(&Query) -> Vec<(&'a Member, Result<Value, AskError>)>;
 
 /// The queries of one diagnosis. Remembers which members are missing from the result.

@@ -1,4 +1,5 @@
-//! Merges the members' slow logs and names the likely cause, for `ferrokeeper slow` and the dashboard.
+//! Merges the members' slow logs and names the likely cause, for `ferrokeeper slow` and the
+//! dashboard.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,7 +27,8 @@ pub(crate) struct SlowReport {
     counts: BTreeMap<Cause, u64>,
     /// The reason for the election that delayed a request longest.
     election: Option<String>,
-    /// The member's pauses. A request that arrives during a pause is read afterwards, and so does not seem slow.
+    /// The member's pauses. A request that arrives during a pause is read afterwards, and so does
+    /// not seem slow.
     pauses: Vec<EventRecord>,
 }
 
@@ -68,7 +70,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests
     })
 }
 
-/// The waits that ended after that time. The caller has checked that the user may operate the server.
+/// The waits that ended after that time. The caller has checked that the user may operate the
+/// server.
 pub(crate) fn report(context: &Context, since: WallTime, ids: &[Id]) -> SlowReport {
     let mut requests = context.slow_log.requests();
     let mut counts = BTreeMap::new();

@@ -1,6 +1,7 @@
-//! Warns about znodes whose data or child list is approaching the largest response that clients accept. A client that
-//! gets a larger response drops its connection, reconnects and retries forever. The same scan warns about
-//! parents whose counter for sequential names is approaching its end. Java has no equivalent.
+//! Warns about znodes whose data or child list is approaching the largest response that clients
+//! accept. A client that gets a larger response drops its connection, reconnects and retries
+//! forever. The same scan warns about parents whose counter for sequential names is approaching its
+//! end. Java has no equivalent.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ const BATCHES: u32 = 4;
 const NAMED_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
 const NAMED_IN_ALARM_MAX: usize = 5;
-/// The counter at which the alarm begins: half of its range, which leaves the operator as much time as the first half took.
+/// The counter at which the alarm begins: half of its range, which leaves the operator as much time
+/// as the first half took.
 const COUNTER_HIGH: i32 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]

@@ -1,5 +1,5 @@
-//! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than to track, and warns
-//! when the tree, the watches or the whole process approach their limit.
+//! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than
+//! to track, and warns when the tree, the watches or the whole process approach their limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,8 @@ use telemetry::alarms::AlarmKind;
 
 /// The alarm is raised at this many tenths of a limit.
 const WARNING_TENTHS: usize = 7;
-/// The same for the memory that the process holds, which includes the buffers and the allocator's free pages.
+/// The same for the memory that the process holds, which includes the buffers and the allocator's
+/// free pages.
 const PROCESS_WARNING_TENTHS: usize = 9;
 
 /// Samples the memory budget, and raises its alarm.
@@ -21,7 +22,8 @@ pub struct MemoryMonitor {
     outstanding: Mutex<Reservation>,
     /// The number of refused writes when the tree last had space.
     old_refusals: AtomicU64,
-    /// The alarm is raised for the whole process, and so must not lower the thresholds of the tree and the watches.
+    /// The alarm is raised for the whole process, and so must not lower the thresholds of the tree
+    /// and the watches.
     is_process_low: AtomicBool,
 }
 
@@ -36,8 +38,8 @@ impl MemoryMonitor {
         }
     }
 
-    /// Returns the memory budget, with all accounts up to date. This also charges a tree that has replaced the previous
-    /// one.
+    /// Returns the memory budget, with all accounts up to date. This also charges a tree that has
+    /// replaced the previous one.
     pub(crate) fn sample(&self) -> &MemoryBudget {
         let context = self.pipeline.context();
         let budget = &context.settings.memory;
@@ -123,7 +125,8 @@ fn process_warning(budget: &MemoryBudget, was_low: bool) -> Option<String> {
     })
 }
 
-/// Whether the alarm is due. The usage must shrink by a tenth before the alarm ends, so that the alarm does not flap.
+/// Whether the alarm is due. The usage must shrink by a tenth before the alarm ends, so that the
+/// alarm does not flap.
 fn is_low(tenths: usize, warning_tenths: usize, was_low: bool) -> bool {
     tenths + usize::from(was_low) >= warning_tenths
 }

@@ -1,4 +1,5 @@
-//! Measures each client's recent rate of requests: the current total minus the total one to two minutes ago.
+//! Measures each client's recent rate of requests: the current total minus the total one to two
+//! minutes ago.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -28,7 +29,8 @@ impl RecentRequests {
         (received.saturating_sub(before) * 3600 / since.elapsed().as_secs().max(1)) as i64
     }
 
-    /// Records each client's request count, at most once a minute. Rates are averaged since the count before the last.
+    /// Records each client's request count, at most once a minute. Rates are averaged since the
+    /// count before the last.
     pub(crate) fn beat(&self, connections: &Connections) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {

@@ -1,4 +1,5 @@
-//! The values that `mntr`, the AdminServer's `monitor` and Prometheus show beside the `Metrics`, in Java's order.
+//! The values that `mntr`, the AdminServer's `monitor` and Prometheus show beside the `Metrics`, in
+//! Java's order.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,5 @@
-//! JSON in the format of Java's AdminServer: two-space indent, ` : ` between name and value, arrays of scalars on one
-//! line. Corresponds to Jackson's `DefaultPrettyPrinter`.
+//! JSON in the format of Java's AdminServer: two-space indent, ` : ` between name and value, arrays
+//! of scalars on one line. Corresponds to Jackson's `DefaultPrettyPrinter`.
 
 use std::io::{self, Write};
 

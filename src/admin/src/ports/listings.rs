@@ -1,5 +1,5 @@
-//! The lists of connections, sessions, ephemerals and watches, for the four-letter commands and the AdminServer.
-//! Fields have the names and the order of the AdminServer's responses.
+//! The lists of connections, sessions, ephemerals and watches, for the four-letter commands and the
+//! AdminServer. Fields have the names and the order of the AdminServer's responses.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -135,8 +135,8 @@ pub(crate) fn expiring_sessions(context: &Context) -> [Option<Buckets<SessionId>
     ]
 }
 
-/// Each session's ephemeral paths, up to `bytes_max` in total. Reads in chunks, so that no write waits for the whole
-/// scan.
+/// Each session's ephemeral paths, up to `bytes_max` in total. Reads in chunks, so that no write
+/// waits for the whole scan.
 pub(crate) fn ephemerals(context: &Context, bytes_max: usize) -> Vec<(SessionId, Vec<String>)> {
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));

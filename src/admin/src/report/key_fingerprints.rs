@@ -1,4 +1,5 @@
-//! The part of a member's report that tells its session keys apart from others, without revealing them.
+//! The part of a member's report that tells its session keys apart from others, without revealing
+//! them.
 
 use std::fmt;
 

@@ -7,8 +7,9 @@
 //! | `srvr` | `Name: value` lines, with only the [`Summary`] | also Java |
 //! | a status query on the election port | the same JSON, with the history and the dashboard's URL | Ferrokeeper members |
 //!
-//! A member that is looking or synchronising grants no session, so none of these needs one. Anybody may therefore read
-//! the report, which must contain no hidden znode path, no address of a client and no file name.
+//! A member that is looking or synchronising grants no session, so none of these needs one. Anybody
+//! may therefore read the report, which must contain no hidden znode path, no address of a client
+//! and no file name.
 
 pub mod key_fingerprints;
 pub mod self_check;
@@ -36,8 +37,8 @@ use self::self_check::SelfCheckReport;
 /// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 
-/// What a server says about itself. A field that the server does not report is `None` or empty. In JSON, the nested
-/// records are flattened.
+/// What a server says about itself. A field that the server does not report is `None` or empty. In
+/// JSON, the nested records are flattened.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -118,7 +119,8 @@ pub struct ProcessReport {
     /// How long the current write to the log has taken so far.
     #[serde(rename = "log_wait_ms")]
     pub log_wait: Millis,
-    /// The mean latency of this server's writes in the last few seconds that had any, the newest first.
+    /// The mean latency of this server's writes in the last few seconds that had any, the newest
+    /// first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub write_us: Vec<u64>,
     /// The same for the fsyncs of the log.
@@ -143,7 +145,8 @@ pub struct ProcessReport {
     pub session_keys: Option<KeyFingerprints>,
 }
 
-/// The keys whose values in zoo.cfg were not in force when the server last read the file, by what would apply them.
+/// The keys whose values in zoo.cfg were not in force when the server last read the file, by what
+/// would apply them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingSettings {
@@ -173,7 +176,8 @@ pub struct MemberReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
     pub client_addresses: Vec<Announced>,
-    /// The members that this member has lost contact with, and how long ago, because the members' clocks may differ.
+    /// The members that this member has lost contact with, and how long ago, because the members'
+    /// clocks may differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub absences: Vec<(ServerId, Millis)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,7 +187,8 @@ pub struct MemberReport {
     pub self_check: Option<SelfCheckReport>,
 }
 
-/// The part of a report that takes constant time, as Java words and counts it in `srvr`, `mntr` and the metrics.
+/// The part of a report that takes constant time, as Java words and counts it in `srvr`, `mntr` and
+/// the metrics.
 #[derive(Clone, Debug)]
 pub struct Summary {
     /// With the revision and the date of the build.
@@ -212,14 +217,16 @@ base::named_enum! {
         /// Still has its role, but has not heard from a quorum for seconds.
         NoContact = "no contact",
         Stopping = "stopping",
-        /// All that Java reports while looking or syncing. Also any state that a later release adds.
+        /// All that Java reports while looking or syncing. Also any state that a later release
+        /// adds.
         #[default]
         #[serde(other)]
         NotServing = "not serving",
     }
 }
 
-/// An alarm in a report, which displays as a line of `alrm`. Names are text, because a later release may add alarms.
+/// An alarm in a report, which displays as a line of `alrm`. Names are text, because a later
+/// release may add alarms.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Alarm {
     pub name: String,

@@ -1,4 +1,5 @@
-//! The result of a self-check, which is part of the member's report. Anybody may read it, so no text names a file.
+//! The result of a self-check, which is part of the member's report. Anybody may read it, so no
+//! text names a file.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +51,8 @@ pub struct Check {
     /// Why the member cannot tell whether it would come back.
     pub doubts: Vec<String>,
     pub probes: Vec<Probe>,
-    /// The voters that are not known to accept probes, or with which the probes leave a connection untried.
+    /// The voters that are not known to accept probes, or with which the probes leave a connection
+    /// untried.
     pub skipped: Vec<ServerId>,
 }
 

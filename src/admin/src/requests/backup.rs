@@ -1,8 +1,9 @@
-//! The server's side of `ferrokeeper backup --server`: sends committed transactions and a snapshot in bounded chunks,
-//! which the tool pulls one at a time. Java has no counterpart.
+//! The server's side of `ferrokeeper backup --server`: sends committed transactions and a snapshot
+//! in bounded chunks, which the tool pulls one at a time. Java has no counterpart.
 //!
-//! The log is read without state, so a tool that dies pins nothing. A snapshot is the AdminServer's: an unlinked file,
-//! written from the state while the tree keeps changing. There is at most one, and it ends with its connection.
+//! The log is read without state, so a tool that dies pins nothing. A snapshot is the
+//! AdminServer's: an unlinked file, written from the state while the tree keeps changing. There is
+//! at most one, and it ends with its connection.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -39,7 +40,8 @@ impl Part {
     pub const POSITION: Part = Part(1);
     /// The transactions after the zxid `from`, up to the zxid `to`. The response is a [`LogChunk`].
     pub const LOG: Part = Part(2);
-    /// The bytes from the offset `from`. The first request begins the snapshot. The response is a [`SnapshotChunk`].
+    /// The bytes from the offset `from`. The first request begins the snapshot. The response is a
+    /// [`SnapshotChunk`].
     pub const SNAPSHOT: Part = Part(3);
 }
 
@@ -68,7 +70,8 @@ pub struct Position {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LogChunk<'a> {
-    /// A [`group`], which is empty at the end of the range. Null if the log no longer begins that early.
+    /// A [`group`], which is empty at the end of the range. Null if the log no longer begins that
+    /// early.
     #[serde(borrow)]
     pub txns: Buffer<'a>,
 }
@@ -103,7 +106,8 @@ struct Download {
 }
 
 impl RemoteBackups {
-    /// Sends nothing after `applied`, which is committed. Whatever the log truncates or appends later lies beyond.
+    /// Sends nothing after `applied`, which is committed. Whatever the log truncates or appends
+    /// later lies beyond.
     pub(crate) fn execute(
         &self,
         status: &Status,
@@ -126,7 +130,8 @@ impl RemoteBackups {
         }
     }
 
-    /// The download of the request's connection, begun if necessary. `None` while another connection has one.
+    /// The download of the request's connection, begun if necessary. `None` while another
+    /// connection has one.
     fn download_of(
         &self,
         status: &Status,

@@ -1,4 +1,5 @@
-//! Closes connections for `ferrokeeper ensemble drain` and `rebalance`. [`connection::drain`] decides who may come back.
+//! Closes connections for `ferrokeeper ensemble drain` and `rebalance`. [`connection::drain`]
+//! decides who may come back.
 //!
 //! These functions lock every connection in turn, so the caller must hold no lock.
 
@@ -70,7 +71,8 @@ fn set_drained(connections: &Connections, is_drained: bool) -> bool {
     has_changed
 }
 
-/// Closes up to `close_max` connections, each after the responses to the requests that it has in flight.
+/// Closes up to `close_max` connections, each after the responses to the requests that it has in
+/// flight.
 fn shed_clients(connections: &Connections, close_max: i32) -> DrainResponse {
     let mut counts = DrainResponse::default();
     let mut clients = connections.all();
@@ -103,8 +105,8 @@ fn shed_clients(connections: &Connections, close_max: i32) -> DrainResponse {
 
 /// Closes the connections beyond `clients_max`, as far as their sessions may move.
 ///
-/// Owners of ephemeral nodes go last, and otherwise the newest connections first. So a client that comes from another
-/// full member moves on, and few clients are disturbed.
+/// Owners of ephemeral nodes go last, and otherwise the newest connections first. So a client that
+/// comes from another full member moves on, and few clients are disturbed.
 fn close_surplus(status: &Status, request: RebalanceRequest) -> RebalanceResponse {
     let mut counts = RebalanceResponse::default();
     let mut movable = Vec::new();

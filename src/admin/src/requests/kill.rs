@@ -1,6 +1,6 @@
-//! The steps by which an administrator ends a session: revoke at the leader, disconnect at every member, and close at the
-//! leader. `zab/PROTOCOL.md` shows when the client has lost its connection before it loses its locks. Java has no
-//! counterpart.
+//! The steps by which an administrator ends a session: revoke at the leader, disconnect at every
+//! member, and close at the leader. `zab/PROTOCOL.md` shows when the client has lost its connection
+//! before it loses its locks. Java has no counterpart.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use telemetry::client_log::{ClientEvent, ClientLogEntry, ConnectionState};
 
 use crate::common::access::who;
 
-/// Limits the name of the administrator. A client may have many long identities, and the client log keeps the name.
+/// Limits the name of the administrator. A client may have many long identities, and the client log
+/// keeps the name.
 const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn execute(pipeline: &Pipeline, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
@@ -47,8 +48,8 @@ struct Kill<'a> {
 }
 
 impl Kill<'_> {
-    /// Refuses the session's writes and resumptions until this role ends. Returns the timeout, or `None` if there is no
-    /// such global session.
+    /// Refuses the session's writes and resumptions until this role ends. Returns the timeout, or
+    /// `None` if there is no such global session.
     fn revoke_session(&self, id: SessionId) -> Result<Option<Duration>, AdminError> {
         // Keeps the role, and with the role the table of sessions.
         let tree = self.context.tree.read();
@@ -66,7 +67,8 @@ impl Kill<'_> {
         Ok(session.map(|session| session.timeout()))
     }
 
-    /// Closes the session's connection to this server, and ends a local session. Returns whether either existed.
+    /// Closes the session's connection to this server, and ends a local session. Returns whether
+    /// either existed.
     fn disconnect_session(&self, id: SessionId) -> bool {
         let Some(session) = self.context.sessions.get(id) else {
             return false;

@@ -1,5 +1,5 @@
-//! Executes the administrative requests that tools send in a session. A new command is a module and an arm in
-//! `execute`. Java has no counterpart.
+//! Executes the administrative requests that tools send in a session. A new command is a module and
+//! an arm in `execute`. Java has no counterpart.
 //!
 //! Every command needs a [`Right`], and runs in one of the `pools` with no lock held.
 
@@ -127,7 +127,8 @@ fn execute(
     }
 }
 
-/// Answers a query from a tool or a dashboard, or says why not. The caller has checked [`Right::Operate`].
+/// Answers a query from a tool or a dashboard, or says why not. The caller has checked
+/// [`Right::Operate`].
 pub(crate) fn answer(status: &Status, query: Query, ids: &[Id]) -> Result<Value, String> {
     Ok(match query {
         Query::Events => json!(status.context.events.list()),

@@ -36,7 +36,8 @@ use crate::report::{
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
-/// Contact with a quorum is renewed several times a second. After this long, the role is only a memory.
+/// Contact with a quorum is renewed several times a second. After this long, the role is only a
+/// memory.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub struct Status {
@@ -137,7 +138,8 @@ impl Status {
         }
     }
 
-    /// Reads the figures of `srvr`. `role` is what the caller has seen, so that one response does not mix two roles.
+    /// Reads the figures of `srvr`. `role` is what the caller has seen, so that one response does
+    /// not mix two roles.
     pub(crate) fn summary(&self, role: Option<Role>) -> Summary {
         let tree = self.context.tree.read();
         let zxid = tree.last_zxid();
@@ -156,7 +158,8 @@ impl Status {
         }
     }
 
-    /// Describes this server, except for the history and the dashboard's URL, which only a status query gets.
+    /// Describes this server, except for the history and the dashboard's URL, which only a status
+    /// query gets.
     pub(crate) fn report(&self) -> Report {
         let position = self.member.as_ref().map(|member| member.position());
         let role = self.role();

@@ -1,5 +1,5 @@
-//! Holds the latest self-check for the report, and lets a reader of the report ask for a new one. `checks::self_check` runs
-//! the checks.
+//! Holds the latest self-check for the report, and lets a reader of the report ask for a new one.
+//! `checks::self_check` runs the checks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,10 +15,12 @@ use crate::report::self_check::{Check, Protections, SelfCheckReport};
 
 /// A request for the report starts a check if the last one ended this long ago.
 pub const PAUSE_FOR_COMMANDS: Duration = Duration::from_secs(2);
-/// The same for a status query. Probes are such queries, so the members check at about the same time.
+/// The same for a status query. Probes are such queries, so the members check at about the same
+/// time.
 pub(crate) const PAUSE_FOR_MEMBERS: Duration = Duration::from_secs(7);
 
-/// What the task that runs the self-checks shares with those who request them and read their results.
+/// What the task that runs the self-checks shares with those who request them and read their
+/// results.
 pub(crate) struct SelfCheckState {
     pub progress: Mutex<Progress>,
     pub is_due: Notify,
@@ -98,7 +100,8 @@ fn common_settings(status: &Status) -> BTreeMap<String, String> {
     BTreeMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_string())))
 }
 
-/// Reads the running server and not its configuration, because a reload or a reconfiguration can change each answer.
+/// Reads the running server and not its configuration, because a reload or a reconfiguration can
+/// change each answer.
 fn protections(status: &Status) -> Protections {
     let live = status.context.settings.live.get();
     let sasl = status.pipeline.sasl();

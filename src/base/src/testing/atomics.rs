@@ -5,8 +5,8 @@ use std::sync::atomic::{self, Ordering};
 use super::interleave::may_preempt;
 use crate::hooks::PreemptionPoint;
 
-/// Forwards each operation. `Deref` would preempt before the arguments are evaluated, and so never between the two
-/// operations of `a.store(a.load(..) + 1, ..)`.
+/// Forwards each operation. `Deref` would preempt before the arguments are evaluated, and so never
+/// between the two operations of `a.store(a.load(..) + 1, ..)`.
 macro_rules! operations {
     ($($name:ident($($argument:ident: $type:ty),+) $(-> $result:ty)?;)*) => {$(
         #[inline]

@@ -1,5 +1,5 @@
-//! Runs the current test again in a child process: to kill or trace the child, or to give the child its own limits and
-//! mounts.
+//! Runs the current test again in a child process: to kill or trace the child, or to give the child
+//! its own limits and mounts.
 
 #![allow(clippy::unwrap_used)]
 
@@ -23,7 +23,8 @@ pub fn directory() -> Option<PathBuf> {
     std::env::var_os(DIRECTORY).map(PathBuf::from)
 }
 
-/// Runs `test` in a child that `launcher` starts. The launcher gets the child's command line as its last arguments.
+/// Runs `test` in a child that `launcher` starts. The launcher gets the child's command line as its
+/// last arguments.
 fn run_under(launcher: &[&str], test: impl FnOnce()) {
     if directory().is_some() {
         return test();
@@ -46,8 +47,8 @@ fn run_under(launcher: &[&str], test: impl FnOnce()) {
     );
 }
 
-/// Runs `test` in a private mount namespace, where any user may mount a tmpfs. That takes root or user namespaces, so
-/// mark the test as ignored. The extended tier runs the ignored tests.
+/// Runs `test` in a private mount namespace, where any user may mount a tmpfs. That takes root or
+/// user namespaces, so mark the test as ignored. The extended tier runs the ignored tests.
 pub fn in_mount_namespace(test: impl FnOnce()) {
     let unshare: &[&str] = if nix::unistd::geteuid().is_root() {
         &["unshare", "--mount"]

@@ -1,8 +1,8 @@
-//! The bugs that can be injected into a server, one at a time, to check that the tests detect them. Numbers refer to
-//! ZOOKEEPER tickets.
+//! The bugs that can be injected into a server, one at a time, to check that the tests detect them.
+//! Numbers refer to ZOOKEEPER tickets.
 //!
-//! This module has only their names and the switch. The wrong code is in `src/sim/bugs`, and `compat-tests/with-bugs`
-//! puts it into a copy of the sources.
+//! This module has only their names and the switch. The wrong code is in `src/sim/bugs`, and
+//! `compat-tests/with-bugs` puts it into a copy of the sources.
 
 use std::cell::Cell;
 
@@ -47,7 +47,8 @@ injected_bugs! {
         TruncIgnored,
         /// A snapshot is installed before its stream is complete (3642).
         SnapshotInPart,
-        /// The leader serves as soon as the history is durable locally, without waiting for a quorum.
+        /// The leader serves as soon as the history is durable locally, without waiting for a
+        /// quorum.
         LeadsWithoutQuorum,
         /// The response to a sync overtakes earlier transactions.
         SyncOvertakes,
@@ -55,9 +56,11 @@ injected_bugs! {
         MembersByOldQuorum,
         /// A new configuration takes effect with a quorum of the new members only.
         MembersByNewQuorum,
-        /// A new configuration is acknowledged without writing its file, which records that two quorums are needed.
+        /// A new configuration is acknowledged without writing its file, which records that two
+        /// quorums are needed.
         MembersForgotten,
-        /// A quorum of the new members alone commits proposals made while a reconfiguration is pending.
+        /// A quorum of the new members alone commits proposals made while a reconfiguration is
+        /// pending.
         OverlapByNewQuorum,
         /// A follower gets early commits for proposals that are not on the leader's disk yet.
         EarlyCommitBeforeDurable,
@@ -65,9 +68,11 @@ injected_bugs! {
         EarlyCommitWithoutQuorum,
         /// A returning follower has to truncate its early commits.
         EarlyCommitsForgotten,
-        /// Members do not compare identities, so the data of another ensemble counts like their own.
+        /// Members do not compare identities, so the data of another ensemble counts like their
+        /// own.
         IdentityIgnored,
-        /// Members do not compare timelines, so a history from before a restore counts like their own.
+        /// Members do not compare timelines, so a history from before a restore counts like their
+        /// own.
         TimelinesIgnored,
         /// Members forget who has had data, so a member that lost its data votes like a new one.
         LostDataForgotten,
@@ -92,14 +97,16 @@ injected_bugs! {
         SessionsForgotten,
         /// A learner does not report session touches to the leader, so live sessions expire.
         TouchesLost,
-        /// The sessions of a learner that falls silent expire by their last report, while the learner still responds.
+        /// The sessions of a learner that falls silent expire by their last report, while the
+        /// learner still responds.
         MissingReportsIgnored,
-        /// An observer master that rejoins relays an observer's report, although a late touch was lost with the link.
+        /// An observer master that rejoins relays an observer's report, although a late touch was
+        /// lost with the link.
         ReportsOutliveRole,
         /// The same, but the master repeats all touches, unless read-only mode has discarded them.
         ReportsOutliveReadOnlyMode,
-        /// An observer master drops the touches of sessions that it does not know, and learns of a new session only after
-        /// its own fsync.
+        /// An observer master drops the touches of sessions that it does not know, and learns of a
+        /// new session only after its own fsync.
         UnappliedSessionNotRelayed,
         /// A member that starts to serve reports all sessions as touched.
         RejoinTouchesSessions,
@@ -113,7 +120,8 @@ injected_bugs! {
         ShortHoldInSilence,
         /// Pings and leases queue behind proposals.
         PingsBehindProposals,
-        /// A leader writes the log on a thread that serves clients, which go unanswered while the disk stalls.
+        /// A leader writes the log on a thread that serves clients, which go unanswered while the
+        /// disk stalls.
         LeaderWritesInline,
         /// A server responds to its own clients' sync immediately.
         SyncIsARead,
@@ -125,13 +133,15 @@ injected_bugs! {
         LogNotSynced,
         /// A new file of the log is synced, but the directory with its name is not.
         DirectoryNotSynced,
-        /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
+        /// A learner matches transactions to forwarded writes by the client's xid, which can
+        /// restart.
         ForwardedByXid,
         /// A write that was committed during an election is resent all the same.
         DeliveredWriteResent,
         /// A connection's undecided writes are resent newest first.
         ResentOutOfOrder,
-        /// A member ignores fences, and so resends the writes of a session that has resumed elsewhere.
+        /// A member ignores fences, and so resends the writes of a session that has resumed
+        /// elsewhere.
         MovedSessionResends,
         /// The `initialize` file is never removed, so a member that lost its disk votes.
         InitializeStays,
@@ -141,8 +151,8 @@ injected_bugs! {
         RemovedMemberRefused,
         /// A member that has lost contact with the quorum keeps responding to its clients.
         LeaseIgnored,
-        /// A former leader keeps deleting containers as a follower, mixing these writes into the groups from the new
-        /// leader.
+        /// A former leader keeps deleting containers as a follower, mixing these writes into the
+        /// groups from the new leader.
         ExLeaderWrites,
         /// A standalone server keeps deleting containers while a restore replaces the tree.
         WritesDuringRestore,

@@ -1,9 +1,10 @@
-//! Deterministic interleaving for tests with a few threads. One thread runs at a time. A seed chooses at which
-//! [`PreemptionPoint`] that thread pauses, and which thread continues.
+//! Deterministic interleaving for tests with a few threads. One thread runs at a time. A seed
+//! chooses at which [`PreemptionPoint`] that thread pauses, and which thread continues.
 //!
-//! The threads must block only on the locks of this crate, and not on a condition variable. All operations are
-//! sequentially consistent, so a memory ordering that is too weak goes unnoticed. The crate `shuttle` has that limit
-//! too, and would need a second build of the server, with its own locks, atomics and thread-locals.
+//! The threads must block only on the locks of this crate, and not on a condition variable. All
+//! operations are sequentially consistent, so a memory ordering that is too weak goes unnoticed.
+//! The crate `shuttle` has that limit too, and would need a second build of the server, with its
+//! own locks, atomics and thread-locals.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -14,15 +15,16 @@ use crate::hooks::{self, PreemptionPoint};
 use crate::injected_bug;
 use crate::rng::Rng;
 
-/// Each turn takes one of these as its limit of preemption points. A race needs a short turn that ends inside a window,
-/// and then a long turn of another thread.
+/// Each turn takes one of these as its limit of preemption points. A race needs a short turn that
+/// ends inside a window, and then a long turn of another thread.
 const TURN_LENGTHS: [u64; 2] = [4, 16];
 
 /// Runs the closures concurrently, in an order that only the seed decides.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
     let bug = injected_bug::injected();
     let mut rng = Rng::new(seed);
-    // A whole request passes so many atomics that a window before one of its few locks would rarely be hit.
+    // A whole request passes so many atomics that a window before one of its few locks would rarely
+    // be hit.
     let only_locks = rng.chance(500);
     let turn_lengths: &[u64] = if only_locks { &[2] } else { &TURN_LENGTHS };
 
@@ -51,7 +53,8 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
     });
 }
 
-/// Lets the simulator or [`interleave`] run another thread first. Returns whether [`interleave`] runs this thread.
+/// Lets the simulator or [`interleave`] run another thread first. Returns whether [`interleave`]
+/// runs this thread.
 pub(super) fn may_preempt(point: PreemptionPoint) -> bool {
     hooks::may_preempt(point);
     let pass = |turn: &RefCell<Option<Turn>>| {
@@ -62,7 +65,8 @@ pub(super) fn may_preempt(point: PreemptionPoint) -> bool {
     TURN.try_with(pass) == Ok(true)
 }
 
-/// Tries the lock until it is free. Returns `None` on a thread that is not run by [`interleave`] and so locks normally.
+/// Tries the lock until it is free. Returns `None` on a thread that is not run by [`interleave`]
+/// and so locks normally.
 pub(super) fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
     while may_preempt(PreemptionPoint::BeforeLock) {
         if let Some(guard) = try_lock() {
@@ -86,7 +90,8 @@ struct Turn {
 }
 
 impl Turn {
-    /// Waits for the next turn. Returns `None` if another thread has panicked, after which all threads run freely.
+    /// Waits for the next turn. Returns `None` if another thread has panicked, after which all
+    /// threads run freely.
     fn wait(only_locks: bool, granted: Receiver<u64>, pause: Sender<()>) -> Option<Turn> {
         Some(Turn {
             points_left: granted.recv().ok()?,

@@ -1,4 +1,5 @@
-//! Tracks the locks that each thread holds, and panics if a thread takes one against the order of [`Rank`].
+//! Tracks the locks that each thread holds, and panics if a thread takes one against the order of
+//! [`Rank`].
 
 use std::cell::RefCell;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The locks of tests and the simulator. They assert the lock order. A thread can be preempted before it takes one and
-//! after it releases one, and the seed decides which thread runs next.
+//! The locks of tests and the simulator. They assert the lock order. A thread can be preempted
+//! before it takes one and after it releases one, and the seed decides which thread runs next.
 
 use std::ops::{Deref, DerefMut};
 use std::time::{Duration, Instant};
@@ -44,7 +44,8 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         may_preempt(PreemptionPoint::BeforeLock);
-        // Simulated clients are too few to collide at the watch table, and would never queue a watch.
+        // Simulated clients are too few to collide at the watch table, and would never queue a
+        // watch.
         if self.rank == Rank::Watchers && hooks::feigns_contention() {
             return None;
         }

@@ -1,5 +1,5 @@
-//! The only source of randomness in a simulated world: SplitMix64. The same seed gives the same run on every machine
-//! and with every compiler version.
+//! The only source of randomness in a simulated world: SplitMix64. The same seed gives the same run
+//! on every machine and with every compiler version.
 
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng};

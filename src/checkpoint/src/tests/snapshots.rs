@@ -52,7 +52,8 @@ fn snapshot_is_due_by_count_or_size_only_if_set() {
     }
 }
 
-/// A tree of 9 MB whose state is current, then sets of `changed` of its 30 znodes, a delete, and a snapshot.
+/// A tree of 9 MB whose state is current, then sets of `changed` of its 30 znodes, a delete, and a
+/// snapshot.
 fn after_snapshot_of_changes(dir: &Path, changed: usize) -> Standalone {
     let server = Standalone::at(dir);
     for n in 0..30 {

@@ -1,5 +1,5 @@
-//! Parses the command line of `ferrokeeper cli`, and the lines that a user types. Corresponds to Java's
-//! `ZooKeeperMain.MyCommandOptions`.
+//! Parses the command line of `ferrokeeper cli`, and the lines that a user types. Corresponds to
+//! Java's `ZooKeeperMain.MyCommandOptions`.
 
 use std::io::BufRead;
 use std::path::PathBuf;
@@ -107,7 +107,8 @@ impl Arguments {
     }
 }
 
-/// Whether all tools share this option. No command of the shell has such an option, so it may follow the command.
+/// Whether all tools share this option. No command of the shell has such an option, so it may
+/// follow the command.
 fn is_common_option(word: &str) -> bool {
     matches!(
         word.split('=').next(),
@@ -132,7 +133,8 @@ pub fn lines(script: impl BufRead) -> impl Iterator<Item = String> {
     lines.map(|line| jute::decode_utf8(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned())
 }
 
-/// Splits a line into words. A quote is special only at the start of a word. An unclosed quote is ignored.
+/// Splits a line into words. A quote is special only at the start of a word. An unclosed quote is
+/// ignored.
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();

@@ -1,5 +1,5 @@
-//! Reads commands from a terminal, with line editing, persistent history, and completion of commands, options and
-//! paths. Corresponds to Java's `JLineZNodeCompleter`.
+//! Reads commands from a terminal, with line editing, persistent history, and completion of
+//! commands, options and paths. Corresponds to Java's `JLineZNodeCompleter`.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
@@ -86,7 +86,8 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
                     let _ = editor.add_history_entry(line.as_str());
                 }
 
-                // Drops the completer's reference to the client, which would keep the command from closing the session.
+                // Drops the completer's reference to the client, which would keep the command from
+                // closing the session.
                 *client.lock() = None;
                 shell.execute_line(line.trim_end());
             }
@@ -111,8 +112,8 @@ struct EditLine {
 }
 
 impl EditLine {
-    /// Returns the output that prints `text` above the line and then redraws the line. `rustyline` can do this itself,
-    /// but then loses keys that arrive together.
+    /// Returns the output that prints `text` above the line and then redraws the line. `rustyline`
+    /// can do this itself, but then loses keys that arrive together.
     fn below(&self, text: &str, columns: usize) -> String {
         let cells = |text: &str| text.chars().count();
         let EditLine { prompt, line, .. } = self;
@@ -170,8 +171,8 @@ impl Highlighter for Completions {
             line.clone_into(&mut edited.line);
             edited.position = position;
         }
-        // Always redraws the whole line, so that an event cannot be printed between the line and a newly typed
-        // character.
+        // Always redraws the whole line, so that an event cannot be printed between the line and a
+        // newly typed character.
         true
     }
 }
@@ -253,8 +254,8 @@ fn offered(name: &str) -> String {
     name.chars().take(OFFERED_CHARS_MAX).collect()
 }
 
-/// Caps the completions but keeps the last one. The common prefix of the first and the last is then still that of the
-/// whole sorted list, and that prefix is what gets completed.
+/// Caps the completions but keeps the last one. The common prefix of the first and the last is then
+/// still that of the whole sorted list, and that prefix is what gets completed.
 fn cap_completions(mut sorted: Vec<String>) -> Vec<String> {
     if sorted.len() > CHILDREN_MAX {
         sorted.drain(CHILDREN_MAX - 1..sorted.len() - 1);

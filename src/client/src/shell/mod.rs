@@ -1,5 +1,5 @@
-//! `ferrokeeper cli`: the commands of zkCli.sh, with the same names, options and messages. Commands come from a
-//! terminal, a script on stdin, or the command line. Output is text or JSON.
+//! `ferrokeeper cli`: the commands of zkCli.sh, with the same names, options and messages. Commands
+//! come from a terminal, a script on stdin, or the command line. Output is text or JSON.
 //!
 //! Must not know how requests are sent. Corresponds to Java's `ZooKeeperMain`.
 
@@ -357,8 +357,9 @@ impl Shell {
             });
         }
 
-        // There is no client after `close`. A session that has ended by itself keeps its client, so that each request
-        // fails with the reason. zkCli.sh skips the command then, and exits with 0 or 1 depending on timing.
+        // There is no client after `close`. A session that has ended by itself keeps its client, so
+        // that each request fails with the reason. zkCli.sh skips the command then, and exits with
+        // 0 or 1 depending on timing.
         let Some(client) = self.client.clone() else {
             self.printer.line("Not connected");
             return if self.printer.is_json {

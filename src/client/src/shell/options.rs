@@ -1,8 +1,9 @@
-//! Parses a command's options like zkCli.sh: options may appear anywhere, short options may be combined, and a word
-//! that begins with a hyphen is an option unless the preceding option needs a value. Corresponds to commons-cli's
-//! `DefaultParser`.
+//! Parses a command's options like zkCli.sh: options may appear anywhere, short options may be
+//! combined, and a word that begins with a hyphen is an option unless the preceding option needs a
+//! value. Corresponds to commons-cli's `DefaultParser`.
 
-/// The names of a command's options, separated by spaces. As for `getopt`, a colon marks an option that takes a value.
+/// The names of a command's options, separated by spaces. As for `getopt`, a colon marks an option
+/// that takes a value.
 pub(crate) type Specs = &'static str;
 
 /// Each option's name, and whether a value follows the option.
@@ -76,7 +77,8 @@ fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'sta
         return Err(unknown());
     }
 
-    // Combined one-letter options. After one that takes a value, the rest of the token is the value.
+    // Combined one-letter options. After one that takes a value, the rest of the token is the
+    // value.
     for (at, letter) in text.char_indices() {
         let (name, has_value) = find(specs, letter.encode_utf8(&mut [0; 4])).ok_or_else(unknown)?;
         let rest = &text[at + letter.len_utf8()..];
@@ -92,8 +94,8 @@ fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'sta
     Ok(None)
 }
 
-/// Whether the token is an option. Negative numbers are not, nor are tokens whose name and first letter are both
-/// unknown.
+/// Whether the token is an option. Negative numbers are not, nor are tokens whose name and first
+/// letter are both unknown.
 fn is_option(specs: Specs, token: &str) -> bool {
     let text = token.trim_start_matches('-');
     let name = text.split('=').next().unwrap_or(text);

@@ -35,7 +35,8 @@ pub fn size() -> Size {
     }
 }
 
-/// Lays out as many names per line as fit. The order is row-major, so that it continues from page to page.
+/// Lays out as many names per line as fit. The order is row-major, so that it continues from page
+/// to page.
 pub(super) fn columns(names: &[String], width: usize) -> String {
     let longest = names.iter().map(|name| name.chars().count()).max();
     let cell = (longest.unwrap_or(0) + GAP).min(width);
@@ -48,7 +49,8 @@ pub(super) fn columns(names: &[String], width: usize) -> String {
     text
 }
 
-/// Shows the text in `$PAGER`, or else `less`. Prints the text directly if the pager cannot be started.
+/// Shows the text in `$PAGER`, or else `less`. Prints the text directly if the pager cannot be
+/// started.
 pub fn show(text: &str) -> io::Result<()> {
     let mut pager = match std::env::var("PAGER") {
         Ok(named) if !named.trim().is_empty() => {

@@ -1,4 +1,5 @@
-//! Formats stats, events and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
+//! Formats stats, events and bytes. Corresponds to Java's `StatPrinter` and the output formatters
+//! of zkCli.sh.
 
 use base::time::WallTime;
 use base::timestamp::JAVA_DATE;

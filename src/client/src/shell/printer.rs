@@ -1,5 +1,6 @@
-//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events are printed by a
-//! separate thread, because the session thread must keep pinging even when nobody reads the output.
+//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events
+//! are printed by a separate thread, because the session thread must keep pinging even when nobody
+//! reads the output.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -16,7 +17,8 @@ use crate::WatchedEvent;
 /// The exit code of a process killed by SIGPIPE.
 const PIPE_CLOSED: i32 = 141;
 
-/// Maximum number of queued events. At this limit the session thread prints them itself, and may block.
+/// Maximum number of queued events. At this limit the session thread prints them itself, and may
+/// block.
 const EVENTS_WAITING_MAX: usize = 100_000;
 
 const RED: &str = "31";
@@ -195,8 +197,8 @@ fn out(text: &str) {
     }
 }
 
-/// Escapes control characters in output to a terminal, because other clients may have written them. Output to a pipe is
-/// left unchanged.
+/// Escapes control characters in output to a terminal, because other clients may have written them.
+/// Output to a pipe is left unchanged.
 fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     let tells = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     if !is_terminal || !text.contains(tells) {

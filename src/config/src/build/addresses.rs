@@ -1,6 +1,7 @@
 //! Directories, listen addresses and session timeouts.
 //!
-//! Corresponds to the middle of Java's `QuorumPeerConfig.parseProperties`, and to `setupClientPort`.
+//! Corresponds to the middle of Java's `QuorumPeerConfig.parseProperties`, and to
+//! `setupClientPort`.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -51,7 +52,8 @@ fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<
     is_set.then(|| ListenAddress::new(bare, port))
 }
 
-/// Java resolves host names before comparing addresses. This module cannot resolve, so a name matches any address.
+/// Java resolves host names before comparing addresses. This module cannot resolve, so a name
+/// matches any address.
 fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
     let is_name = |address: &ListenAddress| {
         let host = address.host.as_deref();
@@ -63,16 +65,16 @@ fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
     from_file.port == line.port && may_be_same_host
 }
 
-/// The plaintext and TLS client addresses. Addresses in this server's own line take precedence. `only` is the sole
-/// server line, used if the server does not know its id.
+/// The plaintext and TLS client addresses. Addresses in this server's own line take precedence.
+/// `only` is the sole server line, used if the server does not know its id.
 pub(super) fn for_clients(
     own: Option<&ServerLine>,
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
 ) -> (Option<ListenAddress>, Option<ListenAddress>) {
-    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning applies wherever
-    // another port is configured, or a reconfiguration can add one: a server meant for TLS only must not open a
-    // plaintext port.
+    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning
+    // applies wherever another port is configured, or a reconfiguration can add one: a server meant
+    // for TLS only must not open a plaintext port.
     let secure_port = r.text("secureClientPort");
     let has_other_port = secure_port.is_some_and(|port| values::integer(port) != Some(0))
         || own.is_some()
@@ -97,8 +99,8 @@ pub(super) fn for_clients(
             return from_file;
         }
 
-        // Java would start without listening on any port, because without myid no `server.N` line is known to be this
-        // server's.
+        // Java would start without listening on any port, because without myid no `server.N` line
+        // is known to be this server's.
         let id = only?.id;
         let line = part(only?)?;
         let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");

@@ -123,7 +123,8 @@ pub(super) fn enforced_schemes(auth: &Auth, r: &mut Reader<'_>) -> Vec<String> {
     schemes
 }
 
-/// Reports an error for each enforced scheme that has no provider, since no client could authenticate with it.
+/// Reports an error for each enforced scheme that has no provider, since no client could
+/// authenticate with it.
 fn check_schemes(key: &str, schemes: &[String], auth: &Auth, r: &mut Reader<'_>) {
     for scheme in schemes {
         let wanted = format!("{PACKAGE}{scheme}AuthenticationProvider");

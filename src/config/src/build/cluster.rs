@@ -147,8 +147,8 @@ fn role(server_id: Option<ServerId>, membership: &Membership, r: &mut Reader<'_>
     listed
 }
 
-/// A session id starts with the server id, and a TTL node's ephemeral owner starts with 255, so no server may have that
-/// id.
+/// A session id starts with the server id, and a TTL node's ephemeral owner starts with 255, so no
+/// server may have that id.
 pub(super) fn check_extended_server_ids(config: &Config, r: &mut Reader<'_>) {
     if config.extended_types_enabled
         && let Some(id) = config.server_id.filter(|id| id.0 > 254)

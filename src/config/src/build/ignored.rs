@@ -1,5 +1,5 @@
-//! Settings that Java obeys and this server does not. They only cause a warning. Settings that would be dangerous to
-//! ignore (encryption, authentication) are rejected where they are read.
+//! Settings that Java obeys and this server does not. They only cause a warning. Settings that
+//! would be dangerous to ignore (encryption, authentication) are rejected where they are read.
 
 use crate::keys::{JAVA_FILES, RESPONSE_CACHE, THROTTLE_SHUTDOWN, Verdict};
 use crate::settings::{KILOBYTES, LONG, Reader, Setting};
@@ -81,7 +81,8 @@ fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
     r.report(impact, first, text);
 }
 
-/// Two keys are harmless: `preAllocSize` only tunes Java's log, and Java members need `snapshotSizeFactor` in a migration.
+/// Two keys are harmless: `preAllocSize` only tunes Java's log, and Java members need
+/// `snapshotSizeFactor` in a migration.
 fn impact_of_ignoring<'a>(names: impl IntoIterator<Item = &'a str>) -> Impact {
     let is_harmless = |name| matches!(name, "preAllocSize" | "snapshotSizeFactor");
     if names.into_iter().all(is_harmless) {

@@ -1,6 +1,7 @@
 //! Group commit, throttles, memory and container znodes.
 //!
-//! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle` and `ContainerManager`.
+//! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle` and
+//! `ContainerManager`.
 
 use base::time::AsMillis;
 
@@ -44,8 +45,8 @@ pub(super) fn request_throttle(r: &mut Reader<'_>) -> Option<RequestThrottleSett
     (settings.requests_max > 0).then_some(settings)
 }
 
-/// The keys count global sessions rather than tokens, so capacity and refill are multiplied by the weight of a global
-/// session.
+/// The keys count global sessions rather than tokens, so capacity and refill are multiplied by the
+/// weight of a global session.
 pub(super) fn connection_throttle(
     has_local_sessions: bool,
     r: &mut Reader<'_>,

@@ -1,7 +1,8 @@
 //! Builds a `Config` from settings: all defaults, ranges and validation.
 //!
-//! Leaves files to `load`, and a key's alternative spellings to `settings`. Corresponds to the body of Java's
-//! `QuorumPeerConfig.parseProperties` and to the static initialisers that read system properties.
+//! Leaves files to `load`, and a key's alternative spellings to `settings`. Corresponds to the body
+//! of Java's `QuorumPeerConfig.parseProperties` and to the static initialisers that read system
+//! properties.
 
 mod addresses;
 mod auth;
@@ -119,7 +120,8 @@ impl Config {
         from_arguments(given, properties, Diagnostics::default())
     }
 
-    /// The configuration for no arguments: a standalone server on the loopback interface with its data in `./data`.
+    /// The configuration for no arguments: a standalone server on the loopback interface with its
+    /// data in `./data`.
     pub fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
         let given = [
             ("dataDir", "./data"),
@@ -209,8 +211,8 @@ fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting>
     lines.collect()
 }
 
-/// Normalizes a key such as `groups.1`. Java looks only at the prefix and at the number after the dot, and all members
-/// must agree on what a quorum is.
+/// Normalizes a key such as `groups.1`. Java looks only at the prefix and at the number after the
+/// dot, and all members must agree on what a quorum is.
 fn normalize_group_or_weight(key: &str) -> Option<String> {
     let (name, number) = key.split_once('.')?;
     let mut families = ["group", "weight"].into_iter();
@@ -239,7 +241,8 @@ fn drop_superseded(
     let in_file = |file: &SourceFile| own_line(&String::from_utf8_lossy(&file.bytes));
     let current = std::iter::once(dynamic).chain(&sources.own);
     let mut own: Vec<ServerLine> = current.filter_map(in_file).collect();
-    // Earlier server lines count too: a port that a reconfiguration removed from the line stays closed.
+    // Earlier server lines count too: a port that a reconfiguration removed from the line stays
+    // closed.
     if own.iter().any(ServerLine::has_client_ports) {
         let first = given.iter().filter(|line| line.key.starts_with("server."));
         own.extend(first.filter_map(|line| own_line(&format!("{}={}", line.key, line.value))));
@@ -333,7 +336,8 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let unlisted = files.own.filter(|_| listed.is_none());
     let own = listed.or(unlisted.as_ref());
 
-    // A server that is missing from the membership must not run standalone, even if only one member is listed.
+    // A server that is missing from the membership must not run standalone, even if only one member
+    // is listed.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
         let text = "Either no config or no quorum defined in config, running in standalone mode";
@@ -373,7 +377,8 @@ pub(crate) fn read(files: Files, r: &mut Reader<'_>) -> Config {
     let reconfig_enabled = r.boolean("reconfigEnabled", false);
     let may_get_port = is_distributed && reconfig_enabled;
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
-    // A leader validates the ACLs that clients of other members set, so their secure ports count too.
+    // A leader validates the ACLs that clients of other members set, so their secure ports count
+    // too.
     let has_tls = client_tls.is_some() || membership.has_secure_ports();
     let auth = auth::auth(has_tls, r);
     let reloadable = reloadable(&auth, read_only_mode, r);

@@ -1,7 +1,7 @@
 //! Operational settings: four-letter commands, autopurge, AdminServer, metrics.
 //!
-//! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and
-//! `MetricsProviderBootstrap`.
+//! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`,
+//! `JettyAdminServer` and `MetricsProviderBootstrap`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,7 +85,8 @@ pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     (count > 0).then(|| millis(count))
 }
 
-/// Java's AdminServer listens on every address by default, which many people have reported as a problem.
+/// Java's AdminServer listens on every address by default, which many people have reported as a
+/// problem.
 const ADMIN_HOST: &str = "127.0.0.1";
 
 pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
@@ -167,7 +168,8 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         let port = if is_served {
             r.int(key, -1, -1..=65535, "a port number, -1 for none,")
         } else {
-            // Java reads the port only for the Prometheus provider, and config templates leave it empty otherwise.
+            // Java reads the port only for the Prometheus provider, and config templates leave it
+            // empty otherwise.
             values::integer(r.text(key)?)?
         };
         u16::try_from(port).ok()

@@ -1,6 +1,7 @@
 //! SASL settings: `java.security.auth.login.config` and `quorum.auth.*`.
 //!
-//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the SASL checks in `QuorumPeerConfig`.
+//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the SASL checks in
+//! `QuorumPeerConfig`.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,8 @@
-//! Client and quorum TLS settings. The two sets have the same keys under different prefixes, and share no values.
+//! Client and quorum TLS settings. The two sets have the same keys under different prefixes, and
+//! share no values.
 //!
-//! Corresponds to the settings handling in Java's `X509Util`, `SSLContextAndOptions` and `KeyStoreFileType`.
+//! Corresponds to the settings handling in Java's `X509Util`, `SSLContextAndOptions` and
+//! `KeyStoreFileType`.
 
 use std::path::Path;
 
@@ -126,7 +128,8 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     })
 }
 
-/// The AdminServer uses the quorum stores, but has its own rules. `required_by` is the key that enables TLS.
+/// The AdminServer uses the quorum stores, but has its own rules. `required_by` is the key that
+/// enables TLS.
 pub(super) fn admin(
     required_by: &str,
     needs_certificates: bool,
@@ -154,9 +157,9 @@ pub(super) fn admin(
     })
 }
 
-/// The settings that decide whether a certificate identifies an AdminServer user. Permissions come from ACLs, so the
-/// certificate must also be trusted as a client's. Falls back to the AdminServer's trust store if no client trust store
-/// is set.
+/// The settings that decide whether a certificate identifies an AdminServer user. Permissions come
+/// from ACLs, so the certificate must also be trusted as a client's. Falls back to the
+/// AdminServer's trust store if no client trust store is set.
 pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     // `client` has already reported any errors in these keys.
     let mut reported = Diagnostics::default();
@@ -176,7 +179,8 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// The Prometheus port has its own stores and fewer keys. `required_by` is the key that enables TLS.
+/// The Prometheus port has its own stores and fewer keys. `required_by` is the key that enables
+/// TLS.
 pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     const KEYS: &str = "metricsProvider.ssl.keyStore";
     const TRUST: &str = "metricsProvider.ssl.trustStore";
@@ -234,7 +238,8 @@ pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<T
     })
 }
 
-/// Reads one set of TLS keys, even if the set is unused. `required_by` is the key that requires the set.
+/// Reads one set of TLS keys, even if the set is unused. `required_by` is the key that requires the
+/// set.
 fn read_key_set(
     names: &Names,
     required_by: Option<&str>,
@@ -391,7 +396,8 @@ fn store_with(
     })
 }
 
-/// `enabledProtocols` lists the protocol versions. If that key is unset, `protocol` gives the highest version.
+/// `enabledProtocols` lists the protocol versions. If that key is unset, `protocol` gives the
+/// highest version.
 fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -> TlsProtocols {
     let listed = r.text(enabled);
     let key = if listed.is_some() { enabled } else { protocol };

@@ -1,7 +1,7 @@
 //! Key metadata, and lookup of a key by any of its spellings.
 //!
-//! Values and defaults are in `build`, where each key is read. The keys themselves are in `table`. Corresponds to the
-//! dispatch by name in Java's `QuorumPeerConfig.parseProperties`.
+//! Values and defaults are in `build`, where each key is read. The keys themselves are in `table`.
+//! Corresponds to the dispatch by name in Java's `QuorumPeerConfig.parseProperties`.
 
 mod table;
 
@@ -18,9 +18,11 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
 pub(crate) enum Verdict {
     /// Read into `Config`.
     Honour,
-    /// The value must be valid for Java, but has no effect. Keys with the same reason share one warning.
+    /// The value must be valid for Java, but has no effect. Keys with the same reason share one
+    /// warning.
     OnlyChecked(&'static str),
-    /// A member warns of any value but Java's default. A standalone server ignores the key, as in Java.
+    /// A member warns of any value but Java's default. A standalone server ignores the key, as in
+    /// Java.
     IgnoredByMembers {
         default: &'static str,
         reason: &'static str,
@@ -41,21 +43,25 @@ pub(crate) enum Reload {
     OnChangeOrRemoval,
 }
 
-/// How a running member finds out whether it would come back from a restart with another value of a key.
+/// How a running member finds out whether it would come back from a restart with another value of a
+/// key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Restart {
-    /// A change needs no check here, because the self-check would find a value with which the member does not come back.
+    /// A change needs no check here, because the self-check would find a value with which the
+    /// member does not come back.
     ///
-    /// The self-check reads every value and its files as a start does, which is enough for most keys. It also uses TLS, SASL,
-    /// reachability checks and session keys on connections to the other members, or compares them with theirs
-    /// (`admin::checks::self_check`). And it binds the ports, and compares the memory limit with the tree
-    /// (`server::next_start`).
+    /// The self-check reads every value and its files as a start does, which is enough for most
+    /// keys. It also uses TLS, SASL, reachability checks and session keys on connections to the
+    /// other members, or compares them with theirs (`admin::checks::self_check`). And it binds the
+    /// ports, and compares the memory limit with the tree (`server::next_start`).
     ///
-    /// This mark adds no check. A key that can load and still keep the member out needs one there first.
+    /// This mark adds no check. A key that can load and still keep the member out needs one there
+    /// first.
     Covered,
     /// The membership that results must be the one in force.
     Members,
-    /// As `Covered` if this holds for the running and the new configuration, and otherwise `Unverified`.
+    /// As `Covered` if this holds for the running and the new configuration, and otherwise
+    /// `Unverified`.
     SafeIf(fn(&Config, &Config) -> bool),
     /// Only the restart would tell, so the member's outlook is `unknown`.
     Unverified,
@@ -97,8 +103,8 @@ impl Key {
         self.name.strip_suffix('*')
     }
 
-    /// Whether an invalid value prevents startup. Java parses file-only keys strictly, but falls back to the default
-    /// for an invalid system property.
+    /// Whether an invalid value prevents startup. Java parses file-only keys strictly, but falls
+    /// back to the default for an invalid system property.
     pub(crate) fn is_strict(&self) -> bool {
         self.property == Property::None
     }

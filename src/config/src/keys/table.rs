@@ -1,7 +1,8 @@
 //! The table of all keys known to ZooKeeper or its documentation.
 //!
-//! Holds the spellings, and how each key is handled. What a key means is in the handbook's `settings.md`, which a test
-//! keeps in step with this table. Java has no counterpart: the names are spread over the classes that read them.
+//! Holds the spellings, and how each key is handled. What a key means is in the handbook's
+//! `settings.md`, which a test keeps in step with this table. Java has no counterpart: the names
+//! are spread over the classes that read them.
 
 use super::Reload::{self, OnChange, OnChangeOrRemoval};
 use super::Restart::{self, Covered, Members, SafeIf, Unverified};
@@ -56,7 +57,8 @@ impl Key {
     }
 }
 
-/// A key that ZooKeeper parses directly: it works only in the file, and an invalid value is an error.
+/// A key that ZooKeeper parses directly: it works only in the file, and an invalid value is an
+/// error.
 const fn direct(name: &'static str, restart: Restart) -> Key {
     Key::new(name, Property::None, restart)
 }
@@ -66,7 +68,8 @@ const fn prop(name: &'static str, restart: Restart) -> Key {
     Key::new(name, Property::Prefixed, restart)
 }
 
-/// For a limit that may rise, or a feature that may be turned on. The data or the network may need the present value.
+/// For a limit that may rise, or a feature that may be turned on. The data or the network may need
+/// the present value.
 macro_rules! if_raised {
     ($($value:tt)+) => {
         SafeIf(|old, new| new.$($value)+ >= old.$($value)+)

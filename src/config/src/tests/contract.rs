@@ -1,5 +1,6 @@
-//! Checks the handling of every key that ZooKeeper administrators know. The table has one row per key, with a valid
-//! value and the name of the system property. Deviations are listed in `DIFFERENT`, with reasons.
+//! Checks the handling of every key that ZooKeeper administrators know. The table has one row per
+//! key, with a valid value and the name of the system property. Deviations are listed in
+//! `DIFFERENT`, with reasons.
 
 use std::iter;
 
@@ -44,7 +45,8 @@ const DIFFERENT: &str = "
     request_throttler.shutdownTimeout: what waits is not answered at the end
 ";
 
-/// Other settings that a key depends on, added to avoid unrelated messages. They cause no messages themselves.
+/// Other settings that a key depends on, added to avoid unrelated messages. They cause no messages
+/// themselves.
 fn with(key: &str) -> &'static str {
     match key {
         "maxWriteQueuePollTime" => "flushDelay=5\n",

@@ -8,7 +8,8 @@ const ZERO_AND_NEGATIVE: &[i64] = &[0, -1, -2];
 const NEGATIVE: &[i64] = &[-1, -2];
 const OURS: &str = "does not have the setting";
 
-/// The numbers that are refused, or replaced by the default with a warning, and what Java does with them.
+/// The numbers that are refused, or replaced by the default with a warning, and what Java does with
+/// them.
 #[rustfmt::skip]
 const REJECTED: &[(&str, &[i64], &str)] = &[
     ("admin.serverPort", NEGATIVE, "does not start"),

@@ -1,5 +1,5 @@
-//! Generates the handbook's reference of settings from the key table, and fails if the page differs. Only the meanings
-//! are written by hand, in the page itself.
+//! Generates the handbook's reference of settings from the key table, and fails if the page
+//! differs. Only the meanings are written by hand, in the page itself.
 //! `UPDATE_HANDBOOK=1 cargo test -p config reference` rewrites the page.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Settings that are refused because ignoring them would be unsafe, and settings that only give a warning.
+//! Settings that are refused because ignoring them would be unsafe, and settings that only give a
+//! warning.
 
 use super::*;
 

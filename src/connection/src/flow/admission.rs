@@ -1,9 +1,9 @@
-//! Bounds the requests and bytes that are on the write path: prepared or forwarded, and not applied yet. Corresponds to
-//! Java's `globalOutstandingLimit`, which counts only requests.
+//! Bounds the requests and bytes that are on the write path: prepared or forwarded, and not applied
+//! yet. Corresponds to Java's `globalOutstandingLimit`, which counts only requests.
 //!
-//! There are two lanes. A small write waits only for its own connection's earlier requests, so every client makes
-//! progress. That would admit too much if thousands of connections each had a large write, so large writes also wait in
-//! one FIFO queue.
+//! There are two lanes. A small write waits only for its own connection's earlier requests, so
+//! every client makes progress. That would admit too much if thousands of connections each had a
+//! large write, so large writes also wait in one FIFO queue.
 
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -16,9 +16,11 @@ use base::memory::Account;
 use super::blocked::Blocked;
 use super::wait_queue::{Position, WaitQueue, wake};
 
-/// The limit on a server with plenty of memory. More would only add latency: this is tens of milliseconds of disk time.
+/// The limit on a server with plenty of memory. More would only add latency: this is tens of
+/// milliseconds of disk time.
 const BYTES_MAX: usize = 32 << 20;
-/// Allows for the copies of a transaction: in its group, in the log's write buffer, and in the page cache.
+/// Allows for the copies of a transaction: in its group, in the log's write buffer, and in the page
+/// cache.
 const COPIES: usize = 3;
 /// A write that costs at most this overtakes the queue.
 const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -30,10 +32,12 @@ pub struct Admission {
     /// On a learner, the bytes that the leader can queue for this server.
     window_bytes: AtomicUsize,
     requests: AtomicUsize,
-    /// Running totals, so that a waiter can tell when the bytes that were ahead of it have been released.
+    /// Running totals, so that a waiter can tell when the bytes that were ahead of it have been
+    /// released.
     charged_bytes: AtomicU64,
     released_bytes: AtomicU64,
-    /// Whether `queue` has an entry. Sequentially consistent with `released_bytes`, so that no wake-up is lost.
+    /// Whether `queue` has an entry. Sequentially consistent with `released_bytes`, so that no
+    /// wake-up is lost.
     has_waiters: AtomicBool,
     queue: Mutex<WaitQueue>,
 }
@@ -87,8 +91,8 @@ impl Admission {
         own.min(self.window_bytes.load(Ordering::Relaxed))
     }
 
-    /// Applies a leader's limit on top of this server's own. A larger window wakes nobody: a write waits only while
-    /// permits are held, and the next release wakes the head.
+    /// Applies a leader's limit on top of this server's own. A larger window wakes nobody: a write
+    /// waits only while permits are held, and the next release wakes the head.
     pub fn set_window(&self, bytes: Option<usize>) {
         let bytes = bytes.unwrap_or(usize::MAX);
         self.window_bytes.store(bytes, Ordering::Relaxed);
@@ -105,7 +109,8 @@ impl Admission {
         }
     }
 
-    /// Counts requests that have entered the write path. Cannot fail: the decision was made before they were prepared.
+    /// Counts requests that have entered the write path. Cannot fail: the decision was made before
+    /// they were prepared.
     #[inline]
     pub fn charge(self: &Arc<Self>, requests: usize, bytes: usize) -> Permit {
         self.requests.fetch_add(requests, Ordering::Relaxed);
@@ -117,8 +122,8 @@ impl Admission {
         }
     }
 
-    /// Lends capacity for the responses of reads that are queued behind writes. Half of the capacity is always left to
-    /// writes.
+    /// Lends capacity for the responses of reads that are queued behind writes. Half of the
+    /// capacity is always left to writes.
     pub(crate) fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
         (self.bytes() + bytes <= self.bytes_max() / 2).then(|| self.charge(0, bytes))
     }
@@ -182,8 +187,8 @@ impl Waiter {
             return Poll::Pending;
         }
 
-        // Small writes and a leader's learners could use up the capacity forever. So the head also passes once the
-        // write path has drained what was there before.
+        // Small writes and a leader's learners could use up the capacity forever. So the head also
+        // passes once the write path has drained what was there before.
         let charged = || admission.charged_bytes.load(Ordering::SeqCst);
         let ahead = *self.charged_ahead.get_or_insert_with(charged);
         if admission.is_out_of_bytes() && admission.released_bytes.load(Ordering::SeqCst) < ahead {

@@ -1,7 +1,9 @@
-//! Applies flow control to a **batch**: the requests that one connection handles under one acquisition of the locks.
+//! Applies flow control to a **batch**: the requests that one connection handles under one
+//! acquisition of the locks.
 //!
-//! A request passes the gate, its connection's own backpressure, the budgets, and last Java's throttle. The first check
-//! that fails ends the batch, and the request stays in the receive buffer.
+//! A request passes the gate, its connection's own backpressure, the budgets, and last Java's
+//! throttle. The first check that fails ends the batch, and the request stays in the receive
+//! buffer.
 
 use std::time::{Duration, Instant};
 
@@ -33,8 +35,8 @@ pub struct BatchFlow<'a> {
     is_held: bool,
     /// While false, no cost has to be estimated for admission.
     is_admission_contended: bool,
-    /// Large reads must wait. Read under the tree's lock, so no value becomes an orphan between this check and the batch's
-    /// first read.
+    /// Large reads must wait. Read under the tree's lock, so no value becomes an orphan between
+    /// this check and the batch's first read.
     is_output_contended: bool,
 }
 
@@ -70,8 +72,8 @@ impl<'a> BatchFlow<'a> {
         }
     }
 
-    /// Checks whether the batch may begin, and returns for how long it may run. `request` is what has arrived of the first
-    /// request.
+    /// Checks whether the batch may begin, and returns for how long it may run. `request` is what
+    /// has arrived of the first request.
     #[inline]
     pub fn check_batch(
         &self,
@@ -85,7 +87,8 @@ impl<'a> BatchFlow<'a> {
 
         let admission = &self.connections.limits.admission;
         let pending = state.queue.len();
-        // Checked once per batch. A check per request would shrink batches just when the server is busiest.
+        // Checked once per batch. A check per request would shrink batches just when the server is
+        // busiest.
         let waits_for_own_requests =
             pending > 0 && self.grants.admission.is_none() && admission.is_full();
         if waits_for_own_requests {
@@ -109,8 +112,9 @@ impl<'a> BatchFlow<'a> {
         state.check_backpressure(true)
     }
 
-    /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits. The tree is exact,
-    /// because a snapshot closes all connections between the release of the old tree and the arrival of the new one.
+    /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits.
+    /// The tree is exact, because a snapshot closes all connections between the release of the old
+    /// tree and the arrival of the new one.
     #[cold]
     fn check_passes_gate(
         &self,
@@ -138,7 +142,8 @@ impl<'a> BatchFlow<'a> {
         if passes { Ok(()) } else { Err(Blocked::Quorum) }
     }
 
-    /// Asks the output budget or admission, then the scheduler. Estimates the cost only if one of them is contended.
+    /// Asks the output budget or admission, then the scheduler. Estimates the cost only if one of
+    /// them is contended.
     #[inline]
     pub fn check_cost(
         &self,
@@ -189,8 +194,9 @@ impl<'a> BatchFlow<'a> {
         }
     }
 
-    /// Asks Java's request throttle about the frame that ends at offset `end` of the input, and leaves the request's permit
-    /// in `permit`. If the previous request was served at once, its permit is still there, and is reused.
+    /// Asks Java's request throttle about the frame that ends at offset `end` of the input, and
+    /// leaves the request's permit in `permit`. If the previous request was served at once, its
+    /// permit is still there, and is reused.
     #[inline]
     pub fn check_throttle(
         &mut self,

@@ -1,6 +1,7 @@
 //! The reasons for which a connection's next request has to wait.
 
-/// Why a connection's next request stays in the receive buffer. A connection is blocked for one reason at a time.
+/// Why a connection's next request stays in the receive buffer. A connection is blocked for one
+/// reason at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocked {
     /// This member has no leader, or its lease has run out: see `gate`.
@@ -25,8 +26,9 @@ impl Blocked {
     /// Blocked until all earlier requests of the connection have completed.
     pub const UNTIL_IDLE: Blocked = Blocked::OwnRequests { pending: 1 };
 
-    /// Whether the reason still holds for a connection with `pending_now` requests. `Output` never does, because the
-    /// caller measures the send buffer again. A wait in a queue always does, until the next batch runs.
+    /// Whether the reason still holds for a connection with `pending_now` requests. `Output` never
+    /// does, because the caller measures the send buffer again. A wait in a queue always does,
+    /// until the next batch runs.
     #[inline]
     pub(crate) fn persists(self, pending_now: usize) -> bool {
         match self {

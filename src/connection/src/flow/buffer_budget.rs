@@ -1,10 +1,11 @@
-//! Charges the send buffers of connections to the `output` account. Each connection also has its own limits, but there
-//! may be thousands of connections.
+//! Charges the send buffers of connections to the `output` account. Each connection also has its
+//! own limits, but there may be thousands of connections.
 //!
-//! While half of the account is in use, large reads wait and send buffers take only a few responses, so that clients
-//! that read promptly are served one after another. That alone is no bound: watch events cannot wait, and a value that
-//! is being sent is charged only when its znode changes. So if the account is exceeded anyway, the connections with the
-//! oldest output are evicted. Reads do not wait long for clients that have stalled: after [`SCARCE_CHECKS_MAX`] the
+//! While half of the account is in use, large reads wait and send buffers take only a few
+//! responses, so that clients that read promptly are served one after another. That alone is no
+//! bound: watch events cannot wait, and a value that is being sent is charged only when its znode
+//! changes. So if the account is exceeded anyway, the connections with the oldest output are
+//! evicted. Reads do not wait long for clients that have stalled: after [`SCARCE_CHECKS_MAX`] the
 //! reads run, and eviction frees the memory.
 
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use hashbrown::HashMap;
 
 /// A read that costs at most this never waits for memory.
 pub(crate) const SMALL_READ_BYTES_MAX: usize = 64 << 10;
-/// Large reads stop waiting once this many consecutive checks have found half of the account in use.
+/// Large reads stop waiting once this many consecutive checks have found half of the account in
+/// use.
 pub const SCARCE_CHECKS_MAX: usize = 3;
 
 /// The budget for the unsent output of all connections.
@@ -36,7 +38,8 @@ pub struct BufferBudget {
 struct Holders {
     by_conn: HashMap<ConnId, Holder, RandomState>,
     next_ticket: u64,
-    /// The connections whose large read waits. All are woken together, because a herd shares one value.
+    /// The connections whose large read waits. All are woken together, because a herd shares one
+    /// value.
     waiters: HashMap<ConnId, Waker, RandomState>,
 }
 
@@ -82,7 +85,8 @@ impl BufferBudget {
         used > self.account.guaranteed() / 2 && used > self.account.limit() / 2
     }
 
-    /// Counts how long memory has been scarce, and wakes the reads that have waited enough. Call every second.
+    /// Counts how long memory has been scarce, and wakes the reads that have waited enough. Call
+    /// every second.
     pub fn check(&self) {
         let holders = self.holders.lock();
         self.scarce_checks.fetch_add(1, Ordering::Relaxed);
@@ -100,11 +104,13 @@ impl BufferBudget {
         }
     }
 
-    /// Offers connections to `try_evict`, oldest charge first, until the account is within its limit.
+    /// Offers connections to `try_evict`, oldest charge first, until the account is within its
+    /// limit.
     ///
-    /// `try_evict` evicts a connection, and returns true, only if the connection retains at least the given number of
-    /// bytes. That number is half the average. Otherwise a herd that waits for one shared value, and costs almost
-    /// nothing, would be evicted before a later client that exhausts the account.
+    /// `try_evict` evicts a connection, and returns true, only if the connection retains at least
+    /// the given number of bytes. That number is half the average. Otherwise a herd that waits for
+    /// one shared value, and costs almost nothing, would be evicted before a later client that
+    /// exhausts the account.
     #[cold]
     pub(crate) fn evict(&self, mut try_evict: impl FnMut(ConnId, usize) -> bool) {
         let holders = self.holders.lock();
@@ -129,7 +135,8 @@ impl BufferBudget {
 pub(crate) struct BufferCharge {
     budget: Arc<BufferBudget>,
     conn: ConnId,
-    /// A copy of the reservation's size, so that an unchanged charge needs no lock. Written under the budget's lock.
+    /// A copy of the reservation's size, so that an unchanged charge needs no lock. Written under
+    /// the budget's lock.
     bytes: AtomicUsize,
 }
 
@@ -196,7 +203,8 @@ impl Drop for BufferCharge {
 mod tests {
     use super::*;
 
-    /// Charges `sizes` in order to an account of 100 bytes, evicts, and returns the remaining charges.
+    /// Charges `sizes` in order to an account of 100 bytes, evicts, and returns the remaining
+    /// charges.
     fn after_eviction(sizes: &[usize]) -> (Vec<usize>, Account) {
         let account = Account::with_limit(100);
         let budget = BufferBudget::new(account.clone());

@@ -1,6 +1,7 @@
-//! Rate limit for new and resumed sessions: a token bucket, plus an early-drop probability that rises while the bucket
-//! is empty. Without the early drop, clients that always arrive slightly later than the rest would never get a token.
-//! Time and randomness are passed in as arguments. Corresponds to Java's `BlueThrottle`.
+//! Rate limit for new and resumed sessions: a token bucket, plus an early-drop probability that
+//! rises while the bucket is empty. Without the early drop, clients that always arrive slightly
+//! later than the rest would never get a token. Time and randomness are passed in as arguments.
+//! Corresponds to Java's `BlueThrottle`.
 
 use std::time::Duration;
 
@@ -181,7 +182,8 @@ mod tests {
         throttle.admit(true, at(11), 0.999);
         throttle.admit(true, at(22), 0.999);
         assert_eq!(throttle.drop_chance(), 0.5);
-        // The bucket is full again: the probability drops one step, and is checked before the tokens.
+        // The bucket is full again: the probability drops one step, and is checked before the
+        // tokens.
         assert!(!throttle.admit(true, at(1000), 0.3));
         assert_eq!((throttle.drop_chance(), throttle.deficit()), (0.375, 0));
         assert!(throttle.admit(true, at(1000), 0.375));

@@ -1,5 +1,5 @@
-//! Estimates what a request costs before it runs. Measurement is more accurate, but a new connection has no history,
-//! and memory has to be granted in advance.
+//! Estimates what a request costs before it runs. Measurement is more accurate, but a new
+//! connection has no history, and memory has to be granted in advance.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use proto::quorum::QuorumPacket;
 const REQUEST_NANOS: u64 = 1000;
 /// A read of [`ops::LONG_READ_BYTES`] counts as slow.
 const READ_BYTES_PER_NANO: usize = 4;
-/// Child lists and writes take longer per byte, because they visit znodes and ACL entries instead of copying memory.
+/// Child lists and writes take longer per byte, because they visit znodes and ACL entries instead
+/// of copying memory.
 const NEW_LIST_NANOS_PER_BYTE: usize = 4;
 const WEIGHT_NANOS_PER_BYTE: usize = 12;
 /// A packet, and the session id, cxid and type that precede the request's body.
@@ -21,7 +22,8 @@ const FORWARDED_BYTES: usize = size_of::<QuorumPacket>() + 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
-    /// The memory that the request and its response or transaction may take, plus CPU work expressed in bytes.
+    /// The memory that the request and its response or transaction may take, plus CPU work
+    /// expressed in bytes.
     pub bytes: usize,
     /// The time for which the request may occupy its thread.
     pub time: Duration,
@@ -43,8 +45,8 @@ impl Cost {
         Cost::new(bytes, bytes / READ_BYTES_PER_NANO + listing)
     }
 
-    /// The cost of a write. Does not depend on the tree, because the leader's tree may differ. Includes the identities,
-    /// which a learner forwards with each write.
+    /// The cost of a write. Does not depend on the tree, because the leader's tree may differ.
+    /// Includes the identities, which a learner forwards with each write.
     #[inline]
     pub fn of_write(forwarding: &ops::Forwarding, body: &[u8], ids: &[Id]) -> Cost {
         let ids: usize = ids.iter().map(|id| id.scheme.len() + id.id.len()).sum();
@@ -52,8 +54,9 @@ impl Cost {
         Cost::new(body.len() + ids + forwarding.weight, nanos)
     }
 
-    /// What a learner charges for a forwarded write. At least what the leader charges for the packet in a backlog, or a
-    /// learner within its own limit could exhaust the leader's account with small writes.
+    /// What a learner charges for a forwarded write. At least what the leader charges for the
+    /// packet in a backlog, or a learner within its own limit could exhaust the leader's account
+    /// with small writes.
     #[inline]
     pub fn forwarded_bytes(self, ids: &[Id]) -> usize {
         self.bytes + FORWARDED_BYTES + ids.len() * size_of::<proto::Id<'_>>()

@@ -1,7 +1,9 @@
-//! The gate: **a member responds to a client only while the client's session cannot have expired elsewhere.**
+//! The gate: **a member responds to a client only while the client's session cannot have expired
+//! elsewhere.**
 //!
-//! A member may respond for a quarter of the session timeout after its last contact with the quorum: the **lease**.
-//! `zab/PROTOCOL.md` shows why the client then gives up its locks before any leader expires the session.
+//! A member may respond for a quarter of the session timeout after its last contact with the
+//! quorum: the **lease**. `zab/PROTOCOL.md` shows why the client then gives up its locks before any
+//! leader expires the session.
 //!
 //! | | Requests | Output |
 //! |---|---|---|
@@ -9,12 +11,12 @@
 //! | The same without a lease, as on the only voter. | wait | is sent |
 //! | The lease has run out. | wait | waits |
 //!
-//! Any frame restarts a client's timer, so the lease is checked directly before each write to a socket. That also
-//! covers watch events, reads that were queued, and a process that wakes from a freeze. To the client, a member that
-//! holds its connection looks like a slow server.
+//! Any frame restarts a client's timer, so the lease is checked directly before each write to a
+//! socket. That also covers watch events, reads that were queued, and a process that wakes from a
+//! freeze. To the client, a member that holds its connection looks like a slow server.
 //!
-//! No budget could do this job, because nothing is scarce: the gate protects the clients' locks. Java has no
-//! equivalent, and a Java follower that is cut off responds to pings until `syncLimit`.
+//! No budget could do this job, because nothing is scarce: the gate protects the clients' locks.
+//! Java has no equivalent, and a Java follower that is cut off responds to pings until `syncLimit`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -26,20 +28,24 @@ use base::locks::Mutex;
 use base::time::{AtomicDuration, AtomicTime, Clock, SessionTime, Sessions};
 use leases::lease;
 
-/// Each renewal raises the estimate of the contact's age by at most this, so that a single stall counts for little.
+/// Each renewal raises the estimate of the contact's age by at most this, so that a single stall
+/// counts for little.
 const AGE_STEP: Duration = Duration::from_millis(100);
-/// The longest ordinary hold without a leader. This is half of ClickHouse's timeout for an operation.
+/// The longest ordinary hold without a leader. This is half of ClickHouse's timeout for an
+/// operation.
 const HOLD_MAX: Duration = Duration::from_secs(5);
 const NEVER: SessionTime = SessionTime::MAX;
 
-/// Knows whether this member has a leader and a lease, and wakes the connections that wait for them.
+/// Knows whether this member has a leader and a lease, and wakes the connections that wait for
+/// them.
 pub struct Gate {
     clock: Clock<Sessions>,
     /// The last contact with the quorum. [`NEVER`] in a role without leases.
     contact: AtomicTime<Sessions>,
     /// When leases last began to apply. The contact is then still that of a much earlier role.
     leased_at: AtomicTime<Sessions>,
-    /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
+    /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the
+    /// tree's write lock.
     leaderless_since: AtomicTime<Sessions>,
     /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`].
     awaited_zxid: AtomicZxid,
@@ -68,8 +74,8 @@ impl Gate {
         }
     }
 
-    /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
-    /// `None` if no lease applies, as beside Java members.
+    /// Renews the lease: the quorum is known to have supported the leader, and the leader this
+    /// member, at `contact`. `None` if no lease applies, as beside Java members.
     pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
         let contact = contact.unwrap_or(NEVER);
         if !self.is_leased() {
@@ -95,8 +101,9 @@ impl Gate {
         leases::timeout_min(self.contact_age.load(Ordering::Relaxed))
     }
 
-    /// Holds the connections for longer than usual. Call when a role ends because the other members are silent. Nothing
-    /// suggests that one of them serves, and a Java server would keep its clients for `sync_limit`.
+    /// Holds the connections for longer than usual. Call when a role ends because the other members
+    /// are silent. Nothing suggests that one of them serves, and a Java server would keep its
+    /// clients for `sync_limit`.
     pub fn extend_hold(&self, sync_limit: Duration) {
         self.silence_hold.store(sync_limit, Ordering::Release);
     }
@@ -148,7 +155,8 @@ impl Gate {
         now < self.leaderless_since.load(Ordering::Acquire) && now < self.lease_end(timeout)
     }
 
-    /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease applies.
+    /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease
+    /// applies.
     #[inline]
     pub fn has_lease(&self, timeout: Duration) -> bool {
         let end = self.lease_end(timeout);
@@ -156,7 +164,8 @@ impl Gate {
     }
 
     pub(crate) fn poll_open(&self, conn: ConnId, timeout: Duration, waker: &Waker) -> Poll<()> {
-        // The gate is checked under the lock, so that `wake_all` cannot run between the check and the registration.
+        // The gate is checked under the lock, so that `wake_all` cannot run between the check and
+        // the registration.
         let mut waiters = self.waiters.lock();
         if self.is_open(timeout, self.clock.now()) {
             return Poll::Ready(());
@@ -165,7 +174,8 @@ impl Gate {
         Poll::Pending
     }
 
-    /// Wakes a handshake when the gate opens, or when `zxid` is applied. Call under the tree's lock.
+    /// Wakes a handshake when the gate opens, or when `zxid` is applied. Call under the tree's
+    /// lock.
     pub fn register(&self, conn: ConnId, zxid: Option<Zxid>, waker: &Waker) {
         self.waiters.lock().insert(conn, waker.clone());
         if let Some(zxid) = zxid {
@@ -173,7 +183,8 @@ impl Gate {
         }
     }
 
-    /// Wakes the handshakes that wait for this zxid. Call after applying, once the tree is unlocked.
+    /// Wakes the handshakes that wait for this zxid. Call after applying, once the tree is
+    /// unlocked.
     #[inline]
     pub fn applied(&self, zxid: Zxid) {
         if zxid >= self.awaited_zxid.load(Ordering::Acquire) {
@@ -192,12 +203,12 @@ impl Gate {
         !self.is_open(Duration::ZERO, now)
     }
 
-    /// When the connection of a session with this timeout is closed, unless the gate opens before. The client then has
-    /// time left to resume its session at another member.
+    /// When the connection of a session with this timeout is closed, unless the gate opens before.
+    /// The client then has time left to resume its session at another member.
     ///
-    /// A member that still has a leader waits longer, because under overload the contact can be seconds old: for three
-    /// leases, which is still before the session can expire. Silence is not enough, because Kazoo restarts its timer
-    /// with each request that it sends.
+    /// A member that still has a leader waits longer, because under overload the contact can be
+    /// seconds old: for three leases, which is still before the session can expire. Silence is not
+    /// enough, because Kazoo restarts its timer with each request that it sends.
     pub fn deadline(&self, timeout: Duration) -> SessionTime {
         let hold = (timeout / 3).min(HOLD_MAX);
         let hold = hold.max(self.silence_hold.load(Ordering::Acquire));

@@ -1,8 +1,9 @@
 //! Bounds the receive buffers of all connections by backpressure.
 //!
-//! A frame announces its length. A request that is longer than the read-ahead reserves that length before its body is
-//! read, and waits in a FIFO queue while the `input` account has no space. A reservation covers the whole request, so
-//! its holder never waits for more. Only a holder that has stalled while others wait is evicted.
+//! A frame announces its length. A request that is longer than the read-ahead reserves that length
+//! before its body is read, and waits in a FIFO queue while the `input` account has no space. A
+//! reservation covers the whole request, so its holder never waits for more. Only a holder that has
+//! stalled while others wait is evicted.
 
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -19,7 +20,8 @@ use super::wait_queue::{Position, WaitQueue, wake};
 pub const READ_AHEAD_BYTES: usize = 64 << 10;
 /// The read-ahead while the account is exhausted, when thousands of connections may be waiting.
 const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
-/// A client has stalled if it transfers less than `PROGRESS_BYTES_MIN` in `STALL_TIMEOUT`. A trickle is no progress.
+/// A client has stalled if it transfers less than `PROGRESS_BYTES_MIN` in `STALL_TIMEOUT`. A
+/// trickle is no progress.
 const PROGRESS_BYTES_MIN: u64 = 16 << 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -141,8 +143,9 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    /// Call periodically. Sent bytes count too, because a client may have to read responses before its request is read.
-    /// The time after `polled_until` does not count, because input may be waiting for a busy thread.
+    /// Call periodically. Sent bytes count too, because a client may have to read responses before
+    /// its request is read. The time after `polled_until` does not count, because input may be
+    /// waiting for a busy thread.
     pub(crate) fn is_stalled(
         &mut self,
         sent_bytes: u64,

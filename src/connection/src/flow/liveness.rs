@@ -1,7 +1,8 @@
 //! Session liveness: **a session's time runs only while we listen.**
 //!
-//! A session expires when its client has been silent for the session timeout, and with the session go the client's
-//! locks. Silence proves nothing while this server is not reading, so that time does not count. There are five cases:
+//! A session expires when its client has been silent for the session timeout, and with the session
+//! go the client's locks. Silence proves nothing while this server is not reading, so that time
+//! does not count. There are five cases:
 //!
 //! | Why the server does not listen | How that is noticed | What the session gets |
 //! |---|---|---|
@@ -11,14 +12,16 @@
 //! | The whole process is paused. | [`Liveness::detect_process_pause`] | the lost time |
 //! | The leader is shutting down. | [`Liveness::suspend_expiry`] | no expiry here: the next leader decides |
 //!
-//! A session is credited the time that it lost and no more, so frequent pauses cannot keep a dead session alive.
+//! A session is credited the time that it lost and no more, so frequent pauses cannot keep a dead
+//! session alive.
 //!
-//! Global sessions expire on the leader, which knows nothing of a learner's backpressure or threads. In the first two
-//! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`]. And the
-//! leader waits for the reports of members that may still respond to the client: see [`leases::Leases::expiry`].
+//! Global sessions expire on the leader, which knows nothing of a learner's backpressure or
+//! threads. In the first two cases every server therefore also touches the session on behalf of the
+//! client: see [`Liveness::must_touch`]. And the leader waits for the reports of members that may
+//! still respond to the client: see [`leases::Leases::expiry`].
 //!
-//! This module only decides, and `session_tracker` acts. Java has no equivalent: a Java server that does not read
-//! expires its sessions.
+//! This module only decides, and `session_tracker` acts. Java has no equivalent: a Java server that
+//! does not read expires its sessions.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -30,9 +33,11 @@ use base::time::{AtomicTime, SessionTime, Sessions};
 use context::Role;
 use datatree::session::Session;
 
-/// The pauses that are remembered: more than the disk causes during the lifetime of almost any session.
+/// The pauses that are remembered: more than the disk causes during the lifetime of almost any
+/// session.
 const PAUSES_MAX: usize = 1024;
-/// Sessions are checked every second. A gap this long between two checks means that the whole process was paused.
+/// Sessions are checked every second. A gap this long between two checks means that the whole
+/// process was paused.
 const PROCESS_PAUSE: Duration = Duration::from_secs(2);
 /// A new watermark is requested every second. A thread whose watermark is this old is busy.
 const BUSY_THREAD: Duration = Duration::from_secs(2);
@@ -65,8 +70,8 @@ pub trait Connection {
     fn heard_at(&self) -> SessionTime;
     /// Whether the server is not reading the connection, through no fault of the client.
     fn is_kept_waiting(&self) -> bool;
-    /// Whether the connection is kept waiting, or has a full socket from which the client has read since the last call.
-    /// Pings may then be stuck behind more input than the server reads ahead.
+    /// Whether the connection is kept waiting, or has a full socket from which the client has read
+    /// since the last call. Pings may then be stuck behind more input than the server reads ahead.
     fn is_waiting_or_reading(&self) -> bool;
 }
 
@@ -75,7 +80,8 @@ pub trait Connection {
 pub enum Expiry {
     /// A local session has ended.
     EndLocal,
-    /// A read-only server forgets the session, which may still be alive on servers that have a leader.
+    /// A read-only server forgets the session, which may still be alive on servers that have a
+    /// leader.
     Forget,
     /// Another server decides.
     Keep,
@@ -94,9 +100,9 @@ impl Liveness {
         }
     }
 
-    /// For a session that has reached its deadline: a later deadline, if the server may have missed heartbeats. The
-    /// session gets at least one tick, in which pending input can be read. `disk_stall` is the length so far of a stall
-    /// that has not ended yet.
+    /// For a session that has reached its deadline: a later deadline, if the server may have missed
+    /// heartbeats. The session gets at least one tick, in which pending input can be read.
+    /// `disk_stall` is the length so far of a stall that has not ended yet.
     pub fn extended_deadline(
         &self,
         session: &Session,
@@ -121,8 +127,8 @@ impl Liveness {
         (owed.as_millis() > 0).then(|| next_tick.max(session.expires_at() + owed))
     }
 
-    /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or this server for a
-    /// local session.
+    /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or
+    /// this server for a local session.
     pub fn expire(&self, session: &Session, role: Role) -> Expiry {
         let owns_sessions = matches!(role, Role::Standalone | Role::Leading);
         if session.end_local() {
@@ -138,13 +144,14 @@ impl Liveness {
         }
     }
 
-    /// Whether the server must touch the session on behalf of the client, whose heartbeats may be unread because of
-    /// backpressure or a busy thread. Call every second.
+    /// Whether the server must touch the session on behalf of the client, whose heartbeats may be
+    /// unread because of backpressure or a busy thread. Call every second.
     pub fn must_touch(connection: &impl Connection, session: &Session, now: SessionTime) -> bool {
         connection.is_waiting_or_reading() || may_have_unread_ping(connection, session, now)
     }
 
-    /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives
+    /// heartbeats.
     pub fn suspend_expiry(&self) {
         self.is_expiry_suspended.store(true, Ordering::Relaxed);
     }
@@ -158,8 +165,8 @@ impl Liveness {
         });
     }
 
-    /// Records a pause if the previous call was long ago. Call before each check of the sessions, and at least every
-    /// second. A check that was blocked counts as a pause too.
+    /// Records a pause if the previous call was long ago. Call before each check of the sessions,
+    /// and at least every second. A check that was blocked counts as a pause too.
     pub fn detect_process_pause(&self, now: SessionTime) {
         let before = self.checked_at.swap(now.max(EARLIEST), Ordering::Relaxed);
         if before != SessionTime::ZERO && now - before >= PROCESS_PAUSE {
@@ -190,8 +197,8 @@ impl Liveness {
     }
 }
 
-/// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence before the watermark
-/// still counts, so a busy thread also detects dead clients, only later.
+/// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence
+/// before the watermark still counts, so a busy thread also detects dead clients, only later.
 fn may_have_unread_ping(connection: &impl Connection, session: &Session, now: SessionTime) -> bool {
     let until = connection.watermark().polled_until();
     until.is_some_and(|until| {
@@ -199,8 +206,8 @@ fn may_have_unread_ping(connection: &impl Connection, session: &Session, now: Se
     })
 }
 
-/// The time up to which one I/O thread has drained its sockets. The session tracker requests an update every second,
-/// and the thread responds after its next poll. A time of zero means none.
+/// The time up to which one I/O thread has drained its sockets. The session tracker requests an
+/// update every second, and the thread responds after its next poll. A time of zero means none.
 #[derive(Default)]
 pub struct PollWatermark {
     asked_at: AtomicTime<Sessions>,

@@ -1,5 +1,5 @@
-//! One connection's side of flow control: the queue in which the connection waits, and what its next request has been
-//! granted. The connection's task owns the pacer, so nothing here is shared.
+//! One connection's side of flow control: the queue in which the connection waits, and what its
+//! next request has been granted. The connection's task owns the pacer, so nothing here is shared.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -118,7 +118,8 @@ impl Pacer {
         }
     }
 
-    /// Joins the queue, if any, that the batch ran into. The request keeps only the grants that precede that queue.
+    /// Joins the queue, if any, that the batch ran into. The request keeps only the grants that
+    /// precede that queue.
     #[inline]
     pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &Limits, unread_bytes: usize) {
         match blocked {
@@ -169,7 +170,8 @@ impl Pacer {
         self.input.is_some()
     }
 
-    /// Ready when the next batch must run. `is_peer_gone` lets the throttle drop the requests of a disconnected client.
+    /// Ready when the next batch must run. `is_peer_gone` lets the throttle drop the requests of a
+    /// disconnected client.
     pub fn poll_wait(
         &mut self,
         cx: &mut Context<'_>,
@@ -190,7 +192,8 @@ impl Pacer {
                 self.grants.cpu = CpuShare::Granted;
                 self.wait = None;
             }
-            // The waiter stays, so that a periodic check for stale requests does not cost its position.
+            // The waiter stays, so that a periodic check for stale requests does not cost its
+            // position.
             Some(Wait::Throttle(waiter)) => {
                 let permit = ready!(waiter.poll(cx));
                 if let Some(waited) = &mut self.grants.throttled {

@@ -1,14 +1,16 @@
-//! Shares an I/O thread between slow work and everything else. Java has no equivalent: a slow request delays all
-//! others.
+//! Shares an I/O thread between slow work and everything else. Java has no equivalent: a slow
+//! request delays all others.
 //!
-//! A **round** is the time between two polls of the thread's sockets. Slow work gets one time slice in each round. Once
-//! the slice is used up, further slow work waits in one FIFO queue, and cheap requests overtake that queue. So a ping
-//! waits for one slice and one slow request, however many connections send slow requests.
+//! A **round** is the time between two polls of the thread's sockets. Slow work gets one time slice
+//! in each round. Once the slice is used up, further slow work waits in one FIFO queue, and cheap
+//! requests overtake that queue. So a ping waits for one slice and one slow request, however many
+//! connections send slow requests.
 //!
-//! A request counts as slow if the estimated [`Cost`](super::cost::Cost) says so, or if the connection has [`Debt`].
+//! A request counts as slow if the estimated [`Cost`](super::cost::Cost) says so, or if the
+//! connection has [`Debt`].
 //!
-//! `Scheduler` makes the decisions and knows no clock: measured time is an argument. [`ThreadScheduler`] is the link to
-//! the runtime.
+//! `Scheduler` makes the decisions and knows no clock: measured time is an argument.
+//! [`ThreadScheduler`] is the link to the runtime.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -22,11 +24,12 @@ use base::time_slice::TimeSlice;
 
 use super::wait_queue::{Position, WaitQueue, wake};
 
-/// A connection that has been idle for this many rounds has no debt. Rounds, and not seconds: with thousands of slow
-/// connections, seconds pass between two batches of the same connection.
+/// A connection that has been idle for this many rounds has no debt. Rounds, and not seconds: with
+/// thousands of slow connections, seconds pass between two batches of the same connection.
 const DEBT_ROUNDS: u64 = 64;
 
-/// The time by which a connection's recent batches exceeded [`TimeSlice::BRIEF`]. Halves with each batch.
+/// The time by which a connection's recent batches exceeded [`TimeSlice::BRIEF`]. Halves with each
+/// batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Debt {
     time: Duration,
@@ -90,11 +93,11 @@ impl Scheduler {
         }
     }
 
-    /// Records a batch. Returns true if the batch used up the slice: the caller must have the sockets polled, and then
-    /// call [`Scheduler::end_round`].
+    /// Records a batch. Returns true if the batch used up the slice: the caller must have the
+    /// sockets polled, and then call [`Scheduler::end_round`].
     fn charge(&mut self, debt: &mut Debt, share: CpuShare, took: Duration) -> bool {
-        // Any batch may be slow once, because the thread was pre-empted or waited for a lock. With this cap, one batch
-        // cannot put a connection in debt.
+        // Any batch may be slow once, because the thread was pre-empted or waited for a lock. With
+        // this cap, one batch cannot put a connection in debt.
         let excess = took.saturating_sub(TimeSlice::BRIEF).min(TimeSlice::BRIEF);
         debt.time = debt.time / 2 + excess;
         debt.round = self.round;
@@ -120,7 +123,8 @@ impl Scheduler {
     }
 }
 
-/// The scheduler of one I/O thread. Only that thread takes the lock, and not for quick batches on an idle thread.
+/// The scheduler of one I/O thread. Only that thread takes the lock, and not for quick batches on
+/// an idle thread.
 #[derive(Default)]
 pub struct ThreadScheduler {
     scheduler: Mutex<Scheduler>,
@@ -191,7 +195,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Ready when the work may run. Run it before the task yields, so that the next waiter sees the charge.
+    /// Ready when the work may run. Run it before the task yields, so that the next waiter sees the
+    /// charge.
     pub fn poll(&self, waker: &Waker) -> Poll<()> {
         let mut scheduler = self.scheduler.scheduler.lock();
         if scheduler.poll_turn(self.position, waker) {

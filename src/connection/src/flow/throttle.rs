@@ -1,9 +1,11 @@
-//! Java's optional limits on requests: `request_throttle_max_requests` and `largeRequestMaxBytes`. A request holds its
-//! share of both until its response, and releases them on drop, so no exit path can leak them. Corresponds to Java's
-//! `RequestThrottler` and the large-request accounting in `ZooKeeperServer`.
+//! Java's optional limits on requests: `request_throttle_max_requests` and `largeRequestMaxBytes`.
+//! A request holds its share of both until its response, and releases them on drop, so no exit path
+//! can leak them. Corresponds to Java's `RequestThrottler` and the large-request accounting in
+//! `ZooKeeperServer`.
 //!
-//! These are separate from [`admission`](super::admission) because clients can see how they react: the throttle also
-//! delays reads and drops stale requests, and too many large requests close a connection.
+//! These are separate from [`admission`](super::admission) because clients can see how they react:
+//! the throttle also delays reads and drops stale requests, and too many large requests close a
+//! connection.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -102,8 +104,8 @@ impl RequestThrottle {
         }
     }
 
-    /// Whether nobody waits for the response any more. A closeSession is never stale: it must take effect even if the
-    /// client is gone.
+    /// Whether nobody waits for the response any more. A closeSession is never stale: it must take
+    /// effect even if the client is gone.
     fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
         let settings = &self.settings;
         let is_abandoned = settings.stale_connection_check && peer_gone;
@@ -111,8 +113,8 @@ impl RequestThrottle {
         op != OpCode::CLOSE_SESSION && (is_abandoned || has_timed_out)
     }
 
-    /// Whether the request has waited for longer than `throttled_op_wait_time`. Exempts requests that open, keep alive
-    /// or close a session, and setWatches, which clients assume to succeed.
+    /// Whether the request has waited for longer than `throttled_op_wait_time`. Exempts requests
+    /// that open, keep alive or close a session, and setWatches, which clients assume to succeed.
     fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
         self.settings.op_wait.is_some_and(|max| waited > max)
             && !matches!(
@@ -126,7 +128,8 @@ impl RequestThrottle {
     }
 }
 
-/// A connection in the throttle's queue. Dropping the waiter returns a permit that was granted but not taken.
+/// A connection in the throttle's queue. Dropping the waiter returns a permit that was granted but
+/// not taken.
 pub(super) struct Waiter {
     permits: Arc<Semaphore>,
     acquiring: Option<Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>>>,

@@ -1,11 +1,13 @@
-//! The output of one connection: the unsent responses and watch events, and the state of the socket's sending side.
+//! The output of one connection: the unsent responses and watch events, and the state of the
+//! socket's sending side.
 //!
-//! Any thread may append and flush. The buffer lives under the connection's lock, but the system call does not: a flush
-//! takes the output with `SendBuffer::start_send`, sends without the lock, and returns the remainder with
-//! `SendBuffer::finish_send`.
+//! Any thread may append and flush. The buffer lives under the connection's lock, but the system
+//! call does not: a flush takes the output with `SendBuffer::start_send`, sends without the lock,
+//! and returns the remainder with `SendBuffer::finish_send`.
 //!
-//! Output is charged to the memory budget only once a socket or the gate has refused some of it, so a client that keeps
-//! up costs no atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
+//! Output is charged to the memory budget only once a socket or the gate has refused some of it, so
+//! a client that keeps up costs no atomic operation. Corresponds to `outgoingBuffers` of Java's
+//! `NIOServerCnxn`.
 
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -21,14 +23,16 @@ use super::xid64::Xid64;
 use crate::events::EventCursor;
 use crate::flow::buffer_budget::BufferCharge;
 
-/// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
+/// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed
+/// this.
 pub(crate) const OUT_BYTES_HIGH: usize = 1 << 20;
 /// Replaces [`OUT_BYTES_HIGH`] while the memory for output is scarce.
 const OUT_BYTES_LOW: usize = 16 << 10;
-/// A client is disconnected when its unsent output exceeds this, not counting one response of any size. Backpressure
-/// does not stop watch events.
+/// A client is disconnected when its unsent output exceeds this, not counting one response of any
+/// size. Backpressure does not stop watch events.
 const OUT_BYTES_MAX: usize = 64 << 20;
-/// Maximum sends per flush. The connection's task may add responses as fast as another thread sends them.
+/// Maximum sends per flush. The connection's task may add responses as fast as another thread sends
+/// them.
 const SENDS_MAX: usize = 4;
 
 /// The state of the socket's sending side.
@@ -38,9 +42,11 @@ pub(crate) enum SendStatus {
     Idle,
     /// A thread is sending without the lock, and will also send what is appended meanwhile.
     Sending,
-    /// The socket is full. The connection's task waits for writability, and no other thread tries to send.
+    /// The socket is full. The connection's task waits for writability, and no other thread tries
+    /// to send.
     Full,
-    /// The last flush left output for the connection's task, so that other connections are not delayed.
+    /// The last flush left output for the connection's task, so that other connections are not
+    /// delayed.
     Yielded,
     /// All output is sent, and the sending side is shut down.
     Ended,
@@ -52,7 +58,8 @@ pub struct SendBuffer {
     charge: BufferCharge,
     /// The connection is on a list of connections to flush.
     is_scheduled: bool,
-    /// Length of the last read response. No further request is handled while a large response is unsent.
+    /// Length of the last read response. No further request is handled while a large response is
+    /// unsent.
     response_bytes: usize,
     sent_bytes: u64,
     /// `sent_bytes` and [`Sink::under_way`] at the last call of [`SendBuffer::made_progress`].
@@ -93,14 +100,16 @@ impl SendBuffer {
         self.len() == 0
     }
 
-    /// Whether to accept no more requests, given the estimated size of the responses to the queued requests.
+    /// Whether to accept no more requests, given the estimated size of the responses to the queued
+    /// requests.
     #[inline]
     pub(crate) fn is_backpressured(&self, queued_bytes: usize) -> bool {
         let bytes = self.len() + queued_bytes;
         bytes > hooks::scaled(OUT_BYTES_HIGH) || bytes > OUT_BYTES_LOW && self.charge.is_scarce()
     }
 
-    /// The memory that only this connection uses. A response that ends as an error still leaves its buffer grown.
+    /// The memory that only this connection uses. A response that ends as an error still leaves its
+    /// buffer grown.
     #[inline]
     pub fn own_bytes(&self) -> usize {
         self.unsent.own_bytes() + self.xid64.as_ref().map_or(0, |xids| xids.own_bytes())
@@ -121,8 +130,9 @@ impl SendBuffer {
         self.unsent.tail()
     }
 
-    /// Completes the read response that begins at offset `start` of the tail, by inserting the values that the read did
-    /// not copy. Returns the full length of the response. Call while the tree is still locked.
+    /// Completes the read response that begins at offset `start` of the tail, by inserting the
+    /// values that the read did not copy. Returns the full length of the response. Call while the
+    /// tree is still locked.
     #[inline]
     pub fn end_response(&mut self, start: usize, values: SharedValues) -> usize {
         let tail = self.unsent.tail();
@@ -172,8 +182,8 @@ impl SendBuffer {
         }
     }
 
-    /// Call at the start of each flush. Returns false if the client has too much unsent output and must be
-    /// disconnected.
+    /// Call at the start of each flush. Returns false if the client has too much unsent output and
+    /// must be disconnected.
     #[must_use]
     pub(crate) fn begin_flush(&mut self) -> bool {
         self.is_scheduled = false;
@@ -206,7 +216,8 @@ impl SendBuffer {
         Some(self.unsent.take())
     }
 
-    /// Takes back what the socket did not accept. `sends` counts the sends of the current flush, including this one.
+    /// Takes back what the socket did not accept. `sends` counts the sends of the current flush,
+    /// including this one.
     pub(crate) fn finish_send(&mut self, remainder: Segments, progress: Progress, sends: usize) {
         assert_eq!(self.status, SendStatus::Sending);
         if progress.bytes > 0 {

@@ -1,7 +1,8 @@
-//! ACLs: validating and normalizing a requested ACL, checking permissions, and masking digest hashes.
+//! ACLs: validating and normalizing a requested ACL, checking permissions, and masking digest
+//! hashes.
 //!
-//! Corresponds to Java's `PrepRequestProcessor.fixupACL`, `ZooKeeperServer.checkACL` and the masking in
-//! `FinalRequestProcessor`.
+//! Corresponds to Java's `PrepRequestProcessor.fixupACL`, `ZooKeeperServer.checkACL` and the
+//! masking in `FinalRequestProcessor`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -16,15 +17,16 @@ use super::{
     Acl, AclEntry, Id, Provider, Providers, digest, ip, is_super, perm, sasl, scheme, x509,
 };
 
-/// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the client's identities. A
-/// larger ACL could not be read back.
+/// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the
+/// client's identities. A larger ACL could not be read back.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
-/// Limit on the entries of an ACL. The whole ACL is checked for every request and watch event on its znode, which
-/// blocks other clients.
+/// Limit on the entries of an ACL. The whole ACL is checked for every request and watch event on
+/// its znode, which blocks other clients.
 const ENTRIES_MAX: usize = 1024;
 
-/// While entries times identities is at most this, all pairs are compared instead of building an index.
+/// While entries times identities is at most this, all pairs are compared instead of building an
+/// index.
 const PAIRWISE_COMPARISONS_MAX: usize = 256;
 
 /// A client's identities, indexed for repeated permission checks when there are many.
@@ -54,8 +56,8 @@ impl<I: Deref<Target = [Id]>> IndexedIds<I> {
 }
 
 impl Providers {
-    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store. A null id gives
-    /// MarshallingError if its scheme needs one, because Java fails on that.
+    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store. A null id
+    /// gives MarshallingError if its scheme needs one, because Java fails on that.
     pub(crate) fn fix_up(
         &self,
         requested: &[proto::Acl<'_>],
@@ -135,8 +137,8 @@ impl Providers {
         self.allows_everyone(acl, perm) || is_super(ids) || self.any_entry_matches(acl, perm, ids)
     }
 
-    /// Whether every client has the permission. Fast path: nearly every ACL is open to the world, and then the
-    /// identities do not matter. The order of the checks does not affect the result.
+    /// Whether every client has the permission. Fast path: nearly every ACL is open to the world,
+    /// and then the identities do not matter. The order of the checks does not affect the result.
     fn allows_everyone(&self, acl: &Acl, perm: i32) -> bool {
         self.settings.skip_acl
             || acl.is_empty()
@@ -195,8 +197,9 @@ impl Providers {
             || self.x509_super_user_matches(acl, perm, &indexed_ids.others)
     }
 
-    /// As in Java, this server's X.509 super user matches every `x509` entry, even after a login at a member that lacks
-    /// the setting. Takes a lock, so call it only when nothing else grants the permission.
+    /// As in Java, this server's X.509 super user matches every `x509` entry, even after a login at
+    /// a member that lacks the setting. Takes a lock, so call it only when nothing else grants the
+    /// permission.
     fn x509_super_user_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
         let grants = |entry: &AclEntry| entry.perms & perm != 0 && &*entry.scheme == scheme::X509;
         let mut subjects = ids.iter().filter(|id| &*id.scheme == scheme::X509);
@@ -262,7 +265,8 @@ impl Providers {
     }
 }
 
-/// Whether an `ip` entry grants any of the permissions. The client's address is parsed once for the whole ACL.
+/// Whether an `ip` entry grants any of the permissions. The client's address is parsed once for the
+/// whole ACL.
 fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
     let entries = acl.iter().filter(|entry| entry.perms & perm != 0);
     let mut patterns = entries
@@ -273,15 +277,15 @@ fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
     patterns.peek().is_some() && own.any(|ip| patterns.clone().any(|pattern| pattern.matches(ip)))
 }
 
-/// The part of an id that is hashed: only the tail, which holds a digest's hash, because an id in an ACL can be as long
-/// as a request.
+/// The part of an id that is hashed: only the tail, which holds a digest's hash, because an id in
+/// an ACL can be as long as a request.
 pub(super) fn hashed(id: &str) -> &[u8] {
     const HASHED_BYTES_MAX: usize = 64;
     &id.as_bytes()[id.len().saturating_sub(HASHED_BYTES_MAX)..]
 }
 
-/// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
-/// comparison hits a null.
+/// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries
+/// and fails if a comparison hits a null.
 fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
     let has_no_nulls = list
         .iter()
@@ -319,12 +323,12 @@ fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
     Ok(())
 }
 
-/// Limit on the entries, including duplicates, in that comparison. An ACL with nulls is always a mistake, so longer
-/// ones are rejected.
+/// Limit on the entries, including duplicates, in that comparison. An ACL with nulls is always a
+/// mistake, so longer ones are rejected.
 const NULL_CHECK_ENTRIES_MAX: usize = 256;
 
-/// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use a set to keep the
-/// cost linear.
+/// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use
+/// a set to keep the cost linear.
 fn without_duplicates<T: Copy + Eq + Hash>(mut list: Vec<T>) -> Vec<T> {
     const SMALL: usize = 8;
     if list.len() <= SMALL {

@@ -1,7 +1,7 @@
 //! The `digest` scheme: `user:password` becomes the id `user:base64(H(user:password))`.
 //!
-//! Passwords are never verified: a different password is simply a different identity. Corresponds to Java's
-//! `DigestAuthenticationProvider`.
+//! Passwords are never verified: a different password is simply a different identity. Corresponds
+//! to Java's `DigestAuthenticationProvider`.
 
 use std::borrow::Cow;
 
@@ -83,8 +83,8 @@ impl Algorithm {
     }
 }
 
-/// The id for `credentials` (`user:password`). The hash covers the whole text. Without a colon the whole text is the
-/// user.
+/// The id for `credentials` (`user:password`). The hash covers the whole text. Without a colon the
+/// whole text is the user.
 pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
     let user = user_of(credentials);
     let hash = algorithm.base64_of(credentials);
@@ -93,8 +93,9 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
 
 /// The user of an id, as others may see it.
 ///
-/// A login without a colon is its own user, so that name is the secret. The id itself tells, because its hash is then the
-/// hash of the name. That also works for ids that come from an ACL, a log file or a Java member.
+/// A login without a colon is its own user, so that name is the secret. The id itself tells,
+/// because its hash is then the hash of the name. That also works for ids that come from an ACL, a
+/// log file or a Java member.
 pub(super) fn shown_user(id: &str) -> &str {
     let (user, hash) = id.split_once(':').unwrap_or((id, ""));
     let mut candidates = Algorithm::with_base64_length(hash.len()).iter();
@@ -110,8 +111,8 @@ pub fn user_of(id: &str) -> &str {
     id.split_once(':').map_or(id, |(user, _)| user)
 }
 
-/// Whether `id` is valid in an ACL: two colon-separated parts, ignoring trailing empty parts. The hash itself is not
-/// checked.
+/// Whether `id` is valid in an ACL: two colon-separated parts, ignoring trailing empty parts. The
+/// hash itself is not checked.
 pub(crate) fn is_valid_id(id: &str) -> bool {
     let counted = id.trim_end_matches(':');
     !counted.is_empty() && counted.bytes().filter(|byte| *byte == b':').count() == 1

@@ -1,8 +1,9 @@
-//! The `ip` scheme: identities are addresses, and ACL entries are addresses with an optional prefix length.
+//! The `ip` scheme: identities are addresses, and ACL entries are addresses with an optional prefix
+//! length.
 //!
-//! Accepts exactly what Java's `IPAuthenticationProvider` accepts: numbers may have a sign and leading zeros, but an
-//! IPv6 address with an embedded IPv4 address or a zone is rejected. The crate `ipnet` would reject spellings that
-//! existing ACLs have.
+//! Accepts exactly what Java's `IPAuthenticationProvider` accepts: numbers may have a sign and
+//! leading zeros, but an IPv6 address with an embedded IPv4 address or a zone is rejected. The
+//! crate `ipnet` would reject spellings that existing ACLs have.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -57,7 +58,8 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// Parses a number from 0 to 255. Java accepts anything that parses as an int, including +1, -0 and 007.
+/// Parses a number from 0 to 255. Java accepts anything that parses as an int, including +1, -0
+/// and 007.
 fn decimal(text: &str) -> Option<u8> {
     text.parse::<i32>().ok()?.try_into().ok()
 }

@@ -1,8 +1,9 @@
 //! Connection identities, and the permissions that ACLs grant them.
 //!
-//! Identities (`Id`) belong to connections and ACLs (`AclEntry`) to znodes. `Providers` holds this server's
-//! authentication schemes and makes the decisions. This module knows nothing of connections, znodes or requests: the
-//! caller passes in the ACL and the identities, and stores the result.
+//! Identities (`Id`) belong to connections and ACLs (`AclEntry`) to znodes. `Providers` holds this
+//! server's authentication schemes and makes the decisions. This module knows nothing of
+//! connections, znodes or requests: the caller passes in the ACL and the identities, and stores the
+//! result.
 //!
 //! Corresponds to Java's `ProviderRegistry`, `AuthenticationProvider` and its implementations,
 //! `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL` and `AuthenticationHelper`.
@@ -111,7 +112,8 @@ pub fn acl_without_hashes(acl: &[proto::Acl<'_>]) -> String {
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }
 
-/// An id as logs and other users may see it: a digest id loses its hash, and also its name if that is the whole login.
+/// An id as logs and other users may see it: a digest id loses its hash, and also its name if that
+/// is the whole login.
 pub fn without_hash<'a>(scheme: &str, id: &'a str) -> &'a str {
     match scheme {
         scheme::DIGEST => digest::shown_user(id),
@@ -124,14 +126,15 @@ pub fn names_without_hashes(ids: &[Id]) -> String {
     Vec::from_iter(ids.iter().map(|id| without_hash(&id.scheme, &id.id))).join(",")
 }
 
-/// An entry of a stored ACL. `fix_up` has validated the scheme and id. Serialises like [`proto::Acl`].
+/// An entry of a stored ACL. `fix_up` has validated the scheme and id. Serialises like
+/// [`proto::Acl`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize)]
 pub struct AclEntry {
     pub perms: i32,
     pub scheme: Box<str>,
     pub id: Box<str>,
-    /// The pre-parsed id of an `ip` entry. An ACL is checked for every request and every watcher, which blocks other
-    /// clients.
+    /// The pre-parsed id of an `ip` entry. An ACL is checked for every request and every watcher,
+    /// which blocks other clients.
     #[serde(skip)]
     addresses: Option<Box<ip::Pattern>>,
 }
@@ -157,7 +160,8 @@ impl AclEntry {
         AclEntry::new(perms, scheme::WORLD, ANYONE)
     }
 
-    /// Whether the entry needs neither credentials nor a particular address: `world:anyone`, or `ip:0.0.0.0/0`.
+    /// Whether the entry needs neither credentials nor a particular address: `world:anyone`, or
+    /// `ip:0.0.0.0/0`.
     pub fn is_public(&self) -> bool {
         self.is_world()
             || self
@@ -220,7 +224,8 @@ pub struct SuperUsers {
     pub x509: Option<String>,
 }
 
-/// Unsupported settings. The server must refuse to start with them, or clients could be wrongly admitted or locked out.
+/// Unsupported settings. The server must refuse to start with them, or clients could be wrongly
+/// admitted or locked out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthConfigError {
     #[error(
@@ -308,7 +313,8 @@ impl Providers {
                 Some("DigestAuthenticationProvider") => providers.digest = true,
                 // Always available.
                 Some("IPAuthenticationProvider") => {}
-                // Java's sample provider. Not implemented: ACL entries of its scheme are rejected and match nobody.
+                // Java's sample provider. Not implemented: ACL entries of its scheme are rejected
+                // and match nobody.
                 Some("KeyAuthenticationProvider") => {}
                 _ => return Err(AuthConfigError::UnknownProvider(class.clone())),
             }
@@ -338,7 +344,8 @@ impl Providers {
         self.provider(name).is_some()
     }
 
-    /// Handles an auth packet. A null scheme has no provider, and null data is refused if the provider needs data.
+    /// Handles an auth packet. A null scheme has no provider, and null data is refused if the
+    /// provider needs data.
     pub fn authenticate(
         &self,
         scheme: Option<&str>,
@@ -407,8 +414,8 @@ impl Providers {
         }
     }
 
-    /// Whether a connection with `ids` may send requests when `schemes` are enforced. An empty `schemes` enforces
-    /// nothing.
+    /// Whether a connection with `ids` may send requests when `schemes` are enforced. An empty
+    /// `schemes` enforces nothing.
     pub fn satisfies_enforcement<S: AsRef<str>>(&self, schemes: &[S], ids: &[Id]) -> bool {
         schemes.is_empty()
             || ids

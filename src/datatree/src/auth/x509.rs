@@ -1,10 +1,11 @@
 //! The `x509` scheme: validates names in ACLs. Names are compared as plain text.
 //!
-//! Checks the distinguished name syntax that Java's `X500Principal` accepts (RFC 2253, plus the semicolons and spaces
-//! of RFC 1779). Nothing is decoded: the text is stored as sent.
+//! Checks the distinguished name syntax that Java's `X500Principal` accepts (RFC 2253, plus the
+//! semicolons and spaces of RFC 1779). Nothing is decoded: the text is stored as sent.
 //!
-//! The parser is hand-written because a request can be full of names, and checking them blocks other clients: with
-//! `nom`, a megabyte took ten times as long. Each function consumes a prefix of its input and returns the rest.
+//! The parser is hand-written because a request can be full of names, and checking them blocks
+//! other clients: with `nom`, a megabyte took ten times as long. Each function consumes a prefix of
+//! its input and returns the rest.
 
 /// The attribute names that Java knows; all others have to be object identifiers.
 const KEYWORDS: [&str; 21] = [

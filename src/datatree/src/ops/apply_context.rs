@@ -34,7 +34,8 @@ pub trait ChangeListener {
     /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
     fn changed(&mut self, zxid: Zxid, change: Change<'_>);
-    /// A znode was created, set or deleted. This and the next two callbacks are invoked even if there are no watches.
+    /// A znode was created, set or deleted. This and the next two callbacks are invoked even if
+    /// there are no watches.
     fn written(&mut self, _path: &str, _data_bytes: usize) {}
     fn ttl_node_created(&mut self) {}
     fn ttl_node_deleted(&mut self) {}
@@ -111,9 +112,9 @@ impl<O: ChangeListener> Apply<'_, O> {
         }
     }
 
-    /// Deletes a znode and its descendants. In a consistent tree there are no descendants, because prep rejects such a
-    /// delete. After a fuzzy snapshot the znode may already be gone, or have children from later transactions.
-    /// Replaying those transactions recreates the children.
+    /// Deletes a znode and its descendants. In a consistent tree there are no descendants, because
+    /// prep rejects such a delete. After a fuzzy snapshot the znode may already be gone, or have
+    /// children from later transactions. Replaying those transactions recreates the children.
     pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
         let Some(id) = self.tree.find(path) else {
             self.tree.delete_missing_child(path, self.zxid);

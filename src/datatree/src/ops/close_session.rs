@@ -57,9 +57,10 @@ fn record_deletes(ctx: &mut WriteContext<'_>, siblings: &[Ephemeral]) {
 
 /// As many paths as fit into `bytes_max`, from groups of siblings.
 ///
-/// Every member also deletes the ephemerals that are not listed. The list only matters to a member whose tree is ahead (a
-/// fuzzy snapshot), and no longer has the znodes. That member may have a parent from before this transaction, whose
-/// pzxid only a listed child updates. So one child of each parent comes first.
+/// Every member also deletes the ephemerals that are not listed. The list only matters to a member
+/// whose tree is ahead (a fuzzy snapshot), and no longer has the znodes. That member may have a
+/// parent from before this transaction, whose pzxid only a listed child updates. So one child of
+/// each parent comes first.
 fn listed_paths<'e>(groups: &[&'e [Ephemeral]], bytes_max: usize) -> Vec<Text<'e>> {
     let mut parents = BTreeSet::new();
     let mut firsts = Vec::new();
@@ -88,8 +89,8 @@ pub(super) fn apply<'a>(
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     cx.tree.remove_session(cx.session);
-    // Servers before 3.6, or with the list disabled, write no list. Then either nothing or a digest follows, and a
-    // digest rarely parses as a list.
+    // Servers before 3.6, or with the list disabled, write no list. Then either nothing or a digest
+    // follows, and a digest rarely parses as a list.
     let mut rest = *body;
     if let Ok(txn) = jute::read::<CloseSessionTxn<'_>>(&mut rest) {
         *body = rest;

@@ -19,15 +19,17 @@ pub(super) const FLAG_CONTAINER: i32 = 4;
 /// The TTL of a request that has none.
 pub(super) const NO_TTL: i64 = -1;
 
-/// The parent cversion of a transaction that has none. Applying increments the parent's cversion then.
+/// The parent cversion of a transaction that has none. Applying increments the parent's cversion
+/// then.
 const NO_CVERSION: i32 = -1;
-/// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests meanwhile. A Java
-/// ensemble fails earlier: the transaction lists every path, and exceeds the size that the members accept.
+/// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests
+/// meanwhile. A Java ensemble fails earlier: the transaction lists every path, and exceeds the size
+/// that the members accept.
 const EPHEMERALS_MAX: usize = 200_000;
 const EPHEMERAL_PATH_BYTES_MAX: usize = 8 << 20;
 
-/// Limits the depth of a znode, as the approximate total length of its ancestors' paths, which the tree stores. Allows
-/// hundreds of short names, or a few long ones.
+/// Limits the depth of a znode, as the approximate total length of its ancestors' paths, which the
+/// tree stores. Allows hundreds of short names, or a few long ones.
 const ABOVE_BYTES_MAX: usize = 4 << 20;
 
 /// The cost of building one ACL entry, in comparisons.
@@ -86,8 +88,8 @@ pub(super) fn check(
     }
 
     if ctx.pending.get(ctx.tree, path).is_some() {
-        // Charge for the ACL: a multi continues after a createIfNotExists, and discarded ACLs do not count towards the
-        // transaction size limit.
+        // Charge for the ACL: a multi continues after a createIfNotExists, and discarded ACLs do
+        // not count towards the transaction size limit.
         ctx.work_meter.charge(auth::weight(&acl) * ACL_ENTRY_COST)?;
         return Err(ErrorCode::NODE_EXISTS);
     }
@@ -149,7 +151,8 @@ fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Resul
     } else {
         ttl < 0
     };
-    // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the transaction.
+    // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the
+    // transaction.
     let lacks_ttl_flag = op == OpCode::CREATE_TTL && !is_ttl_flag(flags);
     if !ttl_is_valid || lacks_ttl_flag {
         return Err(ErrorCode::BAD_ARGUMENTS);
@@ -182,7 +185,8 @@ pub struct AnyCreateTxn<'a> {
 }
 
 impl AnyCreateTxn<'_> {
-    /// The number that the name has from its parent's counter. No flag in a transaction says that it was sequential.
+    /// The number that the name has from its parent's counter. No flag in a transaction says that
+    /// it was sequential.
     pub fn sequence_number(&self) -> Option<u32> {
         let number = u32::try_from(self.parent_cversion.wrapping_sub(1)).ok()?;
         let suffix = format!("{number:010}");
@@ -246,8 +250,9 @@ pub(super) fn apply<'a>(
         Ok(id) => id,
         Err(CreateError::NoParent) => return Ok(Applied::Error(ErrorCode::NO_NODE)),
         Err(CreateError::Exists(acl)) => {
-            // The tree comes from a fuzzy snapshot, and holds a later version of this znode or a later znode with the
-            // same path. Recreate the znode: the later transactions will be replayed, and expect its original state.
+            // The tree comes from a fuzzy snapshot, and holds a later version of this znode or a
+            // later znode with the same path. Recreate the znode: the later transactions will be
+            // replayed, and expect its original state.
             let again = node(acl);
             match cx
                 .delete(path)

@@ -33,8 +33,8 @@ pub(super) fn check(
     Ok(OpCode::DELETE)
 }
 
-/// Validates a server-issued deleteContainer. The znode may have changed since it was selected, so eligibility is
-/// checked again.
+/// Validates a server-issued deleteContainer. The znode may have changed since it was selected, so
+/// eligibility is checked again.
 pub(super) fn check_container(
     ctx: &mut WriteContext<'_>,
     body: &[u8],
@@ -67,7 +67,8 @@ pub(super) fn deletable(path: &str) -> Result<&str, ErrorCode> {
         .ok_or(ErrorCode::BAD_ARGUMENTS)
 }
 
-/// Records the delete as an outstanding change, visible to later requests, and appends the transaction's record.
+/// Records the delete as an outstanding change, visible to later requests, and appends the
+/// transaction's record.
 pub(super) fn record_change(
     ctx: &mut WriteContext<'_>,
     path: &str,

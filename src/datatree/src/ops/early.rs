@@ -1,6 +1,6 @@
-//! `enableEagerACLCheck`: a member checks the permissions for its clients' writes before forwarding them to the leader.
-//! The leader checks again, because the local tree may be stale. Corresponds to Java's
-//! `ZooKeeperServer.authWriteRequest`.
+//! `enableEagerACLCheck`: a member checks the permissions for its clients' writes before forwarding
+//! them to the leader. The leader checks again, because the local tree may be stale. Corresponds to
+//! Java's `ZooKeeperServer.authWriteRequest`.
 
 use proto::client::{CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest};
 use proto::{Acl, ErrorCode};
@@ -10,8 +10,8 @@ use super::{Rules, Write};
 use crate::auth::{Id, perm};
 use crate::tree::{Tree, path};
 
-/// The error with which the leader would reject the request. `None` leaves the decision to the leader: for malformed
-/// requests, missing znodes and all other operations.
+/// The error with which the leader would reject the request. `None` leaves the decision to the
+/// leader: for malformed requests, missing znodes and all other operations.
 pub fn refusal(
     tree: &Tree,
     rules: &Rules,

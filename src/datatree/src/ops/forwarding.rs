@@ -8,8 +8,8 @@ use super::{Write, keeper};
 use crate::auth::{Id, scheme};
 
 pub struct Forwarding {
-    /// The work and memory that the request may cost the leader beyond its own size, in bytes of plain writes. Not
-    /// based on the local tree, because the leader's tree may differ by then.
+    /// The work and memory that the request may cost the leader beyond its own size, in bytes of
+    /// plain writes. Not based on the local tree, because the leader's tree may differ by then.
     pub weight: usize,
     /// See [`keeper::is_extended`].
     pub is_extended: bool,
@@ -17,12 +17,12 @@ pub struct Forwarding {
 
 /// The weight of a recursive removal, which may fill a transaction.
 const REMOVAL_WEIGHT: usize = 2 << 20;
-/// Cap on a request's weight. A multi with many recursive removals may delete ten times as many znodes as a single
-/// removal.
+/// Cap on a request's weight. A multi with many recursive removals may delete ten times as many
+/// znodes as a single removal.
 const WEIGHT_MAX: usize = 4 * REMOVAL_WEIGHT;
 
-/// The weight of each operation of a multi, which may hit the largest ACL. After `PARTS_MAX` such operations the multi
-/// is rejected.
+/// The weight of each operation of a multi, which may hit the largest ACL. After `PARTS_MAX` such
+/// operations the multi is rejected.
 const PART_WEIGHT: usize = 1 << 10;
 const PARTS_MAX: usize = 512;
 

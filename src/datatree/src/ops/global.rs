@@ -1,5 +1,5 @@
-//! Determines which requests need a global (ensemble-wide) session. Corresponds to the first half of Java's
-//! `QuorumZooKeeperServer.checkUpgradeSession`.
+//! Determines which requests need a global (ensemble-wide) session. Corresponds to the first half
+//! of Java's `QuorumZooKeeperServer.checkUpgradeSession`.
 
 use proto::OpCode;
 use proto::client::CreateRequest;

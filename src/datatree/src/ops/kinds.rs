@@ -1,5 +1,5 @@
-//! The set of operations. On the wire an operation is an arbitrary integer ([`OpCode`]). Converting it to these enums
-//! lets the compiler flag every match that a new operation must extend.
+//! The set of operations. On the wire an operation is an arbitrary integer ([`OpCode`]). Converting
+//! it to these enums lets the compiler flag every match that a new operation must extend.
 
 use proto::OpCode;
 
@@ -49,8 +49,8 @@ operations! {
         Raise = RAISE,
         CreateSession = CREATE_SESSION,
         CloseSession = CLOSE_SESSION,
-        /// An operation that clients may not request, forwarded by a learner. The learner still waits for a
-        /// transaction, and gets an error transaction.
+        /// An operation that clients may not request, forwarded by a learner. The learner still
+        /// waits for a transaction, and gets an error transaction.
         Unknown = ERROR,
     }
 }

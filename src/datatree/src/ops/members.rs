@@ -43,13 +43,14 @@ impl Members {
         &self.last_seen
     }
 
-    /// Whether a reconfig is in progress. No other reconfig is allowed until the new configuration is active.
+    /// Whether a reconfig is in progress. No other reconfig is allowed until the new configuration
+    /// is active.
     pub(crate) fn is_changing(&self) -> bool {
         self.last_seen.version != self.committed
     }
 
-    /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can switch to it
-    /// without losing quorum.
+    /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can
+    /// switch to it without losing quorum.
     pub(crate) fn are_synced(&self, of: &Membership) -> bool {
         (self.is_quorum)(of, &|id| self.is_synced(id))
     }

@@ -1,9 +1,10 @@
-//! The client operations, one per file. A write has a *check* (validates the request, and produces transaction bytes or
-//! an error) and an *apply* (applies the transaction to the tree). A read has one function that builds the response.
-//! Corresponds to Java's `PrepRequestProcessor`, `DataTree.processTxn` and `FinalRequestProcessor`.
+//! The client operations, one per file. A write has a *check* (validates the request, and produces
+//! transaction bytes or an error) and an *apply* (applies the transaction to the tree). A read has
+//! one function that builds the response. Corresponds to Java's `PrepRequestProcessor`,
+//! `DataTree.processTxn` and `FinalRequestProcessor`.
 //!
-//! Synchronous and pure: no socket, clock or disk. Only the check rejects requests; applying cannot fail, and produces
-//! the same tree on every server.
+//! Synchronous and pure: no socket, clock or disk. Only the check rejects requests; applying cannot
+//! fail, and produces the same tree on every server.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -78,8 +79,8 @@ pub struct Rules {
     pub enforce_quota: AtomicBool,
     /// Whether a closeSession transaction lists the session's ephemerals.
     pub close_session_lists_paths: bool,
-    /// The longest string or buffer that all members accept in a packet or in their log: `jute.maxbuffer` plus its
-    /// `extrasize`.
+    /// The longest string or buffer that all members accept in a packet or in their log:
+    /// `jute.maxbuffer` plus its `extrasize`.
     pub txn_bytes_max: usize,
     pub reconfig_enabled: bool,
     /// Containers that never had a child are removed at this age.
@@ -105,8 +106,8 @@ pub struct LogRateLimit {
 }
 
 impl LogRateLimit {
-    /// Whether `pause` has passed since the last warning. If so, starts the next pause. Tolerates the wall clock going
-    /// backwards.
+    /// Whether `pause` has passed since the last warning. If so, starts the next pause. Tolerates
+    /// the wall clock going backwards.
     fn is_due(&self, now: WallTime, pause: Duration) -> bool {
         let is_due = now.abs_diff(self.logged_at.load(Ordering::Relaxed)) >= pause;
         if is_due {
@@ -136,15 +137,18 @@ impl Rules {
     }
 }
 
-/// The error for a transaction or response that would be too large for its readers, or too expensive to produce.
+/// The error for a transaction or response that would be too large for its readers, or too
+/// expensive to produce.
 const LIMIT_EXCEEDED: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
-/// Meters the work of one request, in comparisons of an identity with an ACL entry. Znodes that are visited but not
-/// returned are charged too. Needed because every operation of a multi may hit the same large ACL.
+/// Meters the work of one request, in comparisons of an identity with an ACL entry. Znodes that are
+/// visited but not returned are charged too. Needed because every operation of a multi may hit the
+/// same large ACL.
 #[derive(Debug, Default)]
 pub struct WorkMeter {
     times: Cell<usize>,
-    /// The total weight of the ACLs that a read has checked, plus the number of identities for each check.
+    /// The total weight of the ACLs that a read has checked, plus the number of identities for each
+    /// check.
     entries: Cell<usize>,
     /// The cached results of ACL checks. Allocated only once a read has checked many ACL entries.
     checked: RefCell<Option<AclCheckCache>>,
@@ -153,11 +157,12 @@ pub struct WorkMeter {
 /// Maps (address of an ACL in the tree, permission) to (whether granted, ACL weight).
 type AclCheckCache = HashMap<(usize, i32), (bool, usize), RandomState>;
 
-/// After this many ACL entries, a read caches the results of its checks: many znodes share the same ACL.
+/// After this many ACL entries, a read caches the results of its checks: many znodes share the same
+/// ACL.
 const ACL_CACHE_THRESHOLD: usize = 1 << 10;
 
-/// Limit on the work of one request: ACL entries compared, children filtered or listed, outstanding changes scanned.
-/// A request that exceeds the limit gets `MarshallingError`.
+/// Limit on the work of one request: ACL entries compared, children filtered or listed, outstanding
+/// changes scanned. A request that exceeds the limit gets `MarshallingError`.
 const WORK_MAX: usize = 1 << 23;
 
 /// Checking one ACL entry or identity costs as much as producing this many response bytes.
@@ -175,8 +180,8 @@ impl WorkMeter {
         self.charge(entries * ids.len())
     }
 
-    /// Checks an ACL of the tree, using this read's cached result if there is one. The work counts towards
-    /// [`WORK_MAX`] either way.
+    /// Checks an ACL of the tree, using this read's cached result if there is one. The work counts
+    /// towards [`WORK_MAX`] either way.
     fn check(
         &self,
         providers: &Providers,
@@ -205,8 +210,8 @@ impl WorkMeter {
         Ok(may)
     }
 
-    /// Charges work. Fails only if the limit was already exceeded before this call, so the first operation may be
-    /// arbitrarily large.
+    /// Charges work. Fails only if the limit was already exceeded before this call, so the first
+    /// operation may be arbitrarily large.
     fn charge(&self, times: usize) -> Result<(), ErrorCode> {
         let before = self.times.get();
         self.times.set(before + times);

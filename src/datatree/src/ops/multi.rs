@@ -40,8 +40,9 @@ impl MultiOp<'_> {
 /// Approximate size of one operation.
 const PART_BYTES: usize = 128;
 
-/// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the whole request, and the
-/// first such problem determines the error. `extended` also accepts ClickHouse Keeper's operations.
+/// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the
+/// whole request, and the first such problem determines the error. `extended` also accepts
+/// ClickHouse Keeper's operations.
 pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Refusal> {
     let mut rest = body;
     let mut requests = Vec::with_capacity(body.len() / PART_BYTES);
@@ -160,8 +161,8 @@ pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<(OpCode, Text<'_>)>, Error
     }
 }
 
-/// Validates a multi, and appends its transaction. Validation stops at the first failing operation, and rolls back the
-/// multi's outstanding changes.
+/// Validates a multi, and appends its transaction. Validation stops at the first failing operation,
+/// and rolls back the multi's outstanding changes.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     requests: &[MultiOp<'_>],
@@ -197,7 +198,8 @@ pub(super) fn check(
             }
         };
 
-        // Checked after each operation, because a sub-transaction may be far larger than its request.
+        // Checked after each operation, because a sub-transaction may be far larger than its
+        // request.
         if out.len() - began > ctx.rules.txn_bytes_max {
             return Err(LIMIT_EXCEEDED);
         }
@@ -223,7 +225,8 @@ pub(super) fn check_as_multi(
     Ok(OpCode::MULTI)
 }
 
-/// Appends a sub-transaction: type, length, and the record that `fill` writes. Appends nothing on error.
+/// Appends a sub-transaction: type, length, and the record that `fill` writes. Appends nothing on
+/// error.
 pub(super) fn put_part(
     out: &mut Vec<u8>,
     fill: impl FnOnce(&mut Vec<u8>) -> Result<OpCode, ErrorCode>,
@@ -260,7 +263,8 @@ fn check_one(
     Ok(1)
 }
 
-/// The opcode and path of each sub-transaction of a multi. An error sub-transaction has an empty path.
+/// The opcode and path of each sub-transaction of a multi. An error sub-transaction has an empty
+/// path.
 pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     let mut rest = txn.get(TxnHeader::LEN..).unwrap_or_default();
     let count: i32 = jute::read(&mut rest).unwrap_or(0);
@@ -270,8 +274,8 @@ pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     })
 }
 
-/// Applies the sub-transactions in order. A multi with a failed operation changes nothing. Every operation then returns
-/// an error result, with code 0 for those before the failure.
+/// Applies the sub-transactions in order. A multi with a failed operation changes nothing. Every
+/// operation then returns an error result, with code 0 for those before the failure.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
@@ -312,7 +316,8 @@ pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
     Ok(())
 }
 
-/// Reads the type and the record of a sub-transaction. Rejects a nested multi, which could overflow the stack.
+/// Reads the type and the record of a sub-transaction. Rejects a nested multi, which could overflow
+/// the stack.
 fn read_part<'a>(body: &mut &'a [u8]) -> Result<(OpCode, &'a [u8]), jute::Error> {
     match jute::read(body)? {
         (OpCode::MULTI, _) => Err(serde::de::Error::custom("nested multi")),

@@ -1,5 +1,6 @@
-//! Outstanding changes: accepted by prep, but not yet applied. Later requests are validated as if these changes were
-//! already in the tree. Corresponds to Java's `ChangeRecord` and the outstanding changes of `ZooKeeperServer`.
+//! Outstanding changes: accepted by prep, but not yet applied. Later requests are validated as if
+//! these changes were already in the tree. Corresponds to Java's `ChangeRecord` and the outstanding
+//! changes of `ZooKeeperServer`.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::BuildHasher;
@@ -105,8 +106,8 @@ pub enum Effect<'a> {
 
 /// A FIFO queue of outstanding changes, with an index from each path to its latest change.
 ///
-/// Every write accesses this twice under the prep lock, so paths are never hashed or compared twice, and path buffers
-/// are reused.
+/// Every write accesses this twice under the prep lock, so paths are never hashed or compared
+/// twice, and path buffers are reused.
 #[derive(Default)]
 pub struct Pending {
     changes: VecDeque<OutstandingChange>,
@@ -114,8 +115,8 @@ pub struct Pending {
     first: u64,
     /// The sequence number of each path's latest change.
     newest: HashTable<u64>,
-    /// (session, sequence number) of each change to an ephemeral, so that closing a session scans only that session's
-    /// changes.
+    /// (session, sequence number) of each change to an ephemeral, so that closing a session scans
+    /// only that session's changes.
     ephemerals: BTreeSet<(SessionId, u64)>,
     /// Per session, the outstanding deltas to the ephemeral count and the total path length.
     growth: HashMap<SessionId, (isize, isize), RandomState>,
@@ -125,7 +126,8 @@ pub struct Pending {
     undo: Option<Undo>,
     /// The tree's digest once all changes are applied. Meaningless while the queue is empty.
     digest: u64,
-    /// The running sum of the bytes that changes add to the tree's content, including changes that were applied.
+    /// The running sum of the bytes that changes add to the tree's content, including changes that
+    /// were applied.
     added_bytes: isize,
 }
 
@@ -155,7 +157,8 @@ const SPARE_PATH_BYTES_MAX: usize = 256;
 
 /// Comparing this many path bytes is charged as one extra comparison.
 const COMPARED_BYTES: usize = 256;
-/// A tree lookup is charged as `LOOKUP_COST` comparisons, plus one per `LOOKUP_BYTES` bytes of the path.
+/// A tree lookup is charged as `LOOKUP_COST` comparisons, plus one per `LOOKUP_BYTES` bytes of the
+/// path.
 const LOOKUP_COST: usize = 16;
 const LOOKUP_BYTES: usize = 16;
 
@@ -308,7 +311,8 @@ impl Pending {
             };
             let number = self.first + self.changes.len() as u64;
             if let Ok(mut entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
-                // The path's previous change becomes its latest again, unless that has been applied.
+                // The path's previous change becomes its latest again, unless that has been
+                // applied.
                 match outstanding.before {
                     Some(before) if before >= self.first => *entry.get_mut() = before,
                     _ => drop(entry.remove()),
@@ -351,7 +355,8 @@ impl Pending {
         }
     }
 
-    /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
+    /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change
+    /// leaves the queue.
     fn count_ephemeral(&mut self, zxid: Zxid, path: &str, node: &ChangeRecord, sign: isize) {
         let Kind::Ephemeral(owner) = node.kind else {
             return;
@@ -402,7 +407,8 @@ impl Pending {
         let mut ids = Vec::from_iter(tree.ephemerals_of(session));
         ids.sort_by_key(|id| tree.node(*id).parent_or_root());
 
-        // An outstanding change may have deleted the znode, and another session may have recreated it.
+        // An outstanding change may have deleted the znode, and another session may have recreated
+        // it.
         let unchanged = ids.into_iter().filter_map(|id| {
             let path = tree.path_of(id);
             let is_changed = self.latest_change(self.hash(&path), &path).is_some();
@@ -424,8 +430,9 @@ impl Pending {
         self.newest.find(hash, |last| *last == number).is_some()
     }
 
-    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding
-    /// change touches the subtree. That includes creates, because each create also records a change to the parent.
+    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None`
+    /// if an outstanding change touches the subtree. That includes creates, because each create
+    /// also records a change to the parent.
     pub(crate) fn unchanged_subtree_paths(
         &self,
         tree: &Tree,
@@ -450,8 +457,9 @@ impl Pending {
         Some(paths)
     }
 
-    /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there are more than `max`
-    /// znodes, or their paths exceed `bytes_max`. Adds the cost, in comparisons, to `work`.
+    /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there
+    /// are more than `max` znodes, or their paths exceed `bytes_max`. Adds the cost, in
+    /// comparisons, to `work`.
     pub(crate) fn subtree_paths(
         &self,
         tree: &Tree,

@@ -1,5 +1,6 @@
-//! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and write. Each server
-//! updates the usage deterministically when applying a change, without a separate transaction.
+//! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and
+//! write. Each server updates the usage deterministically when applying a change, without a
+//! separate transaction.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +33,9 @@ pub(super) fn check_set(
     check(ctx, path, 0, new_len as i64 - old_len as i64)
 }
 
-/// Size limit for a quota znode's data, which is parsed and rewritten on every change under the quota's path; one multi
-/// may contain thousands of changes. The meaningful entries need a quarter of this limit.
+/// Size limit for a quota znode's data, which is parsed and rewritten on every change under the
+/// quota's path; one multi may contain thousands of changes. The meaningful entries need a quarter
+/// of this limit.
 const TEXT_BYTES_MAX: usize = 512;
 /// Limit on the number of entries, which are sorted on every update. Only four are meaningful.
 const TEXT_ENTRIES_MAX: usize = 16;
@@ -93,8 +95,8 @@ fn quota_of(tree: &Tree, path: &str) -> Option<(QuotaLimits, QuotaUsage)> {
     Some((limits, usage))
 }
 
-/// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be slightly exceeded, as
-/// in Java.
+/// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be
+/// slightly exceeded, as in Java.
 fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
     if !ctx.rules.enforces_quota() {
         return Ok(());
@@ -178,8 +180,8 @@ fn put_usage(tree: &mut Tree, tracked: &str, usage: &[u8]) {
     }
 }
 
-/// Rebuilds the quota index of a tree from an external source, and recomputes the usage, which may be older or newer
-/// than the znodes.
+/// Rebuilds the quota index of a tree from an external source, and recomputes the usage, which may
+/// be older or newer than the znodes.
 pub fn recount_quotas(tree: &mut Tree) {
     rebuild_quota_index(tree);
     // Computes all usages before writing any, because stats znodes count as data too.

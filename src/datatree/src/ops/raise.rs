@@ -1,6 +1,8 @@
-//! raise: sets a znode's sequence counter, data version or ACL version to a higher value. Java has no counterpart.
+//! raise: sets a znode's sequence counter, data version or ACL version to a higher value. Java has
+//! no counterpart.
 //!
-//! ZooKeeper's transactions carry absolute numbers, so the request becomes an ordinary one, which Java applies too:
+//! ZooKeeper's transactions carry absolute numbers, so the request becomes an ordinary one, which
+//! Java applies too:
 //!
 //! | Number | Transaction | Needs on the znode |
 //! |---|---|---|
@@ -8,8 +10,8 @@
 //! | data version | setData, with the same data | WRITE |
 //! | ACL version | setACL, with the same ACL | ADMIN |
 //!
-//! The client must also be an administrator, because one request can use up a counter. No quota applies, because no
-//! usage changes.
+//! The client must also be an administrator, because one request can use up a counter. No quota
+//! applies, because no usage changes.
 
 use jute::Buffer;
 use proto::additions::raise::{Number, RaiseRequest, TRANSIENT_CHILD, Versions};
@@ -22,7 +24,8 @@ use crate::access::{Right, User};
 use crate::auth::perm;
 use crate::tree::{Kind, usage};
 
-/// Validates a raise. `tree load` relies on the order of the checks, to learn what it may do from requests that fail.
+/// Validates a raise. `tree load` relies on the order of the checks, to learn what it may do from
+/// requests that fail.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &RaiseRequest<'_>,

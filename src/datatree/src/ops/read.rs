@@ -1,5 +1,5 @@
-//! Read-only requests. Responses are encoded directly into the connection's output buffer, except for large
-//! values, which they share with the tree.
+//! Read-only requests. Responses are encoded directly into the connection's output buffer, except
+//! for large values, which they share with the tree.
 
 use std::sync::atomic::Ordering;
 
@@ -23,8 +23,9 @@ use crate::tree::Tree;
 use crate::tree::first_names::{FirstNames, Page};
 use crate::tree::watch::Modes;
 
-/// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response, which the caller
-/// removes. `events` receives the notification frames that must be sent before the response.
+/// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response,
+/// which the caller removes. `events` receives the notification frames that must be sent before the
+/// response.
 #[inline]
 pub fn read(
     ctx: &mut ReadContext<'_>,
@@ -136,8 +137,9 @@ fn dispatch(
 /// A read with an estimated cost of at least this runs only on its connection's task.
 pub const LONG_READ_BYTES: usize = 1 << 20;
 
-/// Estimates the size of a read's response without computing the response. Reads that may be large or slow are
-/// estimated at [`LONG_READ_BYTES`]. Includes the cost of checking the znode's ACL against `ids`.
+/// Estimates the size of a read's response without computing the response. Reads that may be large
+/// or slow are estimated at [`LONG_READ_BYTES`]. Includes the cost of checking the znode's ACL
+/// against `ids`.
 pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     /// Upper bound on the size of a connection's identities.
     const IDENTITIES: usize = 16 << 10;
@@ -263,7 +265,8 @@ pub(super) fn children(
 
     ctx.allow(node, perm::READ)?;
     if ctx.tree.cached_listing_bytes(id).is_none() {
-        // Charging nothing only checks the limit: a request that is beyond it may not build another list.
+        // Charging nothing only checks the limit: a request that is beyond it may not build another
+        // list.
         ctx.work_meter.charge(0)?;
     }
 
@@ -371,14 +374,15 @@ impl MultiReadLimits {
         self.ops_max == 0 || ops <= self.ops_max
     }
 
-    /// Whether an extended multiRead may have this many operations. ClickHouse reads a block of 65,409 rows at once.
+    /// Whether an extended multiRead may have this many operations. ClickHouse reads a block of
+    /// 65,409 rows at once.
     pub(super) fn allow_extended_ops(&self, ops: usize) -> bool {
         const TIMES: usize = 100;
         self.allow_ops(ops.div_ceil(TIMES))
     }
 
-    /// Whether an extended multiRead may return this many bytes. The limit grows with the tree's data size, so that a
-    /// small tree cannot be amplified into a larger response.
+    /// Whether an extended multiRead may return this many bytes. The limit grows with the tree's
+    /// data size, so that a small tree cannot be amplified into a larger response.
     pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
         const TIMES: usize = 4;
         let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));
@@ -390,8 +394,8 @@ impl MultiReadLimits {
     }
 }
 
-/// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments". ZooKeeper has these
-/// limits only since 3.9.7, so a previously working client may hit them.
+/// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments".
+/// ZooKeeper has these limits only since 3.9.7, so a previously working client may hit them.
 #[cold]
 pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     let session = ctx.session;

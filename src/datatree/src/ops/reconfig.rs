@@ -1,10 +1,12 @@
 //! reconfig: changes the ensemble's membership.
 //!
-//! Errors are checked in the same order as in Java. The order is part of the interface: a caller without permission
-//! learns whether the feature is enabled, and whether the new configuration is valid.
+//! Errors are checked in the same order as in Java. The order is part of the interface: a caller
+//! without permission learns whether the feature is enabled, and whether the new configuration is
+//! valid.
 //!
-//! What Java accepts is accepted, also a voter that is absent: Kubernetes operators and scripts add members before they
-//! run, and while a quorum remains the change can be undone. The log warns, and `ferrokeeper ensemble add` is stricter.
+//! What Java accepts is accepted, also a voter that is absent: Kubernetes operators and scripts add
+//! members before they run, and while a quorum remains the change can be undone. The log warns, and
+//! `ferrokeeper ensemble add` is stricter.
 
 use base::ids::{ServerId, Zxid};
 use proto::client::ReconfigRequest;
@@ -169,7 +171,8 @@ fn next_members(
         ChangeError::Unreadable(why) => Refused(ErrorCode::MARSHALLING_ERROR, why),
     })?;
 
-    // A Java server does not report its version. An older one could no longer follow, which might cost the quorum.
+    // A Java server does not report its version. An older one could no longer follow, which might
+    // cost the quorum.
     let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
         let why = "a member may be ZooKeeper before 3.10, which cannot read a secure client port; \

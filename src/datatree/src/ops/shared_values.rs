@@ -2,8 +2,8 @@
 
 use crate::tree::value::{SharedValue, Value};
 
-/// The values that one response shares with the tree. Each value comes with the offset in the output buffer at which it
-/// must be inserted. The offsets ascend.
+/// The values that one response shares with the tree. Each value comes with the offset in the
+/// output buffer at which it must be inserted. The offsets ascend.
 #[derive(Default)]
 pub struct SharedValues {
     list: Vec<(usize, SharedValue)>,

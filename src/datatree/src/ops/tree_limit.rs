@@ -1,5 +1,6 @@
-//! Refuses writes that would grow the tree beyond the memory of this server or of another voter. The error is the one
-//! for a full disk. Only prep refuses, so a follower applies whatever is committed.
+//! Refuses writes that would grow the tree beyond the memory of this server or of another voter.
+//! The error is the one for a full disk. Only prep refuses, so a follower applies whatever is
+//! committed.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use super::write_context::WriteContext;
 use super::{LogRateLimit, leading_path};
 use crate::tree::Tree;
 
-/// Writes may not use the last 1/`RESERVED_PART` of the limit, which is for new sessions and for checkpoints.
+/// Writes may not use the last 1/`RESERVED_PART` of the limit, which is for new sessions and for
+/// checkpoints.
 const RESERVED_PART: usize = 16;
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
@@ -68,7 +70,8 @@ impl TreeLimit {
             && tree.memory_bytes().saturating_add_signed(growth) <= self.memory_bytes_max()
     }
 
-    /// While the tree is within a tenth of a limit: why writes are refused, and what the operator can do.
+    /// While the tree is within a tenth of a limit: why writes are refused, and what the operator
+    /// can do.
     pub fn explain_if_nearly_full(&self, tree: &Tree) -> Option<String> {
         let tenth = (self.content_bytes_max() / 10) as isize;
         (!self.fits(tree, tenth)).then(|| self.explain_refusal(tree, tenth))
@@ -105,8 +108,8 @@ impl TreeLimit {
     }
 }
 
-/// Refuses a validated request if it grows the tree beyond the limit. `record` is the transaction's record. For a
-/// multi, the net effect counts.
+/// Refuses a validated request if it grows the tree beyond the limit. `record` is the transaction's
+/// record. For a multi, the net effect counts.
 pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), ErrorCode> {
     let limit = &ctx.rules.tree_limit;
     if !ctx.pending.request_grows_tree() || limit.fits(ctx.tree, ctx.pending.tree_growth(ctx.tree))

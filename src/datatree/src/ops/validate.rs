@@ -1,8 +1,8 @@
-//! Validates a transaction received from another member before it is logged. Everything in the log will be applied, and
-//! applying must not fail.
+//! Validates a transaction received from another member before it is logged. Everything in the log
+//! will be applied, and applying must not fail.
 //!
-//! Decodes the same records as [`apply`](super::apply()). Corresponds to Java's `SerializeUtils.deserializeTxn`, as
-//! called by `Follower`.
+//! Decodes the same records as [`apply`](super::apply()). Corresponds to Java's
+//! `SerializeUtils.deserializeTxn`, as called by `Follower`.
 
 use base::ids::{SessionId, Zxid};
 use jute::Error;

@@ -62,8 +62,9 @@ fn modes_of(kind: i32, persistent: Modes) -> Result<Modes, ErrorCode> {
     }
 }
 
-/// Restores the watches from a client's previous connection. If a znode has changed since, the client is notified
-/// immediately, provided that it may read the znode. If the znode is unchanged, the watch is registered again.
+/// Restores the watches from a client's previous connection. If a znode has changed since, the
+/// client is notified immediately, provided that it may read the znode. If the znode is unchanged,
+/// the watch is registered again.
 pub(super) fn set(
     ctx: &mut ReadContext<'_>,
     request: &SetWatches2<'_>,
@@ -111,8 +112,8 @@ pub(super) fn set(
     Ok(())
 }
 
-/// Notifies the client if it may read the znode. Exceeding the work limit gives the same error as too many watches,
-/// which closes the connection.
+/// Notifies the client if it may read the znode. Exceeding the work limit gives the same error as
+/// too many watches, which closes the connection.
 fn notify_reader(
     ctx: &ReadContext<'_>,
     node: &Node,

@@ -24,7 +24,8 @@ pub enum Written {
 /// Offset of the type in a transaction header.
 const TYPE_AT: usize = 28;
 
-/// Validates a request and appends its transaction to `out`. A rejected request leaves no outstanding changes.
+/// Validates a request and appends its transaction to `out`. A rejected request leaves no
+/// outstanding changes.
 pub fn write(
     ctx: &mut WriteContext<'_>,
     cxid: i32,
@@ -78,7 +79,8 @@ pub fn write(
     }
     out[start + TYPE_AT..start + TYPE_AT + 4].copy_from_slice(&op.0.to_be_bytes());
 
-    // A closeSession without a path list gets no digest, because readers would parse the digest as the list.
+    // A closeSession without a path list gets no digest, because readers would parse the digest as
+    // the list.
     if let Some(sum) = ctx.pending.digest(ctx.tree)
         && (op != OpCode::CLOSE_SESSION || ctx.rules.close_session_lists_paths)
     {

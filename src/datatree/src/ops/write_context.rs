@@ -18,7 +18,8 @@ pub struct WriteContext<'a> {
     pub pending: &'a mut Pending,
     pub rules: &'a Rules,
     pub session: SessionId,
-    /// The session's error, if any. Each operation reports it at the same point of validation as Java.
+    /// The session's error, if any. Each operation reports it at the same point of validation as
+    /// Java.
     pub session_error: Option<ErrorCode>,
     /// The error if the session cannot own ephemerals, which requires a global session.
     pub ephemeral_error: Option<ErrorCode>,
@@ -26,15 +27,16 @@ pub struct WriteContext<'a> {
     pub zxid: Zxid,
     /// Wall clock; the same for every part of a multi.
     pub time: WallTime,
-    /// The request was forwarded by a learner, which waits for a transaction even if the request is malformed.
+    /// The request was forwarded by a learner, which waits for a transaction even if the request is
+    /// malformed.
     pub is_remote: bool,
     /// Set only on a leader; `None` when standalone.
     pub members: Option<&'a mut Members>,
     pub work_meter: WorkMeter,
 }
 
-/// ACLs longer than `SHORT_ACL` are rechecked for each watcher when a notification is sent, so they are charged as if
-/// the znode had `ASSUMED_WATCHERS` watchers.
+/// ACLs longer than `SHORT_ACL` are rechecked for each watcher when a notification is sent, so they
+/// are charged as if the znode had `ASSUMED_WATCHERS` watchers.
 const SHORT_ACL: usize = 8;
 const ASSUMED_WATCHERS: usize = 16;
 
@@ -78,7 +80,8 @@ impl WriteContext<'_> {
     }
 }
 
-/// Validates a requested ACL and expands it with the connection's identities. Returns the ACL to store.
+/// Validates a requested ACL and expands it with the connection's identities. Returns the ACL to
+/// store.
 pub(super) fn fix_up(
     tree: &Tree,
     rules: &Rules,

@@ -1,10 +1,12 @@
-//! The sessions that this server tracks, and when they expire. Corresponds to Java's `SessionTrackerImpl`,
-//! `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
+//! The sessions that this server tracks, and when they expire. Corresponds to Java's
+//! `SessionTrackerImpl`, `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`,
+//! `LeaderSessionTracker`, `LearnerSessionTracker`.
 //!
-//! A **local session** is known only to its server, which upgrades it to a global one before its first ephemeral.
+//! A **local session** is known only to its server, which upgrades it to a global one before its
+//! first ephemeral.
 //!
-//! Time is an argument. A touch writes only to the session, so a ping does not modify the shared table. A
-//! session moves to its new expiry bucket lazily, when the old bucket is due.
+//! Time is an argument. A touch writes only to the session, so a ping does not modify the shared
+//! table. A session moves to its new expiry bucket lazily, when the old bucket is due.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -22,14 +24,15 @@ use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTi
 use hashbrown::HashMap;
 use telemetry::client_log::{ClientEvent, ClientLog, ClientLogEntry, SessionRecord, SessionState};
 
-/// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
-/// whichever member leads expires these sessions.
+/// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the
+/// other members, so whichever member leads expires these sessions.
 pub const RESTORED_TIMEOUT: Duration = Duration::ZERO;
 
 #[derive(Default)]
 pub struct Session {
     pub id: SessionId,
-    /// The timeout in milliseconds as on the wire, which takes half the memory of an [`AtomicDuration`].
+    /// The timeout in milliseconds as on the wire, which takes half the memory of an
+    /// [`AtomicDuration`].
     timeout_ms: AtomicI32,
     is_renegotiated: AtomicBool,
     expires_at: AtomicTime<time::Sessions>,
@@ -45,9 +48,11 @@ pub struct Session {
     owner: AtomicU64,
     /// On a leader: the last prepared zxid when the session last resumed, or [`NOT_RESUMED`].
     resumed_at: AtomicZxid,
-    /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255 if unknown.
+    /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255
+    /// if unknown.
     server_byte: AtomicU16,
-    /// No member is known to have heard the client after this time. Outlives roles, unlike the expiry.
+    /// No member is known to have heard the client after this time. Outlives roles, unlike the
+    /// expiry.
     heard_at: AtomicTime<time::Sessions>,
     /// The last touch that was queued for the other members.
     touched_at: AtomicTime<time::Sessions>,
@@ -57,12 +62,14 @@ pub struct Session {
     orphaned_writes: AtomicBool,
     /// A [`Scope`].
     scope: AtomicU8,
-    /// The client log's entry about the last connection to this server, in case the session expires.
+    /// The client log's entry about the last connection to this server, in case the session
+    /// expires.
     last_connection: Mutex<Option<Box<ClientLogEntry>>>,
 }
 
-/// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that
-/// makes the change decides what happens to the session, so a session cannot end locally while it is being upgraded.
+/// Which servers know a session. Within a role, changes at most once, and only from
+/// [`Scope::Local`]. The thread that makes the change decides what happens to the session, so a
+/// session cannot end locally while it is being upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Scope {
@@ -86,7 +93,8 @@ pub enum Owner {
 /// Where a forwarded write comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// A follower and its observers share one link, and a learner that keeps its clients may return on another.
+    /// A follower and its observers share one link, and a learner that keeps its clients may return
+    /// on another.
     pub link: LinkId,
     /// The low byte of the id of the server that has the connection. `None` for a Java server.
     pub server_byte: Option<u8>,
@@ -123,7 +131,8 @@ impl Session {
         *self.last_connection.lock() = Some(Box::new(entry));
     }
 
-    /// Records the end of the session in the client log. Call before the session's connection is closed.
+    /// Records the end of the session in the client log. Call before the session's connection is
+    /// closed.
     pub fn log_end(&self, log: &ClientLog, record: SessionRecord, time: WallTime) {
         let last_connection = self.last_connection.lock().take();
         if record.state == SessionState::Expired
@@ -147,7 +156,8 @@ impl Session {
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_revoked);
     }
 
-    /// Leaves the session without an owner until the role ends. Returns true for the first caller only.
+    /// Leaves the session without an owner until the role ends. Returns true for the first caller
+    /// only.
     pub fn revoke(&self) -> bool {
         self.owner.swap(REVOKED, Ordering::AcqRel) != REVOKED
     }
@@ -161,8 +171,8 @@ impl Session {
         !self.is_closing() && !self.is_revoked()
     }
 
-    /// Records that the client has resumed the session at a learner, when the leader had prepared everything up to
-    /// `prepared`.
+    /// Records that the client has resumed the session at a learner, when the leader had prepared
+    /// everything up to `prepared`.
     pub fn move_to(&self, link: LinkId, server_byte: Option<u8>, prepared: Zxid) {
         self.set_owner(Owner::Link(link));
         self.set_server_byte(server_byte);
@@ -175,7 +185,8 @@ impl Session {
         self.resumed_at.store(prepared, Ordering::Relaxed);
     }
 
-    /// Whether the session last resumed at another server than this learner, and after `zxid` was prepared.
+    /// Whether the session last resumed at another server than this learner, and after `zxid` was
+    /// prepared.
     pub fn resumed_elsewhere_since(
         &self,
         link: LinkId,
@@ -199,7 +210,8 @@ impl Session {
         current != owner.code() && (was_resumed || current == Owner::Here.code())
     }
 
-    /// Like [`Session::claim`], for a forwarded write. The owner is a server, whichever link the server uses.
+    /// Like [`Session::claim`], for a forwarded write. The owner is a server, whichever link the
+    /// server uses.
     pub fn claim_for(&self, origin: Origin) -> bool {
         let owner = self.owner.load(Ordering::Acquire);
         if owner == 0 {
@@ -213,7 +225,8 @@ impl Session {
             return resumed_at == NOT_RESUMED || is_same_server != Some(false);
         }
 
-        // A link from before the resumption may still carry the writes of an earlier connection to the same server.
+        // A link from before the resumption may still carry the writes of an earlier connection to
+        // the same server.
         owner != Owner::Here.code()
             && !self.is_revoked()
             && is_same_server == Some(true)
@@ -251,13 +264,14 @@ impl Session {
         self.scope.load(Ordering::Acquire) == Scope::Local as u8
     }
 
-    /// Makes a local session global. Returns true for the one caller that has to announce it to the ensemble.
+    /// Makes a local session global. Returns true for the one caller that has to announce it to the
+    /// ensemble.
     pub fn upgrade(&self) -> bool {
         self.leave_local(Scope::Global)
     }
 
-    /// Ends the session if local. Returns true for the one caller that did so. No other server needs to be
-    /// notified.
+    /// Ends the session if local. Returns true for the one caller that did so. No other server
+    /// needs to be notified.
     pub fn end_local(&self) -> bool {
         let ended = self.leave_local(Scope::Ended);
         if ended {
@@ -281,9 +295,9 @@ impl Session {
             .is_ok()
     }
 
-    /// Records a touch for the next report. Returns true for the first touch since the last report. `SeqCst` ensures
-    /// that either this call returns true, or the thread that clears the mark then reads `at`. A stale time could
-    /// expire a live session.
+    /// Records a touch for the next report. Returns true for the first touch since the last report.
+    /// `SeqCst` ensures that either this call returns true, or the thread that clears the mark then
+    /// reads `at`. A stale time could expire a live session.
     pub fn mark_touched(&self, at: SessionTime) -> bool {
         self.touched_at.fetch_max(at, Ordering::SeqCst);
         !self.touched.load(Ordering::SeqCst) && !self.touched.swap(true, Ordering::SeqCst)
@@ -312,7 +326,8 @@ impl Session {
         millis(self.timeout_ms.load(Ordering::Relaxed))
     }
 
-    /// Whether the session has had another timeout than the logged one, which is all that a restarted member knows.
+    /// Whether the session has had another timeout than the logged one, which is all that a
+    /// restarted member knows.
     pub fn is_renegotiated(&self) -> bool {
         self.is_renegotiated.load(Ordering::Relaxed)
     }
@@ -332,13 +347,14 @@ impl Session {
         !self.closing.swap(true, Ordering::AcqRel)
     }
 
-    /// Clears the closing mark. Call between two roles, if the closeSession was lost with the leader.
+    /// Clears the closing mark. Call between two roles, if the closeSession was lost with the
+    /// leader.
     pub fn undo_closing(&self) {
         self.closing.store(false, Ordering::Release);
     }
 
-    /// Makes the session local again. Call between two roles, if the createSession of an upgrade was lost with the
-    /// leader.
+    /// Makes the session local again. Call between two roles, if the createSession of an upgrade
+    /// was lost with the leader.
     pub fn undo_upgrade(&self) {
         if !self.has_ended_locally() {
             self.scope.store(Scope::Local as u8, Ordering::Release);
@@ -409,7 +425,8 @@ impl Table {
     }
 }
 
-/// Sessions that time out within the same fraction of a tick expire together. Java rounds up to a whole tick.
+/// Sessions that time out within the same fraction of a tick expire together. Java rounds up to a
+/// whole tick.
 const BUCKETS_PER_TICK: i64 = 8;
 
 pub struct Sessions {
@@ -456,15 +473,16 @@ impl Sessions {
         }
     }
 
-    /// Tracks a global session. An already tracked session is touched, and a local one becomes global.
+    /// Tracks a global session. An already tracked session is touched, and a local one becomes
+    /// global.
     pub fn track(&self, id: SessionId, timeout: Duration, now: SessionTime) -> Arc<Session> {
         let session = self.track_as(Scope::Global, id, timeout, now);
         session.upgrade();
         session
     }
 
-    /// Tracks a global session with the timeout of its createSession. If the session has been resumed in the meantime,
-    /// it keeps the renegotiated timeout.
+    /// Tracks a global session with the timeout of its createSession. If the session has been
+    /// resumed in the meantime, it keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout: Duration, now: SessionTime) {
         let (session, _) = self.find_or_add(Scope::Global, id, timeout, now);
         session.detect_renegotiation(timeout);
@@ -534,7 +552,8 @@ impl Sessions {
         table.buckets.clear();
     }
 
-    /// Begins a new role with only the sessions that satisfy `keeps`. Each gets a full timeout, and has no owner.
+    /// Begins a new role with only the sessions that satisfy `keeps`. Each gets a full timeout, and
+    /// has no owner.
     pub fn restart(&self, now: SessionTime, keeps: impl Fn(&Session) -> bool) {
         let mut table = self.table.lock();
         table.buckets.clear();
@@ -555,7 +574,8 @@ impl Sessions {
         self.table.lock().by_id.remove(&id)
     }
 
-    /// Records a sign of life. Another thread may have recorded a later one since the caller read the clock.
+    /// Records a sign of life. Another thread may have recorded a later one since the caller read
+    /// the clock.
     pub fn touch(&self, session: &Session, now: SessionTime) {
         if now > session.heard_at() {
             session.heard_at.fetch_max(now, Ordering::Relaxed);
@@ -614,7 +634,8 @@ impl Sessions {
         first.map_or(latest, |(at, _)| latest.min(*at))
     }
 
-    /// Returns one of the sessions that have timed out, in no particular order. It stays tracked until it is removed.
+    /// Returns one of the sessions that have timed out, in no particular order. It stays tracked
+    /// until it is removed.
     pub fn next_expired(&self, now: SessionTime) -> Option<Arc<Session>> {
         let mut table = self.table.lock();
         while let Some((at, session)) = table.pop_due(now) {
@@ -636,15 +657,16 @@ impl Sessions {
         None
     }
 
-    /// Keeps a session that [`Sessions::next_expired`] returned, because another server decides when it expires. The session
-    /// is checked again later.
+    /// Keeps a session that [`Sessions::next_expired`] returned, because another server decides
+    /// when it expires. The session is checked again later.
     pub fn keep(&self, session: Arc<Session>, now: SessionTime) {
         self.renew(&session, now);
         let expires = session.expires_at();
         self.table.lock().schedule_check(expires, session);
     }
 
-    /// Extends a session that [`Sessions::next_expired`] returned, although its client has not been heard from.
+    /// Extends a session that [`Sessions::next_expired`] returned, although its client has not been
+    /// heard from.
     pub fn prolong(&self, session: Arc<Session>, until: SessionTime) {
         let before = session.expires_at();
         let until = self.bucket(until);

@@ -1,7 +1,8 @@
-//! The password of a session: 16 bytes that every member computes from the session's id, so that none is stored.
+//! The password of a session: 16 bytes that every member computes from the session's id, so that
+//! none is stored.
 //!
-//! ZooKeeper's password is a checksum that anybody can compute. With a secret key, which Java does not know, the password
-//! is the first half of the HMAC-SHA256 of the id.
+//! ZooKeeper's password is a checksum that anybody can compute. With a secret key, which Java does
+//! not know, the password is the first half of the HMAC-SHA256 of the id.
 
 use std::fmt;
 
@@ -21,7 +22,8 @@ pub struct SessionKeys {
 }
 
 impl SessionKeys {
-    /// The password for a connect response. A client that resumes its session adopts this password too.
+    /// The password for a connect response. A client that resumes its session adopts this password
+    /// too.
     pub fn password(&self, id: SessionId) -> [u8; PASSWORD_BYTES] {
         self.issue.password(id)
     }
@@ -45,8 +47,8 @@ impl SessionKey {
         SessionKey::Secret(Box::new(mac))
     }
 
-    /// Identifies a secret key in public: the start of the password for an id that no session has. That reveals less than
-    /// anybody learns by opening a session.
+    /// Identifies a secret key in public: the start of the password for an id that no session has.
+    /// That reveals less than anybody learns by opening a session.
     pub fn fingerprint(&self) -> Option<u32> {
         let [a, b, c, d, ..] = self.password(SessionId::NONE);
         matches!(self, SessionKey::Secret(_)).then_some(u32::from_be_bytes([a, b, c, d]))
@@ -85,7 +87,8 @@ fn mac(key: &Hmac<Sha256>, id: SessionId) -> Hmac<Sha256> {
     key.clone().chain_update(id.0.to_be_bytes())
 }
 
-/// Computed like `java.util.Random` seeded from the id, because clients may hold passwords issued by Java servers.
+/// Computed like `java.util.Random` seeded from the id, because clients may hold passwords issued
+/// by Java servers.
 pub fn zookeeper_password(id: SessionId) -> [u8; PASSWORD_BYTES] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;

@@ -1,5 +1,5 @@
-//! Interned ACLs: each distinct ACL is stored once, under an id that nodes refer to. Corresponds to Java's
-//! `ReferenceCountedACLCache`.
+//! Interned ACLs: each distinct ACL is stored once, under an id that nodes refer to. Corresponds to
+//! Java's `ReferenceCountedACLCache`.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ struct Slot {
     nodes: u64,
 }
 
-/// An ACL id with the ACL's hash. Caching the hash keeps resizing cheap, which matters because requests are blocked
-/// meanwhile.
+/// An ACL id with the ACL's hash. Caching the hash keeps resizing cheap, which matters because
+/// requests are blocked meanwhile.
 struct HashedId {
     hash: u64,
     id: u32,

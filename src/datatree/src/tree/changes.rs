@@ -1,8 +1,10 @@
-//! Tracks what changed since the last checkpoint, and provides a checkpoint with a consistent image of those changes.
+//! Tracks what changed since the last checkpoint, and provides a checkpoint with a consistent image
+//! of those changes.
 //!
-//! An image is exact at the zxid at which it began. The checkpoint reads the nodes incrementally under the read lock
-//! while the tree keeps changing. This is copy-on-write: a node that the checkpoint has not read yet is saved before it
-//! is modified. So beginning an image only swaps lists, however many nodes are dirty.
+//! An image is exact at the zxid at which it began. The checkpoint reads the nodes incrementally
+//! under the read lock while the tree keeps changing. This is copy-on-write: a node that the
+//! checkpoint has not read yet is saved before it is modified. So beginning an image only swaps
+//! lists, however many nodes are dirty.
 
 use base::atomics::{AtomicBool, AtomicUsize, Ordering};
 use base::ids::{SessionId, Zxid};
@@ -13,20 +15,21 @@ use super::size_class::allocated;
 use super::stored::StoredNode;
 use super::{NodeId, Set, Tree};
 
-/// [`Tree::take_nodes`] returns early once it has visited this many bytes of paths and data. That bounds the time under
-/// the lock, and the growth of the checkpoint's buffer.
+/// [`Tree::take_nodes`] returns early once it has visited this many bytes of paths and data. That
+/// bounds the time under the lock, and the growth of the checkpoint's buffer.
 const TAKEN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that reused the slot.
+    /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that
+    /// reused the slot.
     nodes: NodeList,
     /// Paths of deleted nodes that an earlier checkpoint had written.
     removed: Vec<Box<str>>,
     removed_bytes: usize,
     pub sessions: Set<SessionId>,
-    /// Selects which of a node's two dirty bits means "changed since the last image began". The other bit means "not
-    /// yet read by that image".
+    /// Selects which of a node's two dirty bits means "changed since the last image began". The
+    /// other bit means "not yet read by that image".
     generation: usize,
     in_progress: AtomicBool,
     saved: Mutex<Vec<Saved>>,
@@ -63,8 +66,8 @@ impl Saved {
     }
 }
 
-/// A list of ids in blocks, so that growing never copies the whole list. The list grows under the tree lock, where a
-/// large allocation would add latency.
+/// A list of ids in blocks, so that growing never copies the whole list. The list grows under the
+/// tree lock, where a large allocation would add latency.
 #[derive(Default)]
 struct NodeList {
     blocks: Vec<Vec<NodeId>>,
@@ -93,7 +96,8 @@ impl NodeList {
     }
 }
 
-/// All changes up to one zxid. Removals must be written first, because a new node may reuse the path of a deleted one.
+/// All changes up to one zxid. Removals must be written first, because a new node may reuse the
+/// path of a deleted one.
 pub struct Image {
     pub zxid: Zxid,
     pub removed: Vec<Box<str>>,
@@ -105,8 +109,9 @@ pub struct Image {
 }
 
 impl Image {
-    /// Orders the nodes by their place in memory, which takes no lock. Reading them then causes fewer cache misses, and
-    /// siblings tend to stay together. Call before the first [`Tree::take_nodes`].
+    /// Orders the nodes by their place in memory, which takes no lock. Reading them then causes
+    /// fewer cache misses, and siblings tend to stay together. Call before the first
+    /// [`Tree::take_nodes`].
     pub fn sort(&mut self) {
         assert_eq!(self.taken, 0, "the image is being read");
         let blocks = std::mem::take(&mut self.nodes.blocks);
@@ -128,14 +133,14 @@ impl Tree {
         self.changes.list_bytes() + self.changes.image_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether saved copies of changed znodes are waiting for [`Tree::take_nodes`]. The checkpoint is then slower than
-    /// the writes.
+    /// Whether saved copies of changed znodes are waiting for [`Tree::take_nodes`]. The checkpoint
+    /// is then slower than the writes.
     pub fn has_saved_nodes(&self) -> bool {
         !self.changes.saved.lock().is_empty()
     }
 
-    /// Begins an image of everything that changed since the previous image. Before the next one begins, the image must
-    /// be fully consumed by [`Tree::take_nodes`].
+    /// Begins an image of everything that changed since the previous image. Before the next one
+    /// begins, the image must be fully consumed by [`Tree::take_nodes`].
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
@@ -170,8 +175,8 @@ impl Tree {
         }
     }
 
-    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. Returns `false` after the last
-    /// node.
+    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. Returns
+    /// `false` after the last node.
     pub fn take_nodes(
         &self,
         image: &mut Image,
@@ -221,8 +226,8 @@ impl Tree {
         more
     }
 
-    /// Marks everything dirty, for an empty store, in steps of `count` slots from the slot `from`. Returns where the next
-    /// step begins, or `None` after the last one.
+    /// Marks everything dirty, for an empty store, in steps of `count` slots from the slot `from`.
+    /// Returns where the next step begins, or `None` after the last one.
     pub fn mark_all(&mut self, from: u32, count: u32) -> Option<u32> {
         let end = self.slab.slot_count().min(from.saturating_add(count));
         for id in (from..end).map(NodeId) {

@@ -1,8 +1,8 @@
 //! Visits all children of a node in one pass, for a listing or a page of children.
 //!
-//! Writes wait for the whole pass, because a response shows one state of the tree. Siblings form a linked list, so in a
-//! large tree each step waits for a cache miss, and the next miss cannot begin before. A scan of the slab reads other
-//! nodes too, but sequentially.
+//! Writes wait for the whole pass, because a response shows one state of the tree. Siblings form a
+//! linked list, so in a large tree each step waits for a cache miss, and the next miss cannot begin
+//! before. A scan of the slab reads other nodes too, but sequentially.
 
 use std::hint::black_box;
 
@@ -28,7 +28,8 @@ impl Tree {
     }
 }
 
-/// Each name is an allocation of its own. Loading a batch of them first lets their cache misses overlap.
+/// Each name is an allocation of its own. Loading a batch of them first lets their cache misses
+/// overlap.
 fn visit_in_batches<'t>(
     mut nodes: impl Iterator<Item = &'t Node>,
     mut visit: impl FnMut(&'t Node),

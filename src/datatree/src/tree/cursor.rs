@@ -1,9 +1,9 @@
 //! An incremental traversal of a tree that may change between steps.
 //!
-//! A node never moves to another slab slot, so the cursor scans the slots and keeps a visited bit for each. A node
-//! that exists from the start of the traversal until the cursor reaches it is visited exactly once, after its parent.
-//! Nodes created later are skipped: the consumer also applies the transactions after the cursor's zxid, which recreate
-//! them.
+//! A node never moves to another slab slot, so the cursor scans the slots and keeps a visited bit
+//! for each. A node that exists from the start of the traversal until the cursor reaches it is
+//! visited exactly once, after its parent. Nodes created later are skipped: the consumer also
+//! applies the transactions after the cursor's zxid, which recreate them.
 
 use base::ids::Zxid;
 
@@ -35,8 +35,8 @@ impl Cursor {
         self.as_of
     }
 
-    /// Visits nodes until `visit` returns false or the traversal is complete. The root's path is "". Returns whether
-    /// there may be more nodes.
+    /// Visits nodes until `visit` returns false or the traversal is complete. The root's path is
+    /// "". Returns whether there may be more nodes.
     pub fn advance(&mut self, tree: &Tree, mut visit: impl FnMut(&str, &Node) -> bool) -> bool {
         let mut path = String::new();
         let mut more = true;
@@ -61,7 +61,8 @@ impl Cursor {
                 more = visit(&path, node);
             }
 
-            // A node may have hundreds of large ancestors. If some remain, the next step resumes at the same slot.
+            // A node may have hundreds of large ancestors. If some remain, the next step resumes at
+            // the same slot.
             if self.unvisited.is_empty() {
                 self.next += 1;
             }
@@ -113,7 +114,8 @@ mod tests {
     #[test]
     fn step_can_stop_between_ancestors() {
         let mut tree = Tree::bare(false);
-        // Free slots are reused in LIFO order, so the children end up before their parents in the slab.
+        // Free slots are reused in LIFO order, so the children end up before their parents in the
+        // slab.
         for id in ["/x", "/y", "/z"].map(|path| create(&mut tree, path)) {
             tree.delete(id, Zxid::ZERO);
         }

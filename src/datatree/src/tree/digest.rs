@@ -1,8 +1,10 @@
-//! A checksum of the whole tree: the sum of one CRC-32 per node, updated incrementally. Servers that applied the same
-//! transactions have the same sum, and each transaction carries the sum expected after applying it.
+//! A checksum of the whole tree: the sum of one CRC-32 per node, updated incrementally. Servers
+//! that applied the same transactions have the same sum, and each transaction carries the sum
+//! expected after applying it.
 //!
-//! Corresponds to Java's `DigestCalculator`, `AdHash` and the digest log of `DataTree`. Nodes under "/zookeeper" are
-//! excluded, because each server updates quota usage there locally. ACLs are excluded too.
+//! Corresponds to Java's `DigestCalculator`, `AdHash` and the digest log of `DataTree`. Nodes under
+//! "/zookeeper" are excluded, because each server updates quota usage there locally. ACLs are
+//! excluded too.
 
 use std::collections::VecDeque;
 
@@ -19,8 +21,9 @@ pub fn counts(path: &str) -> bool {
     !path.starts_with(UNCOUNTED)
 }
 
-/// A node's two CRCs: `body` covers path and data, and `whole` extends that with the stat fields. `body` is cached
-/// because data may be large, while the stat changes with every child. Both are zero for an excluded node.
+/// A node's two CRCs: `body` covers path and data, and `whole` extends that with the stat fields.
+/// `body` is cached because data may be large, while the stat changes with every child. Both are
+/// zero for an excluded node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeDigest {
     body: u32,
@@ -102,14 +105,15 @@ impl TreeDigest {
         }
     }
 
-    /// Whether the sum equals a transaction's digest. A digest of another version cannot be compared, and is treated as
-    /// a match.
+    /// Whether the sum equals a transaction's digest. A digest of another version cannot be
+    /// compared, and is treated as a match.
     pub(super) fn agrees(&self, expected: TxnDigest) -> bool {
         expected.version != VERSION || expected.tree_digest as u64 == self.sum
     }
 
-    /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or on the one that
-    /// created the transaction. The mismatch alone cannot tell which, so the members of an ensemble compare their sums.
+    /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or
+    /// on the one that created the transaction. The mismatch alone cannot tell which, so the
+    /// members of an ensemble compare their sums.
     pub(super) fn compare(&mut self, zxid: Zxid, expected: TxnDigest) {
         self.differs = !self.agrees(expected);
         if !self.differs {
@@ -136,7 +140,8 @@ impl TreeDigest {
         self.mismatches
     }
 
-    /// Whether the latest comparison was a mismatch. A digest covers the whole tree, so a match outdates earlier ones.
+    /// Whether the latest comparison was a mismatch. A digest covers the whole tree, so a match
+    /// outdates earlier ones.
     pub fn differs(&self) -> bool {
         self.differs
     }

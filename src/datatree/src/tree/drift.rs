@@ -1,11 +1,13 @@
 //! Corrects the wrong digests that Java logs after a `create` or `create2` with the container flag.
 //!
-//! Such a request creates a persistent znode, but `PrepRequestProcessor` predicts the digest for a container. Each
-//! prediction builds on the one before, so the error, the **drift**, lasts until Java has no outstanding change. The
-//! drift changes with the znode for as long as Java takes that znode from an outstanding change.
+//! Such a request creates a persistent znode, but `PrepRequestProcessor` predicts the digest for a
+//! container. Each prediction builds on the one before, so the error, the **drift**, lasts until
+//! Java has no outstanding change. The drift changes with the znode for as long as Java takes that
+//! znode from an outstanding change.
 //!
-//! A transaction shows neither the flag nor what was outstanding, so all possibilities are tried. One of them must give
-//! the logged digest exactly. They are at most 512, so about one real difference in a million could pass as a drift.
+//! A transaction shows neither the flag nor what was outstanding, so all possibilities are tried.
+//! One of them must give the logged digest exactly. They are at most 512, so about one real
+//! difference in a million could pass as a drift.
 
 use std::collections::VecDeque;
 
@@ -17,7 +19,8 @@ use super::{Kind, NodeId, Tree};
 
 /// Older suspects are unlikely to be outstanding still.
 const SUSPECTS_MAX: usize = 256;
-/// The terms of a transaction that are tried independently. Further terms go with the last of these.
+/// The terms of a transaction that are tried independently. Further terms go with the last of
+/// these.
 const CHOICES_MAX: usize = 8;
 
 #[derive(Default)]
@@ -49,8 +52,8 @@ impl Tree {
         self.drift.offset
     }
 
-    /// Returns the digest of the transaction that was just applied, corrected if a drift explains it. `created` lists the
-    /// paths of the transaction's `create` and `create2` operations.
+    /// Returns the digest of the transaction that was just applied, corrected if a drift explains
+    /// it. `created` lists the paths of the transaction's `create` and `create2` operations.
     #[inline]
     pub(crate) fn without_drift<'p>(
         &mut self,
@@ -124,12 +127,14 @@ impl Drift {
         let fits = |subset: &u32| continues(*subset) || offset == change(*subset);
 
         let mut fitting = (0..1 << terms.len().min(CHOICES_MAX)).filter(fits);
-        // Two znodes can have the same error. If several subsets fit, the znodes of all of them stay suspects.
+        // Two znodes can have the same error. If several subsets fit, the znodes of all of them
+        // stay suspects.
         let Some(possible) = fitting.clone().reduce(|all, subset| all | subset) else {
             return false;
         };
 
-        // An offset of zero alone does not show that nothing was outstanding: the errors of two znodes can cancel out.
+        // An offset of zero alone does not show that nothing was outstanding: the errors of two
+        // znodes can cancel out.
         if !fitting.any(continues) {
             self.suspects.clear();
         }

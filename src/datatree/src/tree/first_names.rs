@@ -2,8 +2,8 @@
 
 /// The first names in sorted order: as many as fit into a page, and at least one.
 ///
-/// Candidates are sorted only when they fill two pages. So a name costs a few comparisons even if the names arrive in
-/// descending order, as the children of a queue do.
+/// Candidates are sorted only when they fill two pages. So a name costs a few comparisons even if
+/// the names arrive in descending order, as the children of a queue do.
 pub struct FirstNames<N> {
     candidates: Vec<N>,
     bytes: usize,

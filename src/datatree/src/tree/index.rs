@@ -1,8 +1,8 @@
-//! The path index: sharded hash tables keyed by the hash of the full path. A lookup costs one hash and one probe at any
-//! depth, and resizing a single small shard is quick.
+//! The path index: sharded hash tables keyed by the hash of the full path. A lookup costs one hash
+//! and one probe at any depth, and resizing a single small shard is quick.
 //!
-//! Entries are eight bytes and probing is linear. So even in a tree far larger than the CPU caches, a lookup has only
-//! one cache miss here, which can be prefetched ([`PathIndex::preload`]).
+//! Entries are eight bytes and probing is linear. So even in a tree far larger than the CPU caches,
+//! a lookup has only one cache miss here, which can be prefetched ([`PathIndex::preload`]).
 //!
 //! With `hashbrown` alone, a lookup could not be prefetched, and a resize would stall a request.
 
@@ -48,8 +48,8 @@ impl PathIndex {
         PathHash(self.seed.hash_one(path.as_ref()))
     }
 
-    /// Looks up a node by the hash of its path. `is_match` compares the exact path, because different paths may have
-    /// the same hash.
+    /// Looks up a node by the hash of its path. `is_match` compares the exact path, because
+    /// different paths may have the same hash.
     pub(super) fn find(
         &self,
         hash: PathHash,
@@ -76,8 +76,8 @@ impl PathIndex {
         self.tables[hash.table()].insert(IndexEntry::new(hash.tag(), id));
     }
 
-    /// Adds an entry without the cache miss of [`PathIndex::insert`]. The index must have only such entries, and is
-    /// unusable until [`PathIndex::place_appended`].
+    /// Adds an entry without the cache miss of [`PathIndex::insert`]. The index must have only such
+    /// entries, and is unusable until [`PathIndex::place_appended`].
     pub(super) fn append(&mut self, hash: PathHash, id: NodeId) {
         self.tables[hash.table()].append(IndexEntry::new(hash.tag(), id));
     }
@@ -126,8 +126,9 @@ impl IndexEntry {
     }
 }
 
-/// An open-addressing hash table: an entry is in its home slot or a later one, with no empty slot in between. Home
-/// slots are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
+/// An open-addressing hash table: an entry is in its home slot or a later one, with no empty slot
+/// in between. Home slots are ordered by tag, so a table can have any length, and resizing reads
+/// and writes sequentially.
 #[derive(Default)]
 struct Table {
     entries: Box<[IndexEntry]>,
@@ -221,7 +222,8 @@ impl Table {
         }
     }
 
-    /// Removes an entry by backward shifting: later entries move up, but never before their home slot.
+    /// Removes an entry by backward shifting: later entries move up, but never before their home
+    /// slot.
     fn remove(&mut self, at: usize) {
         self.used -= 1;
         let mut hole = at;
@@ -250,7 +252,8 @@ mod tests {
 
     use super::*;
 
-    /// Few distinct tags, to force collisions, and some at the very end, so that probing wraps around.
+    /// Few distinct tags, to force collisions, and some at the very end, so that probing wraps
+    /// around.
     fn tag() -> impl Strategy<Value = u32> {
         prop_oneof![
             (0..40u32).prop_map(|n| n << 26),

@@ -4,11 +4,13 @@
 
 use super::Node;
 
-/// Longer lists stay unsorted, because hashing and sorting would add noticeably to the first listing after each change.
+/// Longer lists stay unsorted, because hashing and sorting would add noticeably to the first
+/// listing after each change.
 pub(super) const CHILDREN_MAX: u32 = 24;
 const BUCKETS_MIN: usize = 8;
 
-/// Sorts by bucket, and within a bucket by age. Java's table is larger if the znode once had more children.
+/// Sorts by bucket, and within a bucket by age. Java's table is larger if the znode once had more
+/// children.
 pub(super) fn sorted(mut children: Vec<&Node>) -> Vec<&Node> {
     // The table doubles when it is more than three quarters full.
     let buckets = (children.len() * 4)

@@ -1,8 +1,9 @@
-//! The in-memory data tree at one zxid, and its primitive mutations: znodes, ACLs, ephemeral owners, sessions and
-//! quotas. Corresponds to Java's `DataTree`.
+//! The in-memory data tree at one zxid, and its primitive mutations: znodes, ACLs, ephemeral
+//! owners, sessions and quotas. Corresponds to Java's `DataTree`.
 //!
-//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error ([`CreateError`] and
-//! others) and never stops the server, because such mutations occur when a log is replayed over a newer tree.
+//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error
+//! ([`CreateError`] and others) and never stops the server, because such mutations occur when a log
+//! is replayed over a newer tree.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -48,8 +49,8 @@ use proto::{Stat, StatPersisted};
 use quota::QuotaIndex;
 
 type Set<T> = HashSet<T, RandomState>;
-/// A set that may have millions of nodes. Unlike a hash table it never rehashes under the tree's lock, and its order is
-/// that of the nodes in memory.
+/// A set that may have millions of nodes. Unlike a hash table it never rehashes under the tree's
+/// lock, and its order is that of the nodes in memory.
 type NodeSet = BTreeSet<NodeId>;
 type Map<K, V> = HashMap<K, V, RandomState>;
 
@@ -79,8 +80,8 @@ struct SessionEphemerals {
     path_bytes: usize,
 }
 
-/// The znodes, with their ACLs and sessions. Aligned to a pair of cache lines, so that no field is fetched with the word of the
-/// lock around the tree, which every batch of reads writes.
+/// The znodes, with their ACLs and sessions. Aligned to a pair of cache lines, so that no field is
+/// fetched with the word of the lock around the tree, which every batch of reads writes.
 #[repr(align(128))]
 pub struct Tree {
     slab: Slab,
@@ -106,11 +107,11 @@ pub struct Tree {
     /// `None` if `digest.enabled` is off.
     digest: Option<TreeDigest>,
     drift: Drift,
-    /// A fuzzy snapshot may already reflect transactions up to this zxid, which are then replayed. The digest is
-    /// meaningless before this zxid.
+    /// A fuzzy snapshot may already reflect transactions up to this zxid, which are then replayed.
+    /// The digest is meaningless before this zxid.
     exact_from: Zxid,
-    /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no trace of that. Before
-    /// this zxid, digest mismatches are ignored until one digest has matched.
+    /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no
+    /// trace of that. Before this zxid, digest mismatches are ignored until one digest has matched.
     digest_grace_until: Zxid,
     changes: Changes,
     /// See [`Tree::placeholder`].
@@ -132,8 +133,8 @@ impl Tree {
         self
     }
 
-    /// An empty tree with the same settings, which stands in for the data at `zxid` while that data is only on disk. A
-    /// placeholder must not be served, changed or stored.
+    /// An empty tree with the same settings, which stands in for the data at `zxid` while that data
+    /// is only on disk. A placeholder must not be served, changed or stored.
     #[must_use]
     pub fn placeholder(&self, zxid: Zxid) -> Tree {
         let mut tree = Tree::new(self.extended_types);
@@ -188,7 +189,8 @@ impl Tree {
         tree
     }
 
-    // --- reading -------------------------------------------------------------------------------------------
+    // ---
+    // reading --------------------------------------------------------------------------------
 
     /// Looks up a node by path. "/" and "" both mean the root; no other normalization is done.
     pub fn find(&self, path: &str) -> Option<NodeId> {
@@ -208,8 +210,8 @@ impl Tree {
         dir.is_some_and(|dir| path::is_joined(path, &dir.path, node.name()))
     }
 
-    /// Like [`Tree::find`], but skips the path comparison, so a hash collision may return the wrong node. Faster, and
-    /// good enough for estimates.
+    /// Like [`Tree::find`], but skips the path comparison, so a hash collision may return the wrong
+    /// node. Faster, and good enough for estimates.
     pub fn guess(&self, path: &[u8]) -> Option<NodeId> {
         match path {
             b"" | b"/" => Some(NodeId::ROOT),
@@ -305,8 +307,8 @@ impl Tree {
         Some(self.dir(id)?.listing.get()?.len())
     }
 
-    /// The jute-encoded names of a node's children, or `None` if there are none. Many clients list the same node, often
-    /// at the same time, so the list is cached until the children change.
+    /// The jute-encoded names of a node's children, or `None` if there are none. Many clients list
+    /// the same node, often at the same time, so the list is cached until the children change.
     pub fn listing(&self, id: NodeId) -> Option<&value::Value> {
         let dir = self.dir(id).filter(|dir| dir.count > 0)?;
         Some(dir.listing.get_or_init(|| {
@@ -376,7 +378,8 @@ impl Tree {
         self.slab.live()
     }
 
-    /// Returns the nodes in the next `slot_count` slab slots, and the id to resume from (`None` at the end).
+    /// Returns the nodes in the next `slot_count` slab slots, and the id to resume from (`None` at
+    /// the end).
     pub fn some(
         &self,
         from: NodeId,
@@ -412,8 +415,8 @@ impl Tree {
         self.acls.bytes()
     }
 
-    /// The highest zxid that a client may have seen: the last transaction's, or the start of the epoch if the epoch has
-    /// no transactions yet.
+    /// The highest zxid that a client may have seen: the last transaction's, or the start of the
+    /// epoch if the epoch has no transactions yet.
     pub fn last_zxid(&self) -> Zxid {
         self.last.max(self.epoch_began)
     }
@@ -443,8 +446,8 @@ impl Tree {
         self.digest.as_ref().map(|d| d.sum)
     }
 
-    /// Advances the tree to `zxid`, updates its memory charge, and checks its digest. Call after a transaction is fully
-    /// applied. `expected` is the digest carried by the transaction, if any.
+    /// Advances the tree to `zxid`, updates its memory charge, and checks its digest. Call after a
+    /// transaction is fully applied. `expected` is the digest carried by the transaction, if any.
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
         self.update_charge();
@@ -512,7 +515,8 @@ impl Tree {
         self.sessions.get(&session).copied().map(millis)
     }
 
-    // --- writing -------------------------------------------------------------------------------------------
+    // ---
+    // writing --------------------------------------------------------------------------------
 
     pub fn create(&mut self, new: NewNode<'_>) -> Result<NodeId, CreateError> {
         let (parent_path, name) = path::split(new.path).ok_or(CreateError::NoParent)?;
@@ -551,7 +555,8 @@ impl Tree {
         );
 
         let hash = self.index.hash(path);
-        // An image in progress must get the node and its parent as they were, so both are saved before any change.
+        // An image in progress must get the node and its parent as they were, so both are saved
+        // before any change.
         self.save(id);
         self.mark(self.slab.get(id).parent);
 
@@ -616,8 +621,8 @@ impl Tree {
         }
     }
 
-    /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
-    /// the parent from before the delete, but not the child.
+    /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy
+    /// snapshot may contain the parent from before the delete, but not the child.
     pub(crate) fn delete_missing_child(&mut self, path: &str, zxid: Zxid) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
@@ -700,8 +705,8 @@ impl Tree {
         self.changes.sessions.insert(session);
     }
 
-    /// Updates a parent's cversion and pzxid for a create. The cversion only increases: replaying a create over a newer
-    /// tree must not lower it.
+    /// Updates a parent's cversion and pzxid for a create. The cversion only increases: replaying a
+    /// create over a newer tree must not lower it.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         self.mark(parent);
         let dir = self.dir_mut(parent);
@@ -740,7 +745,8 @@ impl Tree {
         self.slab.get_mut(id).digest = body;
     }
 
-    /// Updates the node's digest and the tree's sum. Call after any field covered by the digest has changed.
+    /// Updates the node's digest and the tree's sum. Call after any field covered by the digest has
+    /// changed.
     fn rehash(&mut self, id: NodeId) {
         let Some(digest) = &mut self.digest else {
             return;

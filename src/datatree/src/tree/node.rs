@@ -1,9 +1,9 @@
-//! In-memory nodes, in a chunked slab of fixed-size entries. The slab grows without moving entries, which would be
-//! slow.
+//! In-memory nodes, in a chunked slab of fixed-size entries. The slab grows without moving entries,
+//! which would be slow.
 //!
-//! Corresponds to Java's `DataNode`. Fields that only a parent needs (path, children, child counters) are in a [`Dir`],
-//! which is allocated with the first child and then kept. Most nodes are leaves, and pay only for an eight-byte
-//! pointer.
+//! Corresponds to Java's `DataNode`. Fields that only a parent needs (path, children, child
+//! counters) are in a [`Dir`], which is allocated with the first child and then kept. Most nodes
+//! are leaves, and pay only for an eight-byte pointer.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,8 +18,8 @@ use proto::StatPersisted;
 use super::digest::NodeDigest;
 use super::value::Value;
 
-/// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used for the lookup is
-/// held.
+/// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used
+/// for the lookup is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(super) u32);
 
@@ -45,8 +45,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Decodes a stored owner. `extended` is `extendedTypesEnabled`: without it a TTL mark is read as an ordinary
-    /// session id.
+    /// Decodes a stored owner. `extended` is `extendedTypesEnabled`: without it a TTL mark is read
+    /// as an ordinary session id.
     pub fn of(owner: i64, extended: bool) -> Kind {
         match owner {
             0 => Kind::Persistent,
@@ -56,8 +56,8 @@ impl Kind {
         }
     }
 
-    /// Whether a stored owner is a TTL marker rather than a session id. Session ids have a timestamp in the bits that
-    /// are zero in the marker.
+    /// Whether a stored owner is a TTL marker rather than a session id. Session ids have a
+    /// timestamp in the bits that are zero in the marker.
     pub fn is_ttl(owner: i64) -> bool {
         const BEHIND_MARK_BITS: u32 = 40;
         owner as u64 >> BEHIND_MARK_BITS == TTL_MARK >> BEHIND_MARK_BITS
@@ -101,8 +101,8 @@ pub struct Node {
 /// State of a node that has or had children.
 #[derive(Debug)]
 pub(crate) struct Dir {
-    /// The node's path, without a trailing slash. The root's path is empty, so `path + "/" + name` works for every
-    /// child.
+    /// The node's path, without a trailing slash. The root's path is empty, so `path + "/" + name`
+    /// works for every child.
     pub path: Box<str>,
     pub(super) first: NodeId,
     pub count: u32,
@@ -131,7 +131,8 @@ impl Dir {
     }
 }
 
-/// Count and size of a node's descendants. Maintained incrementally, because a traversal would be slow.
+/// Count and size of a node's descendants. Maintained incrementally, because a traversal would be
+/// slow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Descendants {
     pub nodes: u32,
@@ -144,14 +145,14 @@ const NULL_DATA: u8 = 1;
 const LIVE: u8 = 2;
 /// A checkpoint has written the node, so deleting the node must be checkpointed too.
 const STORED: u8 = 4;
-/// Dirty bits: one for changes since the last checkpoint began, the other for earlier changes. They swap roles at every
-/// checkpoint, so starting a checkpoint touches no node.
+/// Dirty bits: one for changes since the last checkpoint began, the other for earlier changes. They
+/// swap roles at every checkpoint, so starting a checkpoint touches no node.
 const CHANGED: [u8; 2] = [8, 16];
 /// The node is included in the tree's digest.
 const COUNTS: u8 = 32;
 
-/// The flag bits of a node. Atomic because a checkpoint updates flags under the read lock. Only one thread does so, and
-/// all other updates hold the write lock.
+/// The flag bits of a node. Atomic because a checkpoint updates flags under the read lock. Only one
+/// thread does so, and all other updates hold the write lock.
 #[derive(Debug)]
 struct Flags(AtomicU8);
 
@@ -324,7 +325,8 @@ impl Node {
         self.flags.has(STORED)
     }
 
-    /// Whether the node changed in the given checkpoint generation and has not been read by a checkpoint since.
+    /// Whether the node changed in the given checkpoint generation and has not been read by a
+    /// checkpoint since.
     pub(super) fn has_changed(&self, generation: usize) -> bool {
         self.flags.has(CHANGED[generation])
     }
@@ -363,14 +365,16 @@ impl Chunk {
     };
 }
 
-/// Nodes by id. A node never moves, so a chunk is released only with its last node. Checkpoints and cursors keep ids of
-/// deleted nodes, so an id in a released chunk still reads as a free slot.
+/// Nodes by id. A node never moves, so a chunk is released only with its last node. Checkpoints and
+/// cursors keep ids of deleted nodes, so an id in a released chunk still reads as a free slot.
 #[derive(Debug)]
 pub(super) struct Slab {
     chunks: Vec<Chunk>,
-    /// The indexes of chunks that are not full. The lowest is filled first, so that the higher ones can drain.
+    /// The indexes of chunks that are not full. The lowest is filled first, so that the higher ones
+    /// can drain.
     not_full: BinaryHeap<Reverse<usize>>,
-    /// The buffer of one released chunk, so that creating and deleting a node at a chunk boundary does not allocate.
+    /// The buffer of one released chunk, so that creating and deleting a node at a chunk boundary
+    /// does not allocate.
     spare: Vec<Node>,
     /// Stands in for every slot of a released chunk.
     released: Node,
@@ -497,7 +501,8 @@ mod tests {
         let mut slab = Slab::default();
         let mut model = BTreeMap::new();
         let mut serial = 0;
-        // Each round inserts nodes, and then removes a range of ids. The last number is the free slots that remain.
+        // Each round inserts nodes, and then removes a range of ids. The last number is the free
+        // slots that remain.
         for (inserts, removed, free) in [
             (3 * CHUNK + 5, CHUNK - 2..2 * CHUNK + 3, 5),
             (3, 3 * CHUNK..4 * CHUNK, 3),

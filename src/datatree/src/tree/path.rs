@@ -27,7 +27,8 @@ pub fn is_valid(path: &str) -> bool {
         && path.chars().all(is_allowed)
 }
 
-/// Fast path that accepts most valid paths: printable ASCII only, and no component that is empty or starts with a dot.
+/// Fast path that accepts most valid paths: printable ASCII only, and no component that is empty or
+/// starts with a dot.
 fn is_plain(path: &str) -> bool {
     /// Branch-free, so that the compiler can vectorize the loop.
     fn are_plain(before: &[u8], bytes: &[u8]) -> bool {
@@ -61,8 +62,8 @@ fn is_plain(path: &str) -> bool {
         .all(|(before, bytes)| are_plain(before, bytes))
 }
 
-/// Whether a path may contain this character. Java represents characters above U+FFFF as surrogate pairs and rejects
-/// those, so they are rejected here too.
+/// Whether a path may contain this character. Java represents characters above U+FFFF as surrogate
+/// pairs and rejects those, so they are rejected here too.
 fn is_allowed(c: char) -> bool {
     !matches!(c as u32, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..=0xffff | 0x1_0000..)
 }
@@ -72,7 +73,8 @@ pub(crate) fn has_parent(path: &str) -> bool {
     path.contains('/') && !path.contains('\0')
 }
 
-/// Splits a path into parent (no trailing slash, so the root is "") and name. `None` if there is no slash.
+/// Splits a path into parent (no trailing slash, so the root is "") and name. `None` if there is no
+/// slash.
 pub fn split(path: &str) -> Option<(&str, &str)> {
     let at = path.bytes().rposition(|byte| byte == b'/')?;
     Some((&path[..at], &path[at + 1..]))

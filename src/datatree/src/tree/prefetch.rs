@@ -1,12 +1,13 @@
-//! Prefetches the nodes of several requests into the CPU caches. In a large tree, a request incurs about half a dozen
-//! dependent cache misses. Prefetching overlaps the misses of many requests.
+//! Prefetches the nodes of several requests into the CPU caches. In a large tree, a request incurs
+//! about half a dozen dependent cache misses. Prefetching overlaps the misses of many requests.
 
 use std::hint::black_box;
 
 use super::index::PathHash;
 use super::{NodeId, Tree};
 
-/// Smaller trees are assumed to be in cache. This many nodes take about 1 MB, the size of a core's private cache.
+/// Smaller trees are assumed to be in cache. This many nodes take about 1 MB, the size of a core's
+/// private cache.
 pub(super) const CACHED_NODES: usize = 1 << 12;
 /// Prefetch batch size: no more than fits in the L1 cache.
 pub(super) const BATCH_SIZE: usize = 64;
@@ -17,7 +18,8 @@ impl Tree {
         self.node_count() > CACHED_NODES
     }
 
-    /// Prefetches the memory needed to look up one batch of these paths. Returns the number of paths consumed.
+    /// Prefetches the memory needed to look up one batch of these paths. Returns the number of
+    /// paths consumed.
     pub fn fetch(&self, paths: impl Iterator<Item = impl AsRef<[u8]>>) -> usize {
         let mut hashes = [PathHash::default(); BATCH_SIZE];
         let mut count = 0;
@@ -47,7 +49,8 @@ impl Tree {
 
     /// Prefetches nodes by id.
     ///
-    /// The loads within each loop are independent and only a few instructions apart, so the CPU runs them in parallel.
+    /// The loads within each loop are independent and only a few instructions apart, so the CPU
+    /// runs them in parallel.
     pub(super) fn fetch_nodes(&self, ids: &[NodeId]) {
         let nodes = || ids.iter().map(|id| self.slab.get(*id));
         let parents = || nodes().map(|node| self.slab.get(node.parent_or_root()));

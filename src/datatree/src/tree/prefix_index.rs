@@ -1,5 +1,5 @@
-//! A prefix index for paths that apply to a whole subtree: quotas and recursive watches. One pass over a path finds all
-//! of its indexed ancestors, at any depth.
+//! A prefix index for paths that apply to a whole subtree: quotas and recursive watches. One pass
+//! over a path finds all of its indexed ancestors, at any depth.
 
 use std::hash::BuildHasher;
 
@@ -33,7 +33,8 @@ impl<T, S: Default> Default for PrefixIndex<T, S> {
 const ROOT: u64 = 0;
 
 impl<T, S: BuildHasher> PrefixIndex<T, S> {
-    /// Adds or replaces the value of a path. `path` must start with a slash: the first character is not hashed.
+    /// Adds or replaces the value of a path. `path` must start with a slash: the first character is
+    /// not hashed.
     pub(crate) fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
         let is_match = |top: &PrefixEntry<T>| *top.path == *path;
@@ -66,8 +67,8 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
             .filter(move |(top, _)| path.starts_with(top))
     }
 
-    /// Like `over`, but skips the string comparison. The caller must filter out false positives, which are not prefixes
-    /// of `path`.
+    /// Like `over`, but skips the string comparison. The caller must filter out false positives,
+    /// which are not prefixes of `path`.
     pub(crate) fn likely_over<'a>(
         &'a self,
         path: &'a str,
@@ -79,8 +80,8 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         })
     }
 
-    /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since there may be one at
-    /// each level.
+    /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since
+    /// there may be one at each level.
     pub(crate) fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_likely = |(hash, end): &(u64, usize)| {
             let found = self.entries.find(*hash, |top| top.path.len() == *end);
@@ -99,8 +100,8 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         self.prefixes(path).last().map_or(ROOT, |(hash, _)| hash)
     }
 
-    /// Yields the hash and length of each prefix of `path` that ends a component, starting with the root. Each hash is
-    /// chained from the previous one.
+    /// Yields the hash and length of each prefix of `path` that ends a component, starting with the
+    /// root. Each hash is chained from the previous one.
     fn prefixes(&self, path: &str) -> impl Iterator<Item = (u64, usize)> {
         let path = path.as_bytes();
         let seed = &self.seed;
@@ -168,7 +169,8 @@ mod tests {
         }
     }
 
-    /// Regression test: rehashing the path for each ancestor made a write at depth 1,000 take a millisecond.
+    /// Regression test: rehashing the path for each ancestor made a write at depth 1,000 take a
+    /// millisecond.
     #[test]
     fn deep_path_is_hashed_in_linear_time() {
         let mut tops = PrefixIndex::<(), std::hash::BuildHasherDefault<Counting>>::default();

@@ -1,7 +1,8 @@
-//! Quotas: the text format, finding the quota that applies to a znode, and checking usage against limits.
+//! Quotas: the text format, finding the quota that applies to a znode, and checking usage against
+//! limits.
 //!
-//! The tree owns the znodes under /zookeeper/quota; this module only handles paths and text. Corresponds to Java's
-//! `Quotas`, `StatsTrack`, `PathTrie` and `ZooKeeperServer.checkQuota`.
+//! The tree owns the znodes under /zookeeper/quota; this module only handles paths and text.
+//! Corresponds to Java's `Quotas`, `StatsTrack`, `PathTrie` and `ZooKeeperServer.checkQuota`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,8 +31,8 @@ pub fn stats_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{STATS_NODE}")
 }
 
-/// Maps a `zookeeper_limits` znode to the path that it limits; `None` for any other znode. The root cannot have a
-/// quota.
+/// Maps a `zookeeper_limits` znode to the path that it limits; `None` for any other znode. The root
+/// cannot have a quota.
 pub fn limited_path(path: &str) -> Option<&str> {
     quota_of(path, LIMITS_NODE)
 }
@@ -50,7 +51,8 @@ fn quota_of<'a>(path: &'a str, leaf: &str) -> Option<&'a str> {
     (of.len() > 1 && of.starts_with('/')).then_some(of)
 }
 
-/// Whether `data`, which may be null, is valid for `path`. Only limits and stats znodes are restricted.
+/// Whether `data`, which may be null, is valid for `path`. Only limits and stats znodes are
+/// restricted.
 pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
     let below_quotas = path
         .strip_prefix(QUOTA_ROOT)
@@ -71,7 +73,8 @@ pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
 struct Entries<'a>(BTreeMap<&'a str, i64>);
 
 impl<'a> Entries<'a> {
-    /// Malformed entries are ignored: older servers accepted them. For duplicate names, the last entry wins.
+    /// Malformed entries are ignored: older servers accepted them. For duplicate names, the last
+    /// entry wins.
     fn parse(text: &'a str) -> Self {
         let mut map = BTreeMap::new();
         map.extend(entries(text).flatten());
@@ -84,7 +87,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// Parses `name=number` entries separated by commas or semicolons. Yields `None` for a malformed entry.
+/// Parses `name=number` entries separated by commas or semicolons. Yields `None` for a malformed
+/// entry.
 fn entries(text: &str) -> impl Iterator<Item = Option<(&str, i64)>> {
     const SEPARATORS: [char; 2] = [',', ';'];
     let text = text.trim_end_matches(SEPARATORS);
@@ -94,9 +98,11 @@ fn entries(text: &str) -> impl Iterator<Item = Option<(&str, i64)>> {
     missing.into_iter().chain(parts.map(entry))
 }
 
-/// Text after a second `=` is ignored: newer servers write `bytes=10=` to end the part that old ones read.
+/// Text after a second `=` is ignored: newer servers write `bytes=10=` to end the part that old
+/// ones read.
 fn entry(part: &str) -> Option<(&str, i64)> {
-    // Java's split drops trailing empty strings. So `count=` has no second part, while `count==3` has an empty one.
+    // Java's split drops trailing empty strings. So `count=` has no second part, while `count==3`
+    // has an empty one.
     let (name, rest) = part.trim_end_matches('=').split_once('=')?;
     let number = match rest.split('=').next() {
         None | Some("") => -1,
@@ -142,7 +148,8 @@ impl QuotaUsage {
         QuotaUsage { count, bytes }
     }
 
-    /// Returns the updated data of a stats znode. Extra entries written by clients are preserved, sorted by name.
+    /// Returns the updated data of a stats znode. Extra entries written by clients are preserved,
+    /// sorted by name.
     pub(crate) fn charge(data: Option<&[u8]>, count_change: i64, bytes_change: i64) -> Vec<u8> {
         let text = String::from_utf8_lossy(data.unwrap_or_default());
         let mut entries = Entries::parse(&text);
@@ -201,8 +208,8 @@ impl Exceeded {
     }
 }
 
-/// The limits that a write with these deltas would exceed, count before bytes. Stops after the first exceeded hard
-/// limit.
+/// The limits that a write with these deltas would exceed, count before bytes. Stops after the
+/// first exceeded hard limit.
 pub(crate) fn exceeds(
     usage: QuotaUsage,
     limits: QuotaLimits,
@@ -261,7 +268,8 @@ impl QuotaIndex {
         self.marked.iter()
     }
 
-    /// The path whose quota applies to `path`: the path itself or its nearest ancestor with a quota.
+    /// The path whose quota applies to `path`: the path itself or its nearest ancestor with a
+    /// quota.
     pub(crate) fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.marked.is_empty() {
             None

@@ -11,8 +11,8 @@ use super::quota::QUOTA_ROOT;
 use super::{Node, NodeId, Tree, path};
 use crate::auth::{AclEntry, perm};
 
-/// Grace period, in transactions, during which the digest of a tree loaded from a snapshot may still mismatch after the
-/// tree should have converged.
+/// Grace period, in transactions, during which the digest of a tree loaded from a snapshot may
+/// still mismatch after the tree should have converged.
 const DIGEST_GRACE_TXNS: i64 = 1 << 16;
 
 /// A node's persistent fields, including the child counters.
@@ -46,12 +46,13 @@ pub enum InvalidNode {
     NoParent(String),
 }
 
-/// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than [`Tree::restore_node`], because the
-/// path index is built at the end. So the tree cannot look up a path until [`SortedRestore::finish`].
+/// Restores nodes that arrive sorted by path into a [`Tree::bare`]. Faster than
+/// [`Tree::restore_node`], because the path index is built at the end. So the tree cannot look up a
+/// path until [`SortedRestore::finish`].
 #[derive(Default)]
 pub struct SortedRestore {
-    /// The nodes whose path is a prefix of the last path, with their path's length. Not only ancestors, because "/a-b"
-    /// sorts between "/a" and "/a/b".
+    /// The nodes whose path is a prefix of the last path, with their path's length. Not only
+    /// ancestors, because "/a-b" sorts between "/a" and "/a/b".
     prefixes: Vec<(usize, NodeId)>,
 }
 
@@ -111,8 +112,8 @@ impl Tree {
         Some(self.get(path)?.acl).filter(|id| self.acls.has_one_node(*id))
     }
 
-    /// How often, since this tree was loaded, an ACL that kept some clients from reading has lost its last node. The
-    /// log may still have the data of such nodes.
+    /// How often, since this tree was loaded, an ACL that kept some clients from reading has lost
+    /// its last node. The log may still have the data of such nodes.
     pub fn released_protected_acls(&self) -> u64 {
         self.acls.released_protected
     }
@@ -184,8 +185,8 @@ impl Tree {
         }
 
         self.rehash(id);
-        // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
-        // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
+        // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid,
+        // or for deletes in the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
         self.extend_fuzzy_range(stat.mzxid.max(stat.pzxid));
         self.slab.get(id).set_clean();
         Ok(id)
@@ -201,15 +202,17 @@ impl Tree {
         self.digest_grace_until = Zxid::MAX;
     }
 
-    /// Starts the digest grace period. Call once the tree has applied or reflects every transaction that ran during the
-    /// snapshot. That point cannot be derived from the nodes: all of them may be epochs older than the snapshot.
+    /// Starts the digest grace period. Call once the tree has applied or reflects every transaction
+    /// that ran during the snapshot. That point cannot be derived from the nodes: all of them may
+    /// be epochs older than the snapshot.
     pub fn start_digest_grace(&mut self) {
         let complete = self.exact_from.max(self.last_zxid());
         let until = Zxid(complete.0.saturating_add(DIGEST_GRACE_TXNS));
         self.digest_grace_until = self.digest_grace_until.min(until);
     }
 
-    /// Ends the grace period with the fuzzy range, for a snapshot that records where that range ends.
+    /// Ends the grace period with the fuzzy range, for a snapshot that records where that range
+    /// ends.
     pub fn shorten_digest_grace(&mut self) {
         self.digest_grace_until = Zxid(self.exact_from.0.saturating_add(1));
     }
@@ -224,15 +227,16 @@ impl Tree {
         self.exact_from
     }
 
-    /// Completes the loading of a tree at `zxid`: frees unused ACLs, and marks everything clean. Call after restoring
-    /// the last node, before replaying the log.
+    /// Completes the loading of a tree at `zxid`: frees unused ACLs, and marks everything clean.
+    /// Call after restoring the last node, before replaying the log.
     pub fn restored(&mut self, zxid: Zxid) {
         self.acls.restored();
         self.forget_changes();
         self.set_last_zxid(zxid);
     }
 
-    /// Adds any missing reserved nodes: servers before 3.5 had no config node. Like Java, bumps no cversion.
+    /// Adds any missing reserved nodes: servers before 3.5 had no config node. Like Java, bumps no
+    /// cversion.
     pub fn add_reserved(&mut self) {
         let config_acl = AclList::from([AclEntry::world(perm::READ)]);
         for (path, acl) in [
@@ -283,7 +287,8 @@ mod tests {
     }
 
     proptest! {
-        /// The names include characters that sort before and after the slash, and prefixes of each other.
+        /// The names include characters that sort before and after the slash, and prefixes of each
+        /// other.
         #[test]
         fn sorted_restore_builds_the_same_tree(leaves in vec("(/[-aé]{1,3}){1,4}", 0..200)) {
             let mut paths = BTreeSet::from(["/"]);

@@ -1,8 +1,8 @@
 //! Counts the tree's memory, and charges the count to the server's budget.
 //!
-//! The **content** (znodes, ACLs, sessions) is counted in the same way on every member, so a leader can tell whether a
-//! write fits on its followers. The **overhead** depends on this server's history: free slots of the slab, and what is
-//! held for checkpoints.
+//! The **content** (znodes, ACLs, sessions) is counted in the same way on every member, so a leader
+//! can tell whether a write fits on its followers. The **overhead** depends on this server's
+//! history: free slots of the slab, and what is held for checkpoints.
 
 use base::memory::Account;
 
@@ -11,16 +11,17 @@ use super::acl::{AclList, acl_bytes};
 use super::node::{Dir, Kind, Node};
 use super::size_class::allocated;
 
-/// A znode's slot in the slab, and its entry in the path index at the average load factor. Both may outlive the znode,
-/// and are then reused.
+/// A znode's slot in the slab, and its entry in the path index at the average load factor. Both may
+/// outlive the znode, and are then reused.
 const SLOT_BYTES: usize = size_of::<Node>() + 12;
 /// An entry in the set of a session's ephemerals, of containers or of TTL znodes.
 const SET_ENTRY_BYTES: usize = 10;
-/// A global session here, in the session tracker and in its expiry bucket, with an empty set of ephemerals.
+/// A global session here, in the session tracker and in its expiry bucket, with an empty set of
+/// ephemerals.
 const SESSION_BYTES: usize = 256;
 
-/// The memory of a znode without children, excluding its ACL. The name counts a second time, with a length prefix,
-/// because any read may cache the parent's child list.
+/// The memory of a znode without children, excluding its ACL. The name counts a second time, with a
+/// length prefix, because any read may cache the parent's child list.
 #[inline]
 pub(crate) fn node_bytes(name_len: usize, data_len: usize, kind: Kind) -> usize {
     let in_set = usize::from(kind != Kind::Persistent) * SET_ENTRY_BYTES;
@@ -45,7 +46,8 @@ impl Tree {
         self.content_bytes() + self.free_slot_bytes() + self.checkpoint_bytes()
     }
 
-    /// The slots of deleted znodes that share a chunk with live znodes. Only new znodes can use that memory.
+    /// The slots of deleted znodes that share a chunk with live znodes. Only new znodes can use
+    /// that memory.
     #[inline]
     pub(crate) fn free_slot_bytes(&self) -> usize {
         self.slab.free_count() * SLOT_BYTES
@@ -57,7 +59,8 @@ impl Tree {
         self.acls.id_of(list).map_or_else(|| acl_bytes(list), |_| 0)
     }
 
-    /// Charges [`Tree::memory_bytes`] to the account, now and after each transaction, until the tree is dropped.
+    /// Charges [`Tree::memory_bytes`] to the account, now and after each transaction, until the
+    /// tree is dropped.
     pub fn charge_to(&self, account: &Account) {
         let bytes = self.memory_bytes();
         let mut charge = self.charge.lock();

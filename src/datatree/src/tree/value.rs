@@ -1,13 +1,15 @@
-//! Byte strings that responses can refer to instead of copying them: the data of znodes, and cached child lists.
+//! Byte strings that responses can refer to instead of copying them: the data of znodes, and cached
+//! child lists.
 //!
-//! When a large znode changes, all watchers read the new value at once, faster than the network can carry the
-//! responses. With a copy for each reader, the responses would need a thousand times the memory of the znode. So a
-//! large value is immutable and reference-counted. A small value is a plain allocation, because a copy is cheaper than
-//! the count.
+//! When a large znode changes, all watchers read the new value at once, faster than the network can
+//! carry the responses. With a copy for each reader, the responses would need a thousand times the
+//! memory of the znode. So a large value is immutable and reference-counted. A small value is a
+//! plain allocation, because a copy is cheaper than the count.
 //!
-//! While the tree has a value, the value counts as part of the tree. If the znode changes before all responses are
-//! sent, the value becomes an **orphan**, and is charged to the account of the responses until the last of them is
-//! sent. One value never exhausts that account alone, or a very long child list could not be read while it changes.
+//! While the tree has a value, the value counts as part of the tree. If the znode changes before
+//! all responses are sent, the value becomes an **orphan**, and is charged to the account of the
+//! responses until the last of them is sent. One value never exhausts that account alone, or a very
+//! long child list could not be read while it changes.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +17,8 @@ use std::sync::{Arc, OnceLock};
 use base::hooks;
 use base::memory::{Account, Reservation};
 
-/// Responses share values of at least this length. A socket usually accepts a shorter response at once.
+/// Responses share values of at least this length. A socket usually accepts a shorter response at
+/// once.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// A byte string that the tree owns.
@@ -123,7 +126,8 @@ pub struct SharedValue {
 }
 
 impl SharedValue {
-    /// Names the account to charge if the value becomes an orphan. Call while the tree is still locked.
+    /// Names the account to charge if the value becomes an orphan. Call while the tree is still
+    /// locked.
     pub fn charge_when_orphaned(&self, account: &Account) {
         self.large.account.get_or_init(|| account.clone());
     }

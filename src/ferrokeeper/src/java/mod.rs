@@ -1,7 +1,8 @@
-//! The stand-in: called by the name `java`, the program takes the JVM's place in ZooKeeper's start scripts.
+//! The stand-in: called by the name `java`, the program takes the JVM's place in ZooKeeper's start
+//! scripts.
 //!
-//! ZooKeeper's main classes map to this program's commands, and run in the process that the script started, so that pid
-//! files and searches in `ps` stay right. Everything else goes to a real JVM.
+//! ZooKeeper's main classes map to this program's commands, and run in the process that the script
+//! started, so that pid files and searches in `ps` stay right. Everything else goes to a real JVM.
 
 mod purge;
 
@@ -20,8 +21,8 @@ use tools::common::java_command_line::CommandLine;
 use crate::cli::{self, Start};
 use crate::{UNEXPECTED, VERSION};
 
-/// `PID:N`: that process has tried the first N directories of the PATH. A `java` there may be a script that leads back
-/// here through JAVA_HOME.
+/// `PID:N`: that process has tried the first N directories of the PATH. A `java` there may be a
+/// script that leads back here through JAVA_HOME.
 const SEARCHED: &str = "FERROKEEPER_JAVA_SEARCHED";
 
 pub(crate) fn is_called() -> bool {
@@ -71,7 +72,8 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
 }
 
 fn serve(line: &CommandLine) -> ExitCode {
-    // For `pgrep java`. The restart for a self-repair executes the link's target, which renames the process.
+    // For `pgrep java`. The restart for a self-repair executes the link's target, which renames the
+    // process.
     let _ = fs::write("/proc/self/comm", "java");
 
     let properties = SystemProperties::of_jvm(&line.flags);
@@ -106,7 +108,8 @@ fn serve(line: &CommandLine) -> ExitCode {
 
 /// Warns about differences from Java that an unchanged configuration hides.
 pub(crate) fn warn_of_differences(config: &Config) {
-    // Listening on all addresses could open what was closed: without Jetty's jars, Java has no AdminServer.
+    // Listening on all addresses could open what was closed: without Jetty's jars, Java has no
+    // AdminServer.
     if config.admin.enabled && !config.admin.is_address_explicit {
         tracing::warn!(
             "other hosts cannot reach the AdminServer, unlike Java's. If probes or monitoring need it, set \

@@ -1,4 +1,5 @@
-//! Deletes all but the newest snapshots and their logs, for `zkCleanup.sh`. Corresponds to Java's `PurgeTxnLog`.
+//! Deletes all but the newest snapshots and their logs, for `zkCleanup.sh`. Corresponds to Java's
+//! `PurgeTxnLog`.
 
 use std::io::{self, Write};
 use std::path::PathBuf;

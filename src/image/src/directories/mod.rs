@@ -1,8 +1,10 @@
 //! Chooses dataDir and dataLogDir, without I/O.
 //!
-//! Compose files collect the variables of several images over the years, so the variables decide last:
+//! Compose files collect the variables of several images over the years, so the variables decide
+//! last:
 //!
-//! 1. A directory that has data is used. If that is impossible or ambiguous, the server does not start.
+//! 1. A directory that has data is used. If that is impossible or ambiguous, the server does not
+//!    start.
 //! 2. New data goes to a volume that the user has mounted.
 //! 3. Otherwise the variables decide, and then the default of the image that they belong to.
 
@@ -191,7 +193,8 @@ impl Chooser<'_> {
         })
     }
 
-    /// Where the image that this dataDir belongs to keeps its log, so that the way back to that image stays open.
+    /// Where the image that this dataDir belongs to keeps its log, so that the way back to that
+    /// image stays open.
     fn default_log_dir<'a>(&self, data: &'a Path) -> &'a Path {
         let has_own_log = data.starts_with("/bitnami")
             || data == Path::new(VAR_LIB)
@@ -205,7 +208,8 @@ impl Chooser<'_> {
         }
     }
 
-    /// Chooses among directories without data. One of `others` is taken if the user has mounted only that.
+    /// Chooses among directories without data. One of `others` is taken if the user has mounted
+    /// only that.
     fn new_dir<'a>(
         &self,
         named: Option<&Path>,
@@ -225,20 +229,22 @@ impl Chooser<'_> {
         mounted.map_or(preferred, |dir| self.choice(dir, Reason::Mounted))
     }
 
-    /// Whether the directory is a used dataDir. ZooKeeper 3.4 can run for a long time before its first snapshot, so
-    /// `version-2` alone counts too, unless the directory is known to be for the log.
+    /// Whether the directory is a used dataDir. ZooKeeper 3.4 can run for a long time before its
+    /// first snapshot, so `version-2` alone counts too, unless the directory is known to be for the
+    /// log.
     fn has_data(&self, dir: &Path, log_dir: Option<&Path>) -> bool {
         let contents = self.state_of(dir).contents;
         contents.has_tree || (contents.has_version_dir && Some(dir) != log_dir)
     }
 
-    /// Whether the directory is a new anonymous volume on top of the user's volume. A container cannot look beneath a
-    /// mount.
+    /// Whether the directory is a new anonymous volume on top of the user's volume. A container
+    /// cannot look beneath a mount.
     fn may_hide_data(&self, dir: &Path) -> bool {
         let is_used = |dir: &Path| self.state_of(dir).contents != Contents::default();
         let is_below = |dir: &Path| dir.parent() == Some(Path::new(VAR_LIB));
 
-        // Confluent's image hides the same directories, so only another image can have written beneath them.
+        // Confluent's image hides the same directories, so only another image can have written
+        // beneath them.
         let is_from_other_image = self.image != Image::Confluent
             || self
                 .volumes
@@ -298,7 +304,8 @@ impl Directories {
         self.data.is_on_user_volume && !self.log.is_on_user_volume
     }
 
-    /// Says which directories the server uses and why, and warns of those that end with the container.
+    /// Says which directories the server uses and why, and warns of those that end with the
+    /// container.
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut lines = vec![
             self.data.describe("dataDir"),

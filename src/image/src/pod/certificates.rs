@@ -1,4 +1,5 @@
-//! Turns the Secrets of cert-manager and of the chart, which have the key and the certificate apart, into key stores.
+//! Turns the Secrets of cert-manager and of the chart, which have the key and the certificate
+//! apart, into key stores.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +9,8 @@ use anyhow::{Context, Result};
 use crate::entry_point::write_secret;
 use crate::variables::Variables;
 
-/// Each kind of port as Bitnami's variables name it, and the variable that makes the server reload its stores.
+/// Each kind of port as Bitnami's variables name it, and the variable that makes the server reload
+/// its stores.
 const PORTS: [(&str, &str); 2] = [
     ("CLIENT", "ZOO_CFG_client_certReload"),
     ("QUORUM", "ZOO_CFG_sslQuorumReloadCertFiles"),

@@ -1,4 +1,5 @@
-//! How pods learn of each other. A server responds to `conf`, and a new pod responds with "new" to the liveness probe.
+//! How pods learn of each other. A server responds to `conf`, and a new pod responds with "new" to
+//! the liveness probe.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -51,7 +52,8 @@ fn says_new(host: &str, admin_port: u16) -> io::Result<bool> {
         .is_some_and(|(_, body)| body == NEW))
 }
 
-/// Tells the other pods that this one is new, until the result is dropped. Meanwhile the pod is live, but not ready.
+/// Tells the other pods that this one is new, until the result is dropped. Meanwhile the pod is
+/// live, but not ready.
 pub(super) fn announce_new(admin_port: u16) -> Result<Runtime> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)

@@ -1,6 +1,7 @@
 //! Decides who the members of the chart's ensemble are, without I/O.
 //!
-//! The first pod founds the ensemble alone, and only if every pod says that it is new. A pod with data is never new.
+//! The first pod founds the ensemble alone, and only if every pod says that it is new. A pod with
+//! data is never new.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -68,7 +69,8 @@ impl Naming {
         id.0.checked_sub(self.first_id.0)?.try_into().ok()
     }
 
-    /// The pod that a line names, or `None` for a member that the operator has added from elsewhere.
+    /// The pod that a line names, or `None` for a member that the operator has added from
+    /// elsewhere.
     fn pod_of(&self, line: &ServerLine) -> Option<Ordinal> {
         let ordinal = self.ordinal(line.id)?;
         let host = self.host(ordinal);
@@ -125,7 +127,8 @@ impl Pod {
             members.servers.extend(running.servers.clone());
             Start::Join(members)
         } else if has_data {
-            // The volume comes from another chart, in which all pods were voters. They elect the newest history.
+            // The volume comes from another chart, in which all pods were voters. They elect the
+            // newest history.
             Start::Join(self.membership((0..size).chain([self.ordinal])))
         } else if self.ordinal == 0 && others.iter().all(|other| *other == PodState::New) {
             Start::Bootstrap(self.membership([self.ordinal]))
@@ -152,8 +155,9 @@ impl Pod {
         }
     }
 
-    /// How the pods were named when this stored file was written, if it lists this pod under another name of the chart.
-    /// That happens when volumes are restored into another namespace or release.
+    /// How the pods were named when this stored file was written, if it lists this pod under
+    /// another name of the chart. That happens when volumes are restored into another namespace or
+    /// release.
     pub(super) fn former_naming(&self, stored: &str) -> Option<Naming> {
         let own = stored
             .lines()
@@ -170,7 +174,8 @@ impl Pod {
         (is_from_chart && self.naming.pod_of(&own).is_none()).then_some(former)
     }
 
-    /// Gives the pods in a stored file their present names. Ids, roles, versions and other members stay.
+    /// Gives the pods in a stored file their present names. Ids, roles, versions and other members
+    /// stay.
     pub(super) fn rename(&self, stored: &str, former: &Naming) -> String {
         let rename = |text: &str| match server_line(text).and_then(|line| former.pod_of(&line)) {
             Some(ordinal) => text.replace(&former.host(ordinal), &self.naming.host(ordinal)),

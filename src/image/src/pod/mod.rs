@@ -1,7 +1,8 @@
 //! `ensemble.sh`: runs and manages the members of the Helm chart, one in each pod.
 //!
-//! The first pod founds the ensemble. Every other pod first follows without a vote, and then runs `ensemble add` for
-//! itself, so the ensemble serves while it grows. The server keeps the membership on the volume, beside zoo.cfg.
+//! The first pod founds the ensemble. Every other pod first follows without a vote, and then runs
+//! `ensemble add` for itself, so the ensemble serves while it grows. The server keeps the
+//! membership on the volume, beside zoo.cfg.
 //!
 //! | Variable | Value |
 //! |---|---|
@@ -49,8 +50,8 @@ const USAGE: &str = "usage:
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The file that requests a recovery at the next start, and has the option for `ensemble recover`. It is not on the
-/// volume, so the request ends with the pod.
+/// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
+/// It is not on the volume, so the request ends with the pod.
 const RECOVERY_REQUEST: &str = "/tmp/recover";
 
 pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
@@ -124,7 +125,8 @@ impl ChartContainer {
         size.with_context(|| format!("cannot read the number of pods from {}", file.display()))
     }
 
-    /// `super:PASSWORD`. A seed is hashed, because it is a credential for Kubernetes and must not leave the pod.
+    /// `super:PASSWORD`. A seed is hashed, because it is a credential for Kubernetes and must not
+    /// leave the pod.
     fn credentials(&self) -> Result<String> {
         let password = match self.variables().get("ENSEMBLE_SEED") {
             Some(seed) => password_from(seed),
@@ -175,7 +177,8 @@ impl ChartContainer {
         })
     }
 
-    /// Waits until this pod's server follows, and gives it a vote. A failed attempt logs its reason, and is repeated.
+    /// Waits until this pod's server follows, and gives it a vote. A failed attempt logs its
+    /// reason, and is repeated.
     fn join(&self) -> Result<()> {
         let pod = self.pod()?;
         let mut add = self.addition(&pod)?;
@@ -210,7 +213,8 @@ impl ChartContainer {
         Ok(add)
     }
 
-    /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the attempts.
+    /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the
+    /// attempts.
     fn shrink(&self, wanted: Ordinal) -> Result<()> {
         // Before the first installation there is no such file.
         let size = self.size().unwrap_or(0);
@@ -289,7 +293,8 @@ impl ChartContainer {
             confirm()?;
         }
 
-        // A server joins only an ensemble that lists it. The pod gets its vote once it has the data.
+        // A server joins only an ensemble that lists it. The pod gets its vote once it has the
+        // data.
         if !members.servers.contains_key(&pod.id()) {
             let server = format!("--server={host}:{}", self.client_port);
             let is_listed = succeeds(self.addition(&pod)?.args(["--wait=0", &server]));
@@ -327,8 +332,8 @@ impl ChartContainer {
     }
 }
 
-/// Requests `ensemble recover` with this option at the next start, and restarts the container. The command needs a stopped
-/// server, and the container ends with the server.
+/// Requests `ensemble recover` with this option at the next start, and restarts the container. The
+/// command needs a stopped server, and the container ends with the server.
 fn restart_for(option: &str) -> Result<()> {
     write(Path::new(RECOVERY_REQUEST), option)?;
     log("restarting the container: its log has the result");

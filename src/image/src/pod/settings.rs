@@ -1,4 +1,5 @@
-//! Filters the chart's value `configuration`, whose lines are appended to the generated zoo.cfg and so override it.
+//! Filters the chart's value `configuration`, whose lines are appended to the generated zoo.cfg and
+//! so override it.
 
 #![deny(clippy::disallowed_methods)]
 

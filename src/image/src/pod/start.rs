@@ -1,4 +1,5 @@
-//! The start of a member's pod. zoo.cfg is generated anew from the chart's values, and only the members are kept.
+//! The start of a member's pod. zoo.cfg is generated anew from the chart's values, and only the
+//! members are kept.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -58,15 +59,16 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
         .args(["image", "ensemble", "background"])
         .spawn();
     background.context("cannot start the process that joins the ensemble")?;
-    // The server inherits that child, and never waits for it. Ignoring the signal prevents a zombie.
-    // SAFETY: no handler is installed.
+    // The server inherits that child, and never waits for it. Ignoring the signal prevents a
+    // zombie. SAFETY: no handler is installed.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
 
     let [program, argument] = SERVER_COMMAND;
     execute(chart.variables().command(program).arg(argument))
 }
 
-/// Gives the members on a volume from another namespace or release the names that the pods have now.
+/// Gives the members on a volume from another namespace or release the names that the pods have
+/// now.
 fn rename_stored_members(pod: &Pod, conf_dir: &Path, data_dir: &Path) -> Result<()> {
     let lists_members = |file: &PathBuf| {
         let name = file_name(file);
@@ -79,7 +81,8 @@ fn rename_stored_members(pod: &Pod, conf_dir: &Path, data_dir: &Path) -> Result<
     let mut stored =
         Vec::from_iter(files.filter_map(|file| Some((fs::read_to_string(&file).ok()?, file))));
 
-    // The files that show the former names come last, so that the next start completes an interrupted renaming.
+    // The files that show the former names come last, so that the next start completes an
+    // interrupted renaming.
     stored.sort_by_key(|(text, _)| pod.former_naming(text).is_some());
     let Some(former) = stored.last().and_then(|(text, _)| pod.former_naming(text)) else {
         return Ok(());
@@ -94,7 +97,8 @@ fn rename_stored_members(pod: &Pod, conf_dir: &Path, data_dir: &Path) -> Result<
         .try_for_each(|(text, file)| write(file, &pod.rename(text, &former)))
 }
 
-/// The lines of the last zoo.cfg that list the members, or that name the file in which the server keeps them.
+/// The lines of the last zoo.cfg that list the members, or that name the file in which the server
+/// keeps them.
 fn stored_member_lines(conf_dir: &Path) -> Result<Vec<String>> {
     for file in ["zoo.cfg", PREVIOUS_ZOO_CFG].map(|name| conf_dir.join(name)) {
         let unreadable = || format!("cannot read the members from {}", file.display());

@@ -1,7 +1,7 @@
 //! Translates the variables of the three images into a zoo.cfg and a JAAS file, without I/O.
 //!
-//! The variables of all images work together, and the image only selects the defaults. An unknown variable causes a
-//! warning, or stops the start if its name suggests authentication, ACLs or TLS.
+//! The variables of all images work together, and the image only selects the defaults. An unknown
+//! variable causes a warning, or stops the start if its name suggests authentication, ACLs or TLS.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -69,7 +69,8 @@ pub(crate) fn generate(
         }
     }
 
-    // By default the AdminServer listens only on loopback. In a container, publishing the port decides who reaches it.
+    // By default the AdminServer listens only on loopback. In a container, publishing the port
+    // decides who reaches it.
     if config.get("admin.enableServer") == Some("true") {
         config.set_default("admin.serverAddress", "0.0.0.0");
     }
@@ -124,7 +125,8 @@ impl ZooCfg {
         Ok(())
     }
 
-    /// ZooKeeper 3.4 had no AdminServer that other hosts could reach, and allowed most four-letter commands.
+    /// ZooKeeper 3.4 had no AdminServer that other hosts could reach, and allowed most four-letter
+    /// commands.
     fn keep_defaults_of_3_4(&mut self, image: Image, variables: &Variables, data_dir: &Path) {
         // The official image of 3.4 added the client port itself.
         let lacks_port = image == Image::Official
@@ -194,7 +196,8 @@ fn is_read_elsewhere(name: &str) -> bool {
     is_directory || is_listed || is_in(NUMBERED) || FEATURES.iter().any(is_of_feature)
 }
 
-/// The key that a variable sets. `name` is without `ZOO_` or `ZOOKEEPER_`, and its underscores do not matter.
+/// The key that a variable sets. `name` is without `ZOO_` or `ZOOKEEPER_`, and its underscores do
+/// not matter.
 fn key_of(name: &str) -> Option<String> {
     let letters = name.replace('_', "");
     let has_the_letters = |known: &str| known.replace(['_', '.'], "").to_uppercase() == letters;
@@ -256,7 +259,8 @@ fn member_lines(image: Image, variables: &Variables, client_port: Option<&str>) 
     lines
 }
 
-/// Each item is `host:2888:3888::ID`, or has its position as the id. A single item means a standalone server.
+/// Each item is `host:2888:3888::ID`, or has its position as the id. A single item means a
+/// standalone server.
 fn bitnami_member_lines(items: &[&str], client_port: &str) -> Vec<String> {
     if items.len() < 2 {
         return Vec::new();

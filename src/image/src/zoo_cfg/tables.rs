@@ -33,7 +33,8 @@ pub(super) fn defaults(image: Image) -> Pairs {
     }
 }
 
-/// The keys whose variable has the same letters: `ZOO_TICK_TIME` and `ZOOKEEPER_TICK_TIME` set `tickTime`.
+/// The keys whose variable has the same letters: `ZOO_TICK_TIME` and `ZOOKEEPER_TICK_TIME` set
+/// `tickTime`.
 pub(super) const KEYS: &[&str] = &[
     "4lw.commands.whitelist",
     "X509AuthenticationProvider.superUser",
@@ -196,7 +197,8 @@ pub(super) const FEATURES: &[Feature] = &[
         ],
         logins: None,
     },
-    // This is stricter than Bitnami's image, which protects the znodes of the first start, and admits anonymous clients.
+    // This is stricter than Bitnami's image, which protects the znodes of the first start, and
+    // admits anonymous clients.
     Feature {
         switch: "ZOO_ENABLE_AUTH",
         settings: &[

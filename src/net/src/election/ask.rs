@@ -1,9 +1,11 @@
-//! Asks another member one question on its election port, which every member has, whatever its client ports are.
+//! Asks another member one question on its election port, which every member has, whatever its
+//! client ports are.
 //!
-//! A connection carries one question in place of the greeting, and the response ends with the connection. [`QUESTION`]
-//! asks for the member's status. [`RELAY`] is followed by one line, a request that this module does not interpret. Both
-//! use TLS and SASL if elections do, and are too frequent to log their handshakes. A Java server understands neither: it
-//! closes the connection and logs an error.
+//! A connection carries one question in place of the greeting, and the response ends with the
+//! connection. [`QUESTION`] asks for the member's status. [`RELAY`] is followed by one line, a
+//! request that this module does not interpret. Both use TLS and SASL if elections do, and are too
+//! frequent to log their handshakes. A Java server understands neither: it closes the connection
+//! and logs an error.
 
 use std::io;
 use std::pin::Pin;
@@ -23,11 +25,12 @@ use crate::within;
 /// Limit on a relayed request. Each holds a handshake slot, so the slots bound the memory of all.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
-/// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are needed to send
-/// snapshots and histories to learners.
+/// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are
+/// needed to send snapshots and histories to learners.
 pub(super) const ANSWERING_MAX: usize = 1;
 
-/// Limit on the relayed responses in memory. A response can have megabytes, and its reader may never read.
+/// Limit on the relayed responses in memory. A response can have megabytes, and its reader may
+/// never read.
 pub(super) const RELAYING_MAX: usize = 4;
 
 /// Generates this server's status text. May block.
@@ -49,19 +52,21 @@ impl ElectionNet {
         assert!(is_first, "the executor is set only once");
     }
 
-    /// Whether there is an election connection to the member. The connection stays open as long as both servers run.
+    /// Whether there is an election connection to the member. The connection stays open as long as
+    /// both servers run.
     pub fn is_connected(&self, member: ServerId) -> bool {
         self.shared.peers.lock().is_connected(member)
     }
 
-    /// Queries a member's status. The response is empty if the member does not understand the query. Dials only
-    /// configured addresses. The caller must apply a timeout.
+    /// Queries a member's status. The response is empty if the member does not understand the
+    /// query. Dials only configured addresses. The caller must apply a timeout.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
         let addresses = self.shared.configs.lock().addresses(member);
         exchange(&self.shared.config, &addresses, QUESTION, "").await
     }
 
-    /// Has a configured member execute a request of one line. The caller must apply a timeout, and limit concurrent calls.
+    /// Has a configured member execute a request of one line. The caller must apply a timeout, and
+    /// limit concurrent calls.
     pub async fn relay(&self, member: ServerId, request: String) -> io::Result<String> {
         let addresses = self.shared.configs.lock().addresses(member);
         exchange(&self.shared.config, &addresses, RELAY, &(request + "\n")).await
@@ -102,7 +107,8 @@ pub(super) async fn exchange(
     Err(last)
 }
 
-/// Sends a question, and reads the response until the connection closes. The body follows the authentication.
+/// Sends a question, and reads the response until the connection closes. The body follows the
+/// authentication.
 pub(super) async fn converse(
     config: &ElectionNetConfig,
     address: &str,

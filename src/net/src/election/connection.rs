@@ -15,12 +15,14 @@ use super::{Shared, dial};
 use crate::names;
 use crate::peer_stream::PeerStream;
 
-/// After this many messages in a second, reading pauses until the next second. A server sends about ten in an election.
+/// After this many messages in a second, reading pauses until the next second. A server sends about
+/// ten in an election.
 const MESSAGES_PER_SECOND_MAX: u32 = 200;
 /// A larger message counts as several.
 const BYTES_PER_MESSAGE: usize = 4096;
-/// A member's connection fails once TCP has retransmitted for this long, and the message is resent over a new one. TCP's
-/// backoff would notice the network's return only seconds later. A long round trip or a frozen peer causes no retransmission.
+/// A member's connection fails once TCP has retransmitted for this long, and the message is resent
+/// over a new one. TCP's backoff would notice the network's return only seconds later. A long round
+/// trip or a frozen peer causes no retransmission.
 const RETRANSMIT_MAX: Duration = Duration::from_millis(300);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -70,7 +72,8 @@ pub(super) async fn run(
         Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             tracing::warn!("closing the election connection to server {peer}: {error}");
         }
-        // Debug level only: a server's departure is already logged by its leader, and by failed dial attempts.
+        // Debug level only: a server's departure is already logged by its leader, and by failed
+        // dial attempts.
         Some(Err(error)) => tracing::debug!("election connection to server {peer} ends: {error}"),
         Some(Ok(())) => {
             tracing::debug!("election connection to server {peer} was closed by the peer")

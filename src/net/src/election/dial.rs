@@ -27,8 +27,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TRIED_FOR: Duration = Duration::from_secs(60);
 /// How many addresses from a greeting are tried. Each attempt costs time and a descriptor.
 const ADVERTISED_ADDRESSES_MAX: usize = 4;
-/// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one spare permit each.
-/// A lookup blocks a thread as long as the name servers do not respond, even after the dial attempt has ended.
+/// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one
+/// spare permit each. A lookup blocks a thread as long as the name servers do not respond, even
+/// after the dial attempt has ended.
 pub(super) const LOOKUPS_MAX: usize = 16;
 /// The kernel rejects a longer `TCP_USER_TIMEOUT`.
 const USER_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
@@ -36,7 +37,8 @@ const USER_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// An election address, as `host:port`.
 struct Target {
     address: String,
-    /// Set for a host name that is in no configuration: the lookup semaphore, and the address that advertised the name.
+    /// Set for a host name that is in no configuration: the lookup semaphore, and the address that
+    /// advertised the name.
     advertised: Option<(Arc<FairSemaphore>, IpAddr)>,
 }
 
@@ -64,8 +66,8 @@ impl Address for Target {
     }
 }
 
-/// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing backoff, so without these
-/// retries members would find each other only long after they are back.
+/// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing
+/// backoff, so without these retries members would find each other only long after they are back.
 pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");
@@ -90,8 +92,8 @@ pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     });
 }
 
-/// Tries the configured addresses. Returns true on success, and also if a connection exists or another task is
-/// dialling.
+/// Tries the configured addresses. Returns true on success, and also if a connection exists or
+/// another task is dialling.
 async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     if !shared.peers.lock().begin_dial(peer, true) {
         return true;
@@ -103,8 +105,8 @@ async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     is_reached
 }
 
-/// Tries the addresses from a greeting once, then the configured ones: a server may advertise a wrong address. Does
-/// nothing if a connection exists or another task is dialling.
+/// Tries the addresses from a greeting once, then the configured ones: a server may advertise a
+/// wrong address. Does nothing if a connection exists or another task is dialling.
 pub(super) fn at(
     shared: Arc<Shared>,
     peer: ServerId,
@@ -134,7 +136,8 @@ pub(super) fn at(
     }
 }
 
-/// Returns true if there is a connection now. Names are resolved on each attempt, because the peer may have moved.
+/// Returns true if there is a connection now. Names are resolved on each attempt, because the peer
+/// may have moved.
 async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
     let config = &shared.config;
     let is_connected = || shared.peers.lock().is_connected(peer);
@@ -158,8 +161,9 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
                 shared.connected(peer, stream, BytesMut::new());
                 return true;
             }
-            // The peer's id is larger, so the peer closes its connection and dials back. Without the pause, each message
-            // would cause another dial, and over a slow link no connection would last until it carries a response.
+            // The peer's id is larger, so the peer closes its connection and dials back. Without
+            // the pause, each message would cause another dial, and over a slow link no connection
+            // would last until it carries a response.
             Ok(stream) => {
                 stream.hang_up(shared.config.handshake_timeout).await;
                 tokio::time::sleep(PAUSE).await;
@@ -191,9 +195,10 @@ async fn greet(
     // A single write, because Java reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
 
-    // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been
-    // unauthenticated, the address could be a stranger's, who must not get a response derived from the password. Java
-    // never authenticates to an unlisted peer, so a member that missed the peer's reconfiguration stays out for good.
+    // An unlisted peer is dialled only at the address in its own greeting. If that greeting may
+    // have been unauthenticated, the address could be a stranger's, who must not get a response
+    // derived from the password. Java never authenticates to an unlisted peer, so a member that
+    // missed the peer's reconfiguration stays out for good.
     if let Some(auth) = &shared.config.auth
         && (auth.is_required || shared.configs.lock().is_listed(peer))
     {
@@ -212,7 +217,8 @@ pub(super) fn greeting(shared: &Shared) -> Greeting {
     };
     Greeting {
         server_id: shared.config.id,
-        // Host names are not resolved: the result could be wrong for other servers, or become stale.
+        // Host names are not resolved: the result could be wrong for other servers, or become
+        // stale.
         addresses: own.iter().take(count).map(|at| at.election()).collect(),
         version,
     }

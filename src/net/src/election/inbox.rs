@@ -1,5 +1,5 @@
-//! Pending incoming notifications. Only the newest of each sender is kept, and members have priority. So a server that
-//! floods the port cannot block notifications between members.
+//! Pending incoming notifications. Only the newest of each sender is kept, and members have
+//! priority. So a server that floods the port cannot block notifications between members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 
 /// Limit on pending notifications from unlisted servers. At the limit, the oldest is evicted.
 const UNLISTED_MAX: usize = 100;
-/// Delay before each notification from an unlisted server. These are not urgent, and there may be many.
+/// Delay before each notification from an unlisted server. These are not urgent, and there may be
+/// many.
 const UNLISTED_DELAY: Duration = Duration::from_millis(1);
 
 type Queue = VecDeque<(ServerId, Notification)>;

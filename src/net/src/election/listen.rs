@@ -20,9 +20,11 @@ use crate::listener::{self, Listener};
 use crate::names;
 use crate::peer_stream::{PeerStream, is_probe};
 
-/// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
+/// Delay between bind attempts: the port of a server that has just exited may stay in use for a
+/// while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// See [`stays_silent`]. Shorter than the pause between two dials, each of which makes the peer close its connection.
+/// See [`stays_silent`]. Shorter than the pause between two dials, each of which makes the peer
+/// close its connection.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// One of this server's election addresses, and its listener once the address is bound.
@@ -70,8 +72,8 @@ impl OwnAddress {
         Ok(())
     }
 
-    /// Accepts connections until the task is aborted. Binds first if necessary, and retries that forever: meanwhile this
-    /// server can still dial others.
+    /// Accepts connections until the task is aborted. Binds first if necessary, and retries that
+    /// forever: meanwhile this server can still dial others.
     pub(super) async fn serve(mut self, shared: Arc<Shared>) {
         loop {
             if let Some(listener) = self.listener.take() {
@@ -84,7 +86,8 @@ impl OwnAddress {
     }
 }
 
-/// Binds the addresses at the start. As in Java, one is enough: the others may be on a network that is down.
+/// Binds the addresses at the start. As in Java, one is enough: the others may be on a network that
+/// is down.
 pub(super) async fn bind_any(
     own: &[PeerAddress],
     config: &ElectionNetConfig,
@@ -139,7 +142,8 @@ async fn run(shared: Arc<Shared>, listener: Listener) {
     }
 }
 
-/// The refusals that were logged recently. While a fault lasts, every probe of another member repeats one.
+/// The refusals that were logged recently. While a fault lasts, every probe of another member
+/// repeats one.
 #[derive(Default)]
 pub(super) struct Refusals(BTreeMap<(IpAddr, String), Instant>);
 
@@ -221,11 +225,12 @@ async fn read_greeting(
     Ok(())
 }
 
-/// Waits for the bytes after the greeting, which show whether an optional authentication begins. Returns true if the
-/// wait is given up.
+/// Waits for the bytes after the greeting, which show whether an optional authentication begins.
+/// Returns true if the wait is given up.
 ///
-/// A serving member without SASL that dials back may have nothing to send until it has our vote. One with Kerberos may be
-/// waiting for its KDC, but does not dial again meanwhile. So the wait is short only after another silent connection.
+/// A serving member without SASL that dials back may have nothing to send until it has our vote.
+/// One with Kerberos may be waiting for its KDC, but does not dial again meanwhile. So the wait is
+/// short only after another silent connection.
 async fn stays_silent(
     shared: &Shared,
     peer: ServerId,

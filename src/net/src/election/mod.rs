@@ -1,11 +1,13 @@
 //! The election port: each pair of servers exchanges notifications over one connection.
 //!
-//! Knows how connections are made and which one of a pair is kept, but not what a notification means. Messages may be
-//! lost: if several are pending for a server, only the newest is kept. Corresponds to Java's `QuorumCnxManager`.
+//! Knows how connections are made and which one of a pair is kept, but not what a notification
+//! means. Messages may be lost: if several are pending for a server, only the newest is kept.
+//! Corresponds to Java's `QuorumCnxManager`.
 //!
-//! Only the server with the larger id may open the connection that a pair uses. The smaller server dials too, because
-//! it may be the one that noticed the connection loss. The smaller server sends its id, and the larger server dials
-//! back. The smaller server allows a second for that before it dials again.
+//! Only the server with the larger id may open the connection that a pair uses. The smaller server
+//! dials too, because it may be the one that noticed the connection loss. The smaller server sends
+//! its id, and the larger server dials back. The smaller server allows a second for that before it
+//! dials again.
 
 mod ask;
 mod connection;
@@ -61,10 +63,12 @@ pub struct ElectionNetConfig {
     pub tcp_keepalive: bool,
     /// `electionPortBindRetry`. 0 means retry forever.
     pub bind_attempts_max: u32,
-    /// `multiAddress.enabled`: greetings carry all addresses, in a format that servers before 3.6 reject.
+    /// `multiAddress.enabled`: greetings carry all addresses, in a format that servers before 3.6
+    /// reject.
     pub multiple_addresses: bool,
-    /// `multiAddress.reachabilityCheckTimeoutMs`: how long a server's addresses are tried in parallel. With `None`
-    /// (`multiAddress.reachabilityCheckEnabled=false`) they are tried sequentially.
+    /// `multiAddress.reachabilityCheckTimeoutMs`: how long a server's addresses are tried in
+    /// parallel. With `None` (`multiAddress.reachabilityCheckEnabled=false`) they are tried
+    /// sequentially.
     pub reachability_check: Option<Duration>,
     /// `sslQuorum`, `portUnification`
     pub security: PeerSecurity,
@@ -96,7 +100,8 @@ impl ElectionNetConfig {
     }
 }
 
-/// Limit on connections that have not sent an id yet. At the limit, a new connection evicts another.
+/// Limit on connections that have not sent an id yet. At the limit, a new connection evicts
+/// another.
 pub(crate) const HANDSHAKES_MAX: usize = 128;
 
 /// Sends notifications and maintains the connections. Clones share the same port.
@@ -187,7 +192,8 @@ impl ElectionNet {
         Ok((ElectionNet { shared }, inbox))
     }
 
-    /// Queues a notification for a server, replacing any that is still pending. Dials if there is no connection.
+    /// Queues a notification for a server, replacing any that is still pending. Dials if there is
+    /// no connection.
     pub fn send(&self, to: ServerId, notification: &Notification) {
         let shared = &self.shared;
         if to == shared.config.id {
@@ -202,12 +208,14 @@ impl ElectionNet {
         }
     }
 
-    /// Closes the connection to a server, and forgets the last message. The next message dials the configured address.
+    /// Closes the connection to a server, and forgets the last message. The next message dials the
+    /// configured address.
     pub fn disconnect(&self, peer: ServerId) {
         self.shared.peers.lock().disconnect(peer);
     }
 
-    /// Call when a role ends. A former leader that restarts would take the old votes for a quorum, and lead nobody.
+    /// Call when a role ends. A former leader that restarts would take the old votes for a quorum,
+    /// and lead nobody.
     pub fn drop_stale_messages(&self) {
         self.shared.peers.lock().drop_stale_messages();
     }
@@ -220,8 +228,8 @@ impl ElectionNet {
         let mut configs = self.shared.configs.lock();
         configs.addresses = self.shared.config.adopt(committed, last_seen);
 
-        // A server that is no longer listed keeps its port open: others may still send queries, and the server may be
-        // listed again.
+        // A server that is no longer listed keeps its port open: others may still send queries, and
+        // the server may be listed again.
         let line = committed.servers.get(&id);
         let before = configs.listens.iter().map(PeerAddress::election);
         if let Some(own) = line.or_else(|| last_seen?.servers.get(&id))

@@ -1,4 +1,5 @@
-//! Per-peer election state: the pending message and the connection. Makes the decisions, and does no I/O.
+//! Per-peer election state: the pending message and the connection. Makes the decisions, and does
+//! no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use proto::election::ANONYMOUS;
 use telemetry::logging::RepeatFilter;
 use tokio::sync::Notify;
 
-/// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest
-/// connection is evicted.
+/// Limit on connected servers that are in no configuration, since anybody can claim to be one. At
+/// the limit, the oldest connection is evicted.
 pub(crate) const UNLISTED_MAX: usize = 128;
 
 pub(super) struct Peers {
@@ -96,8 +97,9 @@ impl Peers {
         }
     }
 
-    /// Drops old messages after a change of role or membership. They carry an old vote and configuration, which a
-    /// server that starts would believe. Servers in the looking state will ask again.
+    /// Drops old messages after a change of role or membership. They carry an old vote and
+    /// configuration, which a server that starts would believe. Servers in the looking state will
+    /// ask again.
     pub(super) fn drop_stale_messages(&mut self) {
         for slot in self.slots.values_mut() {
             slot.last = None;
@@ -140,7 +142,8 @@ impl Peers {
         }
     }
 
-    /// Notes whether the peer's latest connection has brought only a greeting, and returns the previous note.
+    /// Notes whether the peer's latest connection has brought only a greeting, and returns the
+    /// previous note.
     pub(super) fn mark_silent(&mut self, peer: ServerId, is_silent: bool) -> bool {
         let slot = self.slots.get_mut(&peer);
         slot.is_some_and(|slot| std::mem::replace(&mut slot.is_silent, is_silent))
@@ -158,8 +161,8 @@ impl Peers {
         self.forget_if_unused(peer);
     }
 
-    /// Decides what to do with a connection that `peer` opened. If this server's id is larger, any existing connection
-    /// is closed, because the peer has evidently lost that connection.
+    /// Decides what to do with a connection that `peer` opened. If this server's id is larger, any
+    /// existing connection is closed, because the peer has evidently lost that connection.
     pub(super) fn break_tie(&mut self, peer: ServerId) -> Tie {
         if peer == ANONYMOUS {
             self.next_anonymous -= 1;
@@ -176,7 +179,8 @@ impl Peers {
         Tie::DialBack
     }
 
-    /// Registers a connection, replacing any older one. If no message is pending, the last one is resent.
+    /// Registers a connection, replacing any older one. If no message is pending, the last one is
+    /// resent.
     pub(super) fn begin_connection(&mut self, peer: ServerId, is_listed: bool) -> Option<Worker> {
         self.connections += 1;
         let worker = Worker {
@@ -217,8 +221,8 @@ impl Peers {
         (slot.worker.as_ref()?.number == worker.number).then_some(slot)
     }
 
-    /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because all are being
-    /// dialled.
+    /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because
+    /// all are being dialled.
     fn slot_for(&mut self, peer: ServerId, is_listed: bool) -> Option<&mut Slot> {
         if !is_listed && !self.slots.contains_key(&peer) {
             let unlisted = self.slots.iter().filter(|(_, slot)| !slot.is_listed);

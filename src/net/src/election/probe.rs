@@ -1,11 +1,13 @@
 //! Tries whether a member could open new connections to another, and disturbs none that exist.
 //!
-//! No probe sends a greeting, which would replace the election connection. At the election port a probe is a status
-//! query, and at the quorum port a connection without data. A **rehearsal** begins with [`REHEARSAL`] in plaintext. The
-//! other member echoes that, and then accepts a status query with the TLS and SASL settings of its next start. Those
-//! settings are not in force yet, so the response tells only that they have accepted the query.
+//! No probe sends a greeting, which would replace the election connection. At the election port a
+//! probe is a status query, and at the quorum port a connection without data. A **rehearsal**
+//! begins with [`REHEARSAL`] in plaintext. The other member echoes that, and then accepts a status
+//! query with the TLS and SASL settings of its next start. Those settings are not in force yet, so
+//! the response tells only that they have accepted the query.
 //!
-//! Java logs an error for every probe, so probe only members that have [offered it](ElectionNet::accepts_probes).
+//! Java logs an error for every probe, so probe only members that have
+//! [offered it](ElectionNet::accepts_probes).
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -60,8 +62,8 @@ impl ElectionNetConfig {
         within(self.probe_timeout(member), query).await
     }
 
-    /// Only a leader listens at its quorum port, so the other members refuse the connection. Of the errors at several
-    /// addresses a refusal wins, which shows that packets arrive.
+    /// Only a leader listens at its quorum port, so the other members refuse the connection. Of the
+    /// errors at several addresses a refusal wins, which shows that packets arrive.
     pub async fn probe_quorum_port(&self, member: ServerId) -> io::Result<()> {
         let addresses = Vec::from_iter(self.listed(member).map(PeerAddress::quorum));
         let check = self.reachability_check;
@@ -78,8 +80,8 @@ impl ElectionNetConfig {
         Err(best)
     }
 
-    /// Tries whether the member would accept this one after the member's restart. Returns `None` if the rehearsal does
-    /// not begin, as behind a proxy that passes only TLS.
+    /// Tries whether the member would accept this one after the member's restart. Returns `None` if
+    /// the rehearsal does not begin, as behind a proxy that passes only TLS.
     pub async fn rehearse(&self, member: ServerId) -> Option<io::Result<()>> {
         let addresses = Vec::from_iter(self.listed(member).map(PeerAddress::election));
         let check = self.reachability_check;

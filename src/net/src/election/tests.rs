@@ -153,7 +153,8 @@ async fn wrong_advertised_address_falls_back_to_the_configured_one() {
     listed.accept().await.unwrap();
 }
 
-/// The member has joined by a reconfiguration that server 2 has missed. Without a connection neither learns of it.
+/// The member has joined by a reconfiguration that server 2 has missed. Without a connection
+/// neither learns of it.
 #[tokio::test]
 async fn dial_back_to_an_unlisted_member_is_authenticated() {
     let password = Password::new("secret".to_owned());
@@ -541,7 +542,8 @@ async fn rate_limit_applies_within_one_read() {
     }
 }
 
-/// Whether a member that advertises a host name is dialled back at that name, and not at its configured address.
+/// Whether a member that advertises a host name is dialled back at that name, and not at its
+/// configured address.
 async fn is_dialled_by_name(lookups_under_way: usize, connect_timeout: Duration) -> bool {
     let [listed, own, told] = ports();
     let at_listed = TcpListener::bind(("127.0.0.1", listed)).await.unwrap();

@@ -72,8 +72,8 @@ impl Head {
     }
 }
 
-/// Decodes a header's value. A value that is not UTF-8 is read as Latin-1: browsers also send the cookies of other
-/// programs on the same host.
+/// Decodes a header's value. A value that is not UTF-8 is read as Latin-1: browsers also send the
+/// cookies of other programs on the same host.
 fn text(value: &HeaderValue) -> String {
     let bytes = value.as_bytes();
     let latin1 = |_| bytes.iter().copied().map(char::from).collect();
@@ -109,12 +109,13 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
     Some(arguments)
 }
 
-/// Rewrites the first bytes of a connection so that hyper treats the first request as Jetty does. Only hyper knows where
-/// later requests begin, so those get hyper's own treatment.
+/// Rewrites the first bytes of a connection so that hyper treats the first request as Jetty does.
+/// Only hyper knows where later requests begin, so those get hyper's own treatment.
 ///
-/// - A head that gives the body's length twice is refused. Hyper ignores a `Content-Length` beside a
-///   `Transfer-Encoding`, and closes the connection after the response, as RFC 9112 allows.
-/// - The request line may contain quotes and angle brackets, which `curl` sends as typed. Hyper refuses them.
+/// - A head that gives the body's length twice is refused. Hyper ignores a `Content-Length` beside
+///   a `Transfer-Encoding`, and closes the connection after the response, as RFC 9112 allows.
+/// - The request line may contain quotes and angle brackets, which `curl` sends as typed. Hyper
+///   refuses them.
 pub(super) fn like_jetty(input: &[u8]) -> Vec<u8> {
     const MALFORMED: &[u8] = b"\0";
 

@@ -1,5 +1,6 @@
-//! The HTTP/1 server for operators' tools, with optional TLS. Hyper speaks the protocol, and a [`Site`] handles the
-//! requests. This module bounds connections, head sizes and all waits; the site bounds the memory of its responses.
+//! The HTTP/1 server for operators' tools, with optional TLS. Hyper speaks the protocol, and a
+//! [`Site`] handles the requests. This module bounds connections, head sizes and all waits; the
+//! site bounds the memory of its responses.
 //!
 //! Must not know what is served. Corresponds to the Jetty servers of Java's `JettyAdminServer` and
 //! `PrometheusMetricsProvider`.
@@ -36,20 +37,22 @@ use crate::listener::{Listener, PerFamily};
 use crate::peer_stream::PeerStream;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
 
-/// Limit on the connections of one port. At the limit, a new connection evicts one that is silent, between two
-/// requests, or between two reads of a body.
+/// Limit on the connections of one port. At the limit, a new connection evicts one that is silent,
+/// between two requests, or between two reads of a body.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
-/// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes always get through. A
-/// request does not count while waiting for its body.
+/// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes
+/// always get through. A request does not count while waiting for its body.
 const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
-/// At that limit, this many sources get one spare permit each, so that one busy client cannot starve the others.
+/// At that limit, this many sources get one spare permit each, so that one busy client cannot
+/// starve the others.
 const SPARE_PERMITS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
 /// Size limit for a request's head and for its trailers. Jetty has the same limit for the head.
 const HEAD_BYTES_MAX: usize = 8 << 10;
-/// The unit of sending, the limit on each of hyper's buffers, and how much input hyper can get without yielding. The last
-/// three pieces of a response share one idle timeout, so larger pieces would cut off slow readers.
+/// The unit of sending, the limit on each of hyper's buffers, and how much input hyper can get
+/// without yielding. The last three pieces of a response share one idle timeout, so larger pieces
+/// would cut off slow readers.
 const PIECE_BYTES: usize = 16 << 10;
 /// The unit of reading a file.
 const READ_BYTES: u64 = 256 << 10;
@@ -91,7 +94,8 @@ pub struct HttpRequest {
     pub head: Head,
     pub remote: SocketAddr,
     pub is_secure: bool,
-    /// The client's certificate chain, leaf first. Empty unless it identifies a user: see [`HttpPort::with_users`].
+    /// The client's certificate chain, leaf first. Empty unless it identifies a user: see
+    /// [`HttpPort::with_users`].
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -103,7 +107,8 @@ pub struct Response {
 
 pub enum Content {
     Bytes(Bytes),
-    /// This many bytes of a file, from its current position. Sending is aborted if the slot is evicted.
+    /// This many bytes of a file, from its current position. Sending is aborted if the slot is
+    /// evicted.
     File(File, u64, ConnectionSlot),
 }
 
@@ -165,8 +170,8 @@ impl HttpPort {
         })
     }
 
-    /// Passes client certificates to the site if `users` trusts them. A client with any other certificate is served as
-    /// if it had none.
+    /// Passes client certificates to the site if `users` trusts them. A client with any other
+    /// certificate is served as if it had none.
     pub fn with_users(self, users: Option<Arc<TlsContext>>) -> HttpPort {
         HttpPort { users, ..self }
     }
@@ -239,7 +244,8 @@ impl HttpPort {
         Ok(checked.inspect_err(untrusted).unwrap_or_default())
     }
 
-    /// Does the TLS handshake, if any. Returns `None` if the client closed without sending anything.
+    /// Does the TLS handshake, if any. Returns `None` if the client closed without sending
+    /// anything.
     async fn begin(&self, tcp: TcpStream, remote: SocketAddr) -> io::Result<Option<PeerStream>> {
         let context = match &self.transport {
             Transport::Plain => return Ok(Some(PeerStream::plain(tcp))),
@@ -305,8 +311,8 @@ async fn run_hyper(
     connection.await
 }
 
-/// Returns the extensions that make hyper send these header names as they are spelled: scripts search for Java's
-/// `last_zxid`. Hyper only creates such extensions while parsing a request.
+/// Returns the extensions that make hyper send these header names as they are spelled: scripts
+/// search for Java's `last_zxid`. Hyper only creates such extensions while parsing a request.
 async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
     let lines = String::from_iter(headers.iter().map(|(name, _)| format!("{name}:\n")));
     let request = format!("GET / HTTP/1.0\n{lines}\n");
@@ -325,8 +331,8 @@ async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
     extensions.unwrap_or_default()
 }
 
-/// Copies the client's bytes to hyper. The pipe bounds hyper's work in one poll: reading from the socket itself, hyper
-/// would not yield while an endless chunk size keeps arriving.
+/// Copies the client's bytes to hyper. The pipe bounds hyper's work in one poll: reading from the
+/// socket itself, hyper would not yield while an endless chunk size keeps arriving.
 async fn forward(mut stream: PeerStream, mut pipe: DuplexStream) -> io::Result<u64> {
     let mut first = Vec::with_capacity(HEAD_BYTES_MAX);
     stream.read_buf(&mut first).await?;
@@ -334,8 +340,8 @@ async fn forward(mut stream: PeerStream, mut pipe: DuplexStream) -> io::Result<u
     tokio::io::copy(&mut stream, &mut pipe).await
 }
 
-/// One HTTP connection. This type enforces the timeouts, because hyper has none here: whenever hyper waits for the
-/// client, the connection waits for hyper in its slot.
+/// One HTTP connection. This type enforces the timeouts, because hyper has none here: whenever
+/// hyper waits for the client, the connection waits for hyper in its slot.
 struct Connection<'a> {
     port: &'a HttpPort,
     stream: PeerStream,
@@ -363,8 +369,8 @@ impl Connection<'_> {
             served = self.serve_all(exchanges) => served?,
         }
 
-        // Lingering close, so that the last response arrives: closing with unread input makes the client lose any data
-        // not read yet.
+        // Lingering close, so that the last response arrives: closing with unread input makes the
+        // client lose any data not read yet.
         let _ = self.stream.shutdown().await;
         let mut rest = self.stream.take(UNREAD_BYTES_MAX as u64);
         let mut sink = tokio::io::sink();
@@ -382,7 +388,8 @@ impl Connection<'_> {
                 Err(e) if e.kind() != io::ErrorKind::TimedOut => return Err(e),
                 _ => return Ok(()),
             }
-            // The client may have pipelined more requests. Yield to this thread's other connections first.
+            // The client may have pipelined more requests. Yield to this thread's other connections
+            // first.
             self.slot.pause().await?;
         }
     }
@@ -511,7 +518,8 @@ pub struct Body<'a> {
 }
 
 impl Body<'_> {
-    /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
+    /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit
+    /// while waiting for them.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.incoming.is_end_stream() {
             return Ok(None);

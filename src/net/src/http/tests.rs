@@ -64,7 +64,8 @@ async fn talk(pieces: &[impl AsRef<[u8]>]) -> String {
     talk_until(None, pieces).await
 }
 
-/// With `silence`, the server must close the connection after that idle timeout. With `None`, the client half-closes.
+/// With `silence`, the server must close the connection after that idle timeout. With `None`, the
+/// client half-closes.
 async fn talk_until(silence: Option<Duration>, pieces: &[impl AsRef<[u8]>]) -> String {
     let idle = silence.unwrap_or(Duration::from_secs(3600));
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -599,7 +600,8 @@ async fn pipelining_client_yields_between_requests() {
     server.abort();
 }
 
-/// Whether a request gets a response while all slots are held by connections that send `first`, then `more` forever.
+/// Whether a request gets a response while all slots are held by connections that send `first`,
+/// then `more` forever.
 async fn is_answered_beside(first: &str, more: &str) -> bool {
     let (port, address) = patient_port(Arc::new(Echo));
     let mut tasks = tokio::task::JoinSet::new();

@@ -1,8 +1,10 @@
-//! Kerberos between members: both sides of the GSSAPI exchange, and which principals count as members.
+//! Kerberos between members: both sides of the GSSAPI exchange, and which principals count as
+//! members.
 //!
-//! The GSSAPI library reads files and waits for the KDC, so each call runs on a blocking thread. Each direction has its
-//! own limit on those threads: a KDC that hangs does not stop this member from accepting, and a flood of tokens does
-//! not stop this member from dialling. Corresponds to Java's `SaslQuorumServerCallbackHandler`.
+//! The GSSAPI library reads files and waits for the KDC, so each call runs on a blocking thread.
+//! Each direction has its own limit on those threads: a KDC that hangs does not stop this member
+//! from accepting, and a flood of tokens does not stop this member from dialling. Corresponds to
+//! Java's `SaslQuorumServerCallbackHandler`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,10 +23,12 @@ use security::sasl::service_name::ServiceName;
 use super::{AuthError, Stream, receive, round_trip, send};
 use crate::fair_semaphore::FairSemaphore;
 
-/// Blocking threads of one direction that all peers share. When those are busy, this many peers get one more each.
+/// Blocking threads of one direction that all peers share. When those are busy, this many peers get
+/// one more each.
 const THREADS_MAX: usize = 4;
 
-/// Process-wide, because each self-check makes a new learner, whose threads outlive it while the KDC hangs.
+/// Process-wide, because each self-check makes a new learner, whose threads outlive it while the
+/// KDC hangs.
 static DIALLING: LazyLock<FairSemaphore> =
     LazyLock::new(|| FairSemaphore::new(THREADS_MAX, THREADS_MAX));
 
@@ -60,7 +64,8 @@ impl KerberosLearner {
 
         let last = loop {
             let challenge = match round_trip(stream, &token, QuorumAuthPacket::IN_PROGRESS).await {
-                // A member that was reinstalled has a new key, and would reject this ticket until it expires.
+                // A member that was reinstalled has a new key, and would reject this ticket until
+                // it expires.
                 Err(rejected @ AuthError::Protocol(_)) => {
                     let own = self.clone();
                     let discard = move || own.initiator.discard_ticket(own.server.service(), &host);
@@ -141,15 +146,16 @@ impl KerberosServer {
     }
 }
 
-/// The host names of the members, as they appear in principals. Java reads them once at startup; these follow each
-/// reconfiguration.
+/// The host names of the members, as they appear in principals. Java reads them once at startup;
+/// these follow each reconfiguration.
 #[derive(Debug, Default)]
 pub struct MemberHosts {
     /// `kerberos.canonicalizeHostNames`
     canonicalizes: bool,
     /// The hosts of each `server.N` line.
     lines: Mutex<Vec<Vec<String>>>,
-    /// The canonical names of listed hosts. A name is looked up once, so that an election works during a DNS outage.
+    /// The canonical names of listed hosts. A name is looked up once, so that an election works
+    /// during a DNS outage.
     canonical: Mutex<BTreeMap<String, String>>,
 }
 
@@ -161,8 +167,8 @@ impl MemberHosts {
         }
     }
 
-    /// Replaces the hosts with those of these configurations. A proposed configuration counts too, because its new
-    /// members may be needed to commit it.
+    /// Replaces the hosts with those of these configurations. A proposed configuration counts too,
+    /// because its new members may be needed to commit it.
     pub fn set(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let configs = std::iter::once(committed).chain(last_seen);
         let lines: Vec<Vec<String>> = configs
@@ -175,8 +181,8 @@ impl MemberHosts {
         *self.lines.lock() = lines;
     }
 
-    /// What `_HOST` stands for. A member with several addresses has one principal: as in Java, that of its last
-    /// address. May block.
+    /// What `_HOST` stands for. A member with several addresses has one principal: as in Java, that
+    /// of its last address. May block.
     fn principal_host(&self, dialled: &str) -> String {
         let lines = self.lines.lock().clone();
         let line = lines
@@ -191,8 +197,8 @@ impl MemberHosts {
         }
     }
 
-    /// Whether the principal's host is that of a member. A principal without a host is never a member (CVE-2023-44981).
-    /// May block.
+    /// Whether the principal's host is that of a member. A principal without a host is never a
+    /// member (CVE-2023-44981). May block.
     fn authorizes(&self, principal: &Principal) -> bool {
         let Some(instance) = principal.instance() else {
             return false;

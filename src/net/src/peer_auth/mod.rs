@@ -1,8 +1,8 @@
 //! SASL authentication between members, before any packet is sent on a connection.
 //!
-//! The dialling side proves its identity, to the accepting side. The exchange is the same on the election port and on
-//! quorum ports. Knows the wire format, not what the connection is for. Corresponds to Java's `SaslQuorumAuthLearner`
-//! and `SaslQuorumAuthServer`.
+//! The dialling side proves its identity, to the accepting side. The exchange is the same on the
+//! election port and on quorum ports. Knows the wire format, not what the connection is for.
+//! Corresponds to Java's `SaslQuorumAuthLearner` and `SaslQuorumAuthServer`.
 
 mod kerberos;
 
@@ -78,7 +78,8 @@ impl PeerAuth {
             || matches!(self.server, ServerMechanism::DigestMd5(_))
     }
 
-    /// Authenticates after connecting to `host`. Nothing may be sent on the stream before this is done.
+    /// Authenticates after connecting to `host`. Nothing may be sent on the stream before this is
+    /// done.
     pub async fn prove(
         &self,
         stream: &mut impl Stream,
@@ -122,8 +123,8 @@ impl PeerAuth {
         Ok(())
     }
 
-    /// Authenticates the peer after accepting. `read` holds bytes that were already read. Returns any bytes that follow
-    /// the exchange.
+    /// Authenticates the peer after accepting. `read` holds bytes that were already read. Returns
+    /// any bytes that follow the exchange.
     pub async fn ask(
         &self,
         stream: &mut impl Stream,
@@ -213,7 +214,8 @@ async fn respond_to_challenge(stream: &mut impl Stream, login: &Login) -> Result
     Ok(reply.check(&answer)?)
 }
 
-/// Sends a learner's token, and returns the server's token if the server responds with the status `expected`.
+/// Sends a learner's token, and returns the server's token if the server responds with the status
+/// `expected`.
 async fn round_trip(
     stream: &mut impl Stream,
     token: &[u8],

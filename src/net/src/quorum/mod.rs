@@ -1,9 +1,10 @@
 //! Both ends of the links between learners and their leader: quorum packets over TCP.
 //!
-//! The sending thread writes directly as long as the socket accepts data. The link's own task writes the rest. Data too
-//! large to queue (a snapshot, a history) is generated chunk by chunk as the socket drains. Must not know what a packet
-//! means, except that a snapshot stream follows SNAP, and which packets carry a logged transaction. Corresponds to
-//! Java's `LearnerHandler`, `LearnerSender` and the sockets of `Learner`.
+//! The sending thread writes directly as long as the socket accepts data. The link's own task
+//! writes the rest. Data too large to queue (a snapshot, a history) is generated chunk by chunk as
+//! the socket drains. Must not know what a packet means, except that a snapshot stream follows
+//! SNAP, and which packets carry a logged transaction. Corresponds to Java's `LearnerHandler`,
+//! `LearnerSender` and the sockets of `Learner`.
 
 mod send_queue;
 
@@ -38,27 +39,31 @@ use crate::slots::{ConnectionSlot, ConnectionSlots};
 const READ_BYTES: usize = 64 << 10;
 /// After reading this many bytes from a link, the task yields to the thread's other connections.
 const YIELD_BYTES: usize = 64 << 10;
-/// Limit on unsent data in the kernel, so that other packets do not wait behind requests or proposals there either.
+/// Limit on unsent data in the kernel, so that other packets do not wait behind requests or
+/// proposals there either.
 const NOT_SENT_BYTES: u32 = 256 << 10;
-/// How often a link checks whether reading may resume under backpressure, or whether a missing chunk is available.
+/// How often a link checks whether reading may resume under backpressure, or whether a missing
+/// chunk is available.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often progress on a partial packet is reported.
 const PART_PAUSE: Duration = Duration::from_millis(50);
 /// How often urgent packets are sent while other packets wait for the log.
 const URGENT_PAUSE: Duration = Duration::from_millis(25);
-/// Limit on quorum port connections that have sent something: more than any ensemble has learners. At the limit, a new
-/// connection evicts a learner that is not served yet.
+/// Limit on quorum port connections that have sent something: more than any ensemble has learners.
+/// At the limit, a new connection evicts a learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
 /// Limit on connections that have sent nothing. At the limit, a new connection evicts another.
 pub(crate) const SILENT_MAX: usize = 128;
 /// Packet size limit for a learner that is not served yet, which only sends its id and position.
 const GREETING_BYTES_MAX: usize = 4096;
-/// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A
-/// chunk in progress holds a thread and memory, even after its link has closed.
+/// Limit on snapshot and history chunks generated concurrently. The same number of sources get one
+/// spare permit each. A chunk in progress holds a thread and memory, even after its link has
+/// closed.
 const CONCURRENT_CHUNKS_MAX: usize = 8;
-/// How often a learner dials again after the configured delay, as in Java: a newly elected leader may not be listening
-/// yet. Here shorter delays come first, because both servers usually decide at the same time. Together they are longer
-/// than the 200 ms that a Java server waits after its last message before deciding.
+/// How often a learner dials again after the configured delay, as in Java: a newly elected leader
+/// may not be listening yet. Here shorter delays come first, because both servers usually decide at
+/// the same time. Together they are longer than the 200 ms that a Java server waits after its last
+/// message before deciding.
 const DIAL_PAUSES: usize = 4;
 const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 
@@ -69,8 +74,8 @@ pub trait Events: Send + Sync + 'static {
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()>;
     /// More bytes of an incomplete packet have arrived.
     fn part(&self, link: &Arc<Link>);
-    /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true` at the end of the
-    /// stream.
+    /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true`
+    /// at the end of the stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool>;
     /// Backpressure: while this is false, the link is not read.
     fn has_space(&self) -> bool {
@@ -136,8 +141,9 @@ impl Link {
         self.queue.lock().pin_all();
     }
 
-    /// Queues a packet ahead of the proposals, so that a full link or a slow disk does not look like a dead server.
-    /// Urgent packets keep their order. Only for a learner that is served, whose chunks consist of whole packets.
+    /// Queues a packet ahead of the proposals, so that a full link or a slow disk does not look
+    /// like a dead server. Urgent packets keep their order. Only for a learner that is served,
+    /// whose chunks consist of whole packets.
     pub fn send_urgent(&self, packet: &QuorumPacket) {
         self.queue.lock().push_urgent(packet);
     }
@@ -160,14 +166,15 @@ impl Link {
         let _ = self.waits.set(waits);
     }
 
-    /// Queues a packet for the next [`Link::flush`]. The transaction of a PROPOSAL or INFORM must be in the log, or on
-    /// its way there, because the queue may keep only a stub.
+    /// Queues a packet for the next [`Link::flush`]. The transaction of a PROPOSAL or INFORM must
+    /// be in the log, or on its way there, because the queue may keep only a stub.
     pub fn send(&self, packet: &QuorumPacket) {
         self.queue.lock().push(packet);
     }
 
-    /// Queues the packet that `put` encodes at low priority, for client requests forwarded to the leader. There may be
-    /// many, and they must not delay the pings and acknowledgements. Requests keep their order.
+    /// Queues the packet that `put` encodes at low priority, for client requests forwarded to the
+    /// leader. There may be many, and they must not delay the pings and acknowledgements. Requests
+    /// keep their order.
     pub fn ask(&self, put: impl FnOnce(&mut BytesMut)) {
         self.queue.lock().push_request(put);
     }
@@ -185,13 +192,14 @@ impl Link {
         self.queue.lock().first_stub()
     }
 
-    /// The sequence numbers of the last request batch dequeued for sending, and of the last one queued. Both only grow.
+    /// The sequence numbers of the last request batch dequeued for sending, and of the last one
+    /// queued. Both only grow.
     pub fn request_positions(&self) -> (i64, i64) {
         self.queue.lock().request_positions()
     }
 
-    /// Writes what the socket accepts now, and leaves the rest to the link's task. Returns how many packets were
-    /// queued.
+    /// Writes what the socket accepts now, and leaves the rest to the link's task. Returns how many
+    /// packets were queued.
     pub fn flush(&self) -> usize {
         let mut queue = self.queue.lock();
         let packets = queue.packet_count();
@@ -226,7 +234,8 @@ impl Link {
         packets
     }
 
-    /// Timestamps the last batch, if queueing times are recorded. The clock is read only when packets have to wait.
+    /// Timestamps the last batch, if queueing times are recorded. The clock is read only when
+    /// packets have to wait.
     fn start_wait_timer(&self, queue: &mut SendQueue) {
         if self.waits.get().is_some() {
             queue.start_wait_timer();
@@ -269,9 +278,9 @@ impl fmt::Display for Link {
 pub struct LinkLimits {
     /// Limits the data of one packet.
     pub packet_bytes_max: usize,
-    /// Progress timeout while a snapshot or a history is sent, when no packets show that the peer is alive. Within this
-    /// time the receiver must get some bytes (until the packet after a snapshot), and the sender must be able to write
-    /// some.
+    /// Progress timeout while a snapshot or a history is sent, when no packets show that the peer
+    /// is alive. Within this time the receiver must get some bytes (until the packet after a
+    /// snapshot), and the sender must be able to write some.
     pub snapshot_silence: Duration,
 }
 
@@ -316,8 +325,9 @@ impl Links {
         self.account.is_exceeded()
     }
 
-    /// Closes the learner's link with the largest send queue, if the learners' queues alone exceed the account. The
-    /// rest of the account, such as the requests on the link to this server's own leader, is bounded by admission.
+    /// Closes the learner's link with the largest send queue, if the learners' queues alone exceed
+    /// the account. The rest of the account, such as the requests on the link to this server's own
+    /// leader, is bounded by admission.
     pub fn close_largest<'a>(&self, links: impl Iterator<Item = &'a Arc<Link>>) {
         let learners = links.filter(|link| link.slot.is_some());
         let queues: Vec<_> = learners.map(|link| (link.unsent_bytes(), link)).collect();
@@ -335,7 +345,8 @@ impl Links {
         }
     }
 
-    /// Runs both directions of a connection until closed. `received` holds bytes that were already read.
+    /// Runs both directions of a connection until closed. `received` holds bytes that were already
+    /// read.
     pub async fn run(
         &self,
         stream: PeerStream,
@@ -512,7 +523,8 @@ async fn read(
     let mut progress = Progress::default();
     // A SNAP packet is followed by a raw stream, not by packets.
     let mut in_snapshot = false;
-    // The consumer of the packets applies no timeout until the packet after that stream, so this loop does.
+    // The consumer of the packets applies no timeout until the packet after that stream, so this
+    // loop does.
     let mut limit = None;
     let mut reported_at = Instant::now();
     let mut handled = 0;
@@ -533,7 +545,8 @@ async fn read(
             }
 
             if !packets.is_empty() {
-                // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not count as progress.
+                // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not
+                // count as progress.
                 is_part = !buffer.is_empty();
                 events.packets(link, &mut packets).map_err(End::Refused)?;
                 packets.clear();
@@ -558,7 +571,8 @@ async fn read(
             }
         }
 
-        // The decoder has reserved space for the rest of a large packet. Reserving more would copy what has arrived.
+        // The decoder has reserved space for the rest of a large packet. Reserving more would copy
+        // what has arrived.
         if in_snapshot || buffer.len() < READ_BYTES {
             buffer.reserve(READ_BYTES);
         }
@@ -594,7 +608,8 @@ fn decode_up_to_snapshot(
         let decoded = QuorumPacket::decode_resuming(buffer, length_max, progress);
         let decoded = decoded.map_err(io::Error::other)?;
 
-        // An incomplete packet counts with all that has arrived, so a peer cannot fill the buffer by never ending one.
+        // An incomplete packet counts with all that has arrived, so a peer cannot fill the buffer
+        // by never ending one.
         let behind = decoded.as_ref().map_or(0, |_| buffer.len());
         if before - behind > whole_bytes_max {
             let why = format!("a packet has more than {whole_bytes_max} bytes");
@@ -665,7 +680,8 @@ pub struct Dialling {
     pub limit: Duration,
     /// Delay between rounds of attempts.
     pub pause: Duration,
-    /// How long a server's addresses are tried in parallel. With `None` they are tried sequentially.
+    /// How long a server's addresses are tried in parallel. With `None` they are tried
+    /// sequentially.
     pub check: Option<Duration>,
     pub family: PreferredFamily,
 }

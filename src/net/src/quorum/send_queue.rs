@@ -1,11 +1,12 @@
 //! The packets that wait for one link's socket, and their charge to the memory budget.
 //!
-//! A quorum commits without its slowest member, so no backpressure slows a leader down for one learner, and that
-//! learner's queue grows as fast as clients write. Closing the link at the limit is not enough: a healthy follower that
-//! pauses for a moment, or that is catching up, would be disconnected too. Therefore a queue that has outgrown its
-//! share of the account takes **stubs**: proposals without their transaction, which is read from the log when the stub
-//! is sent. The learner receives the same bytes in the same order. Only if the stubs themselves exhaust the account is
-//! the largest queue closed.
+//! A quorum commits without its slowest member, so no backpressure slows a leader down for one
+//! learner, and that learner's queue grows as fast as clients write. Closing the link at the limit
+//! is not enough: a healthy follower that pauses for a moment, or that is catching up, would be
+//! disconnected too. Therefore a queue that has outgrown its share of the account takes **stubs**:
+//! proposals without their transaction, which is read from the log when the stub is sent. The
+//! learner receives the same bytes in the same order. Only if the stubs themselves exhaust the
+//! account is the largest queue closed.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -19,14 +20,14 @@ use proto::quorum::{PacketKind, QuorumPacket, SHARED_TXN_BYTES_MIN};
 
 use crate::peer_stream::PeerStream;
 
-/// Packets are queued in batches of about this size, so that more urgent ones can go in between, and memory is returned
-/// as the socket drains.
+/// Packets are queued in batches of about this size, so that more urgent ones can go in between,
+/// and memory is returned as the socket drains.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// Data that is too large to queue as bytes, and is generated in chunks.
 pub trait Chunks: Send {
-    /// Appends the next chunk, or nothing if the data is not available yet. Returns `false` after the last chunk. May
-    /// block: runs on a blocking thread.
+    /// Appends the next chunk, or nothing if the data is not available yet. Returns `false` after
+    /// the last chunk. May block: runs on a blocking thread.
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
 }
 
@@ -41,7 +42,8 @@ pub(super) enum Item {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) bytes: BytesMut,
-    /// The last packet's transaction and authinfo, if other links share the transaction. No packet can be added then.
+    /// The last packet's transaction and authinfo, if other links share the transaction. No packet
+    /// can be added then.
     shared: Option<[Bytes; 2]>,
     pub(super) count: usize,
     /// When the batch began to wait. `None` if there was no wait.
@@ -100,10 +102,12 @@ impl SendQueue {
 
         let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES && batch.shared.is_none();
         let is_txn = has_logged_txn(packet.kind);
-        // Urgent packets are sent while stubs are filled, and a learner ignores heartbeats before UPTODATE.
+        // Urgent packets are sent while stubs are filled, and a learner ignores heartbeats before
+        // UPTODATE.
         let may_be_overtaken = packet.kind != PacketKind::UPTODATE;
         match self.items.back() {
-            // Stubs stay together even if memory is available again, because each batch costs a seek in the log.
+            // Stubs stay together even if memory is available again, because each batch costs a
+            // seek in the log.
             Some(Item::Stubs(batch, _)) if has_space(batch) && may_be_overtaken => {}
             _ if is_txn && self.exceeds_share(packet.data_or_empty().len()) => {
                 hooks::reached("link stub");
@@ -127,9 +131,9 @@ impl SendQueue {
         self.set_bytes(self.bytes + added);
     }
 
-    /// Whether `added` more bytes would exceed this queue's share. A queue's share is half of what is free in the
-    /// account. One stalled learner thus takes a third of the account, two take a quarter each, and memory always
-    /// remains for the other learners and for stubs.
+    /// Whether `added` more bytes would exceed this queue's share. A queue's share is half of what
+    /// is free in the account. One stalled learner thus takes a third of the account, two take a
+    /// quarter each, and memory always remains for the other learners and for stubs.
     fn exceeds_share(&self, added: usize) -> bool {
         let bytes = self.bytes + added;
         let account = self.charge.account();
@@ -149,7 +153,8 @@ impl SendQueue {
         self.pinned = self.items.len();
     }
 
-    /// Takes the urgent packets, if it is their turn. Their bytes stay charged until [`SendQueue::sent`].
+    /// Takes the urgent packets, if it is their turn. Their bytes stay charged until
+    /// [`SendQueue::sent`].
     pub(super) fn take_urgent(&mut self) -> Option<Batch> {
         (self.pinned == 0 && self.urgent.count > 0).then(|| std::mem::take(&mut self.urgent))
     }
@@ -173,8 +178,8 @@ impl SendQueue {
         }
     }
 
-    /// Returns the next item to send, first moving it to the front of `items` if necessary. The item stays there,
-    /// because the caller may send only a part.
+    /// Returns the next item to send, first moving it to the front of `items` if necessary. The
+    /// item stays there, because the caller may send only a part.
     pub(super) fn front(&mut self) -> Option<&mut Item> {
         if let Some(urgent) = self.take_urgent() {
             self.items.push_front(Item::Packets(urgent));
@@ -287,7 +292,8 @@ impl Batch {
         self.bytes.len() - before
     }
 
-    /// Adds a packet with a transaction, which is not copied if it is large. Returns the packet's length.
+    /// Adds a packet with a transaction, which is not copied if it is large. Returns the packet's
+    /// length.
     fn add_txn(&mut self, packet: &QuorumPacket) -> usize {
         match (&packet.data, &packet.authinfo) {
             (Some(txn), None) if txn.len() >= SHARED_TXN_BYTES_MIN => {

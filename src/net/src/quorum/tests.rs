@@ -469,7 +469,8 @@ fn progress_on_a_partial_packet_is_reported() {
     });
 }
 
-/// On a narrow link with a backlog of heartbeats, each read completes one packet and ends within the next.
+/// On a narrow link with a backlog of heartbeats, each read completes one packet and ends within
+/// the next.
 #[test]
 fn progress_behind_a_complete_packet_is_reported() {
     test(async {

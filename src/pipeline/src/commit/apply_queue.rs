@@ -6,7 +6,8 @@ use base::locks::{Condvar, Mutex};
 
 use crate::group::Group;
 
-/// Capacity of the queue. When the queue is full the log writer blocks, and the next groups grow larger.
+/// Capacity of the queue. When the queue is full the log writer blocks, and the next groups grow
+/// larger.
 const GROUPS_MAX: usize = 2;
 
 #[derive(Default)]
@@ -46,7 +47,8 @@ impl ApplyQueue {
         self.added.notify_one();
     }
 
-    /// Waits for the next group, which also marks the previous one as applied. `None` once closed and drained.
+    /// Waits for the next group, which also marks the previous one as applied. `None` once closed
+    /// and drained.
     pub(crate) fn take(&self) -> Option<Group> {
         let mut state = self.state.lock();
         state.is_applying = false;

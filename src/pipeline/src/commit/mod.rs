@@ -1,12 +1,12 @@
-//! The commit stage: holds transactions until they are committed, and then passes them to finalize in zxid
-//! order. Corresponds to Java's `AckRequestProcessor` and `CommitProcessor`.
+//! The commit stage: holds transactions until they are committed, and then passes them to finalize
+//! in zxid order. Corresponds to Java's `AckRequestProcessor` and `CommitProcessor`.
 //!
-//! On a standalone server a durable group is committed. If nothing else is waiting to be written, the log writer
-//! applies the group itself, which saves a thread wake-up. Otherwise the apply thread does, in parallel with the next
-//! fsync.
+//! On a standalone server a durable group is committed. If nothing else is waiting to be written,
+//! the log writer applies the group itself, which saves a thread wake-up. Otherwise the apply
+//! thread does, in parallel with the next fsync.
 //!
-//! On a member, commit gets a group when sync does, so applying does not wait for the local disk. The thread that learns
-//! of a commit calls [`CommitProcessor::deliver`].
+//! On a member, commit gets a group when sync does, so applying does not wait for the local disk.
+//! The thread that learns of a commit calls [`CommitProcessor::deliver`].
 //!
 //! This stage knows neither connections nor what a transaction does.
 
@@ -94,7 +94,8 @@ impl CommitProcessor {
         }
     }
 
-    /// Takes a group that has just become durable, and that follows zxid `after`. The caller must hold the log's lock.
+    /// Takes a group that has just become durable, and that follows zxid `after`. The caller must
+    /// hold the log's lock.
     /// `is_more_waiting`: the log writer has another group to write.
     pub(crate) fn logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
         group.assert_follows(after);
@@ -116,8 +117,8 @@ impl CommitProcessor {
         }
     }
 
-    /// The apply thread of a standalone server. Runs until [`CommitProcessor::stop_apply`] is called and the queue is
-    /// drained.
+    /// The apply thread of a standalone server. Runs until [`CommitProcessor::stop_apply`] is
+    /// called and the queue is drained.
     pub(crate) fn run_apply(&self) {
         while let Some(group) = self.apply_queue.take() {
             self.apply(group, &*self.next);
@@ -178,7 +179,8 @@ impl CommitProcessor {
         self.truncate_after(zxid);
     }
 
-    /// The log is going to be truncated after `zxid`. Call in order with the appends, when all earlier ones are durable.
+    /// The log is going to be truncated after `zxid`. Call in order with the appends, when all
+    /// earlier ones are durable.
     pub(crate) fn truncate_after(&self, zxid: Zxid) {
         if let Some(member) = self.member.get() {
             member.uncommitted.truncate_after(zxid);
@@ -192,7 +194,8 @@ impl CommitProcessor {
         }
     }
 
-    /// Records how old proposals are when they become durable. Skips catch-up traffic, whose transactions may be old.
+    /// Records how old proposals are when they become durable. Skips catch-up traffic, whose
+    /// transactions may be old.
     fn measure_ack(&self, group: &Group, quorum: &dyn Quorum) {
         if matches!(self.context.role(), Role::Leading | Role::Learner) && quorum.acknowledges() {
             let metrics = &self.context.stats.metrics;
@@ -200,8 +203,8 @@ impl CommitProcessor {
         }
     }
 
-    /// Records how old transactions are when they commit. Only for transactions that are still in memory: those read
-    /// from the log may be old.
+    /// Records how old transactions are when they commit. Only for transactions that are still in
+    /// memory: those read from the log may be old.
     fn measure_commit(&self, group: &Group) {
         let metrics = &self.context.stats.metrics;
         let txns = group.txns.len() as u64;

@@ -1,5 +1,6 @@
-//! On a member: the transactions that are proposed but not delivered yet. They stay in memory at least until they are
-//! durable. Those that are not in memory (after a restart, or during a long synchronisation) are read back from the log.
+//! On a member: the transactions that are proposed but not delivered yet. They stay in memory at
+//! least until they are durable. Those that are not in memory (after a restart, or during a long
+//! synchronisation) are read back from the log.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,8 @@ use storage::{LogHandle, StorageError};
 
 use crate::group::{GROUP_BYTES_MAX, Group};
 
-/// Bytes read from the log at once. Each read loads a whole group, so this must not be a tiny fraction of a group.
+/// Bytes read from the log at once. Each read loads a whole group, so this must not be a tiny
+/// fraction of a group.
 const READ_BYTES_MAX: usize = GROUP_BYTES_MAX / 4;
 /// Beyond this size, the cache drops a leader's transactions once they are durable.
 const CACHED_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
@@ -61,8 +63,8 @@ impl Uncommitted {
         });
     }
 
-    /// Drops old groups that can be read from the log, so that they take at most half of `memory`. A group prepared here
-    /// is always kept, because it carries the completion handles.
+    /// Drops old groups that can be read from the log, so that they take at most half of `memory`.
+    /// A group prepared here is always kept, because it carries the completion handles.
     pub(crate) fn trim(&self, durable: Zxid, memory: &Account) {
         let bytes_max = hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
         let mut cache = self.cache.lock();
@@ -80,8 +82,8 @@ impl Uncommitted {
         });
     }
 
-    /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is the zxid up to which
-    /// the log must be read.
+    /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is
+    /// the zxid up to which the log must be read.
     pub(crate) fn take_cached(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
         let entries = &mut self.cache.lock().entries;
         while entries

@@ -1,5 +1,6 @@
-//! Builds the audit records of writes: which client of this server changed what. A record is built when its write
-//! completes, and logged after all locks are released. Corresponds to Java's `AuditHelper`.
+//! Builds the audit records of writes: which client of this server changed what. A record is built
+//! when its write completes, and logged after all locks are released. Corresponds to Java's
+//! `AuditHelper`.
 //!
 //! Unlike in Java, password hashes are omitted from ACLs.
 
@@ -73,15 +74,16 @@ pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<AuditRecord>
     }
 }
 
-/// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
-/// takes effect even if its client disconnects.
+/// Audited requests whose transactions are not applied yet. They are not stored with the
+/// connection, because a write takes effect even if its client disconnects.
 #[derive(Default)]
 pub(crate) struct PendingAudits(Mutex<AuditedRequests>);
 
 #[derive(Default)]
 struct AuditedRequests {
     current: HashMap<Key, AuditedRequest>,
-    /// From a role that has ended. Their transactions may arrive until the undecided writes are resent.
+    /// From a role that has ended. Their transactions may arrive until the undecided writes are
+    /// resent.
     suspended: HashMap<Key, AuditedRequest>,
 }
 
@@ -103,7 +105,8 @@ struct AuditedRequest {
 }
 
 impl PendingAudits {
-    /// Remembers a write. Call before releasing the tree lock under which the request was submitted.
+    /// Remembers a write. Call before releasing the tree lock under which the request was
+    /// submitted.
     pub(crate) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
         if covers(op) {
             let request = AuditedRequest {
@@ -211,7 +214,8 @@ fn multi(
     }
 }
 
-/// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes changed.
+/// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes
+/// changed.
 fn extended(
     common: &Common,
     op: OpCode,
@@ -227,7 +231,8 @@ fn extended(
             if done != OpCode::CHECK {
                 records.push(asked.record(common, Some(path), Outcome::Success));
             }
-            // A recursive removal ends with the requested znode. All other operations have a single part.
+            // A recursive removal ends with the requested znode. All other operations have a single
+            // part.
             if op != OpCode::REMOVE_RECURSIVE || path == asked.path {
                 return Some(());
             }
@@ -332,8 +337,8 @@ impl Asked {
     }
 }
 
-/// The user list is truncated to this length in all but the first record of a request, since a multi can have thousands
-/// of records.
+/// The user list is truncated to this length in all but the first record of a request, since a
+/// multi can have thousands of records.
 const REPEATED_BYTES_MAX: usize = 512;
 
 /// The fields that all records of one request share.

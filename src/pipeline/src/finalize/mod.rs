@@ -1,8 +1,9 @@
-//! The last stage: applies committed transactions in zxid order, fires watches and sends responses. Corresponds to
-//! Java's `FinalRequestProcessor`.
+//! The last stage: applies committed transactions in zxid order, fires watches and sends responses.
+//! Corresponds to Java's `FinalRequestProcessor`.
 //!
-//! This stage has no thread, and commit calls it for one group at a time. A group is applied in chunks, each under one
-//! acquisition of the tree's write lock. Sockets are written only after the lock is released.
+//! This stage has no thread, and commit calls it for one group at a time. A group is applied in
+//! chunks, each under one acquisition of the tree's write lock. Sockets are written only after the
+//! lock is released.
 
 mod audit;
 pub(crate) mod read;
@@ -35,12 +36,12 @@ use crate::forward::{Forwarder, fence};
 use crate::group::{Group, GroupTxn, Totals};
 use crate::prep::PrepProcessor;
 
-/// Limits on the transactions applied per acquisition of the tree's lock, which bound how long readers wait. One large
-/// transaction may touch thousands of znodes.
+/// Limits on the transactions applied per acquisition of the tree's lock, which bound how long
+/// readers wait. One large transaction may touch thousands of znodes.
 const CHUNK_TXNS_MAX: usize = 256;
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// Once a group has produced this much output, the output is flushed before the next transaction is applied. Only a
-/// flush charges output to the response budget.
+/// Once a group has produced this much output, the output is flushed before the next transaction is
+/// applied. Only a flush charges output to the response budget.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 
 /// Applies committed transactions, and responds to the requests that waited for them.
@@ -132,8 +133,8 @@ impl FinalProcessor {
         }
     }
 
-    /// Applies the first of `txns`, and more until watches have taken too long or there is too much output. Returns how
-    /// many were applied, and the tree's last zxid.
+    /// Applies the first of `txns`, and more until watches have taken too long or there is too much
+    /// output. Returns how many were applied, and the tree's last zxid.
     fn apply_chunk(
         &self,
         bytes: &[u8],
@@ -157,8 +158,8 @@ impl FinalProcessor {
             && !chunk.dispatcher.took_long()
             && output.bytes + chunk.dispatcher.output_bytes < OUTPUT_BYTES_MAX
         {
-            // Prefetch even in a small tree: this thread has been waiting for the disk or the quorum, so its caches are
-            // cold.
+            // Prefetch even in a small tree: this thread has been waiting for the disk or the
+            // quorum, so its caches are cold.
             if count == prefetched {
                 let path = |txn: &GroupTxn| ops::path_of(&bytes[txn.start..txn.end]);
                 prefetched += chunk.tree.fetch(txns[count..].iter().map(path));
@@ -249,7 +250,8 @@ impl FinalProcessor {
         self.audits.applied(key, done, records);
     }
 
-    /// Forgets the session, and closes its connection unless that connection is the `requester` of the close.
+    /// Forgets the session, and closes its connection unless that connection is the `requester` of
+    /// the close.
     fn session_closed(
         &self,
         header: &TxnHeader,
@@ -290,8 +292,9 @@ impl FinalProcessor {
         }
     }
 
-    /// Closes the connection that the session has left, if that connection is to this server. The fence also counts as a
-    /// touch, because the leader may fail before its next ping spreads the handshake's touch.
+    /// Closes the connection that the session has left, if that connection is to this server. The
+    /// fence also counts as a touch, because the leader may fail before its next ping spreads the
+    /// handshake's touch.
     #[cold]
     fn session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
         let Some(session) = self.context.sessions.get(id) else {
@@ -301,8 +304,8 @@ impl FinalProcessor {
             .sessions
             .touch_late(&session, self.context.now());
 
-        // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
-        // close the connection.
+        // If this member submits no fences, the leader may submit one for a new connection here.
+        // That fence must not close the connection.
         let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
         if applies
             && let Some(conn) = session.conn()
@@ -319,9 +322,10 @@ impl FinalProcessor {
 
     /// Completes the syncs that precede a transaction's request in a suspended queue.
     ///
-    /// Call before applying a transaction whose request may be from an earlier role. The responses to the syncs before
-    /// that request were lost with the role, but the transaction is proof enough: it was committed after the syncs
-    /// arrived. The reads behind those syncs must not see the transaction.
+    /// Call before applying a transaction whose request may be from an earlier role. The responses
+    /// to the syncs before that request were lost with the role, but the transaction is proof
+    /// enough: it was committed after the syncs arrived. The reads behind those syncs must not see
+    /// the transaction.
     #[cold]
     fn complete_earlier_syncs(&self, txn: &[u8], chunk: &mut Chunk<'_, '_>) {
         let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
@@ -342,8 +346,8 @@ impl FinalProcessor {
         }
     }
 
-    /// Calls `respond` with the xid of the client's job, unless the connection has closed. The caller must hold no
-    /// lock.
+    /// Calls `respond` with the xid of the client's job, unless the connection has closed. The
+    /// caller must hold no lock.
     pub(crate) fn complete_job(
         &self,
         client: &Client,
@@ -370,8 +374,8 @@ impl FinalProcessor {
         client.wake();
     }
 
-    /// Responds to the client's oldest sync, whose preceding transactions are all applied, and to the reads behind the
-    /// sync. The caller must hold no lock.
+    /// Responds to the client's oldest sync, whose preceding transactions are all applied, and to
+    /// the reads behind the sync. The caller must hold no lock.
     pub(crate) fn complete_sync(&self, client: &Client) {
         self.connections.enforce_response_budget();
         let tree = self.context.tree.read();

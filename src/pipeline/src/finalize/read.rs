@@ -1,5 +1,6 @@
-//! The local read path: encodes a response directly from the tree into the connection's output. Corresponds to the
-//! reads in Java's `FinalRequestProcessor`. Intake calls this directly, unless the read must wait for an earlier write.
+//! The local read path: encodes a response directly from the tree into the connection's output.
+//! Corresponds to the reads in Java's `FinalRequestProcessor`. Intake calls this directly, unless
+//! the read must wait for an earlier write.
 
 use base::ids::{SessionId, Xid};
 use connection::client::{Client, ClientState};
@@ -10,7 +11,8 @@ use datatree::ops::{self, Read, ReadContext, WatchTable};
 use datatree::tree::Tree;
 use proto::ErrorCode;
 
-/// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
+/// Serves one read from the current tree. Returns the cost, in the units of
+/// [`ops::estimate_response_bytes`].
 #[expect(clippy::too_many_arguments)]
 pub(crate) fn execute(
     context: &Context,
@@ -52,8 +54,8 @@ pub(crate) fn execute(
     });
 
     if sets_watches && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED) {
-        // Clients ignore this response and would silently miss events. Another server may have room for the
-        // watches.
+        // Clients ignore this response and would silently miss events. Another server may have room
+        // for the watches.
         tracing::warn!(remote = %client.remote, "closing a connection: too many watches to re-register");
         out.truncate(start);
         // Still send the events that fired: the client will not register these watches again.

@@ -1,5 +1,5 @@
-//! Completes the requests at the head of a connection's queue: the write whose transaction was applied, and then the
-//! requests that waited for that write.
+//! Completes the requests at the head of a connection's queue: the write whose transaction was
+//! applied, and then the requests that waited for that write.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,8 +36,8 @@ pub(super) struct Responses {
 type Done<'a> = (&'a TxnHeader, &'a [u8], &'a Applied<'a>);
 
 impl FinalProcessor {
-    /// Responds to the request that caused a transaction, and to the reads queued behind it. Returns `None` if the
-    /// connection is closed.
+    /// Responds to the request that caused a transaction, and to the reads queued behind it.
+    /// Returns `None` if the connection is closed.
     pub(super) fn complete(
         &self,
         client: &Arc<Client>,
@@ -67,8 +67,8 @@ impl FinalProcessor {
         })
     }
 
-    /// Removes the transaction's request from the queue, and responds to that request. Returns the arrival time and the
-    /// operation of a client's write.
+    /// Removes the transaction's request from the queue, and responds to that request. Returns the
+    /// arrival time and the operation of a client's write.
     fn complete_head(
         &self,
         client: &Client,
@@ -86,8 +86,9 @@ impl FinalProcessor {
                 ..
             }) => {
                 let forwarded = submission.forwarded();
-                // A forwarded write is identified by request number, and a write prepared here by xid. The xid has lost
-                // its sign bit, because negative values are reserved for request numbers.
+                // A forwarded write is identified by request number, and a write prepared here by
+                // xid. The xid has lost its sign bit, because negative values are reserved for
+                // request numbers.
                 let is_own_txn = forwarded.is_some_and(|write| header.cxid == write.number)
                     || header.cxid == xid & i32::MAX;
                 assert!(
@@ -96,14 +97,16 @@ impl FinalProcessor {
                     header.cxid
                 );
 
-                // A learner forwards the creation of an ephemeral even if the session is local and may not be upgraded.
-                // The leader rejects that write, but only the learner knows the right error code.
+                // A learner forwards the creation of an ephemeral even if the session is local and
+                // may not be upgraded. The leader rejects that write, but only the learner knows
+                // the right error code.
                 let refused_as = forwarded.and_then(|write| write.refused_as);
-                // This releases a forwarded write's permits. Those of a write prepared here are in its transaction.
+                // This releases a forwarded write's permits. Those of a write prepared here are in
+                // its transaction.
                 drop(submission);
 
-                // A request that uses ClickHouse Keeper's extensions is logged as an ordinary multi, so its response is
-                // rebuilt from the request and the results of that multi.
+                // A request that uses ClickHouse Keeper's extensions is logged as an ordinary
+                // multi, so its response is rebuilt from the request and the results of that multi.
                 let body = asked.as_deref();
                 let extended =
                     body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));
@@ -112,8 +115,8 @@ impl FinalProcessor {
                 // This error is never sent to the client: the connection is closed instead.
                 let has_moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !has_moved {
-                    // This response advances the client's zxid, so responses to setWatches need no longer repeat the
-                    // zxid from the handshake.
+                    // This response advances the client's zxid, so responses to setWatches need no
+                    // longer repeat the zxid from the handshake.
                     state.mark_zxid_sent();
                     let bytes = put_reply(state.out(), xid, header.zxid, |out| {
                         put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
@@ -132,10 +135,12 @@ impl FinalProcessor {
                 let session = self.context.sessions.track(id, terms.timeout, now);
                 welcome::session_opened(&self.context, client, state, session, terms);
             }
-            // A fence logs that the session has resumed on this connection, so that the previous member closes the old
-            // connection and never resends its writes (P4). The client gets no response.
+            // A fence logs that the session has resumed on this connection, so that the previous
+            // member closes the old connection and never resends its writes (P4). The client gets
+            // no response.
             Some(Waiting::Fence { .. }) => {
-                // The session has moved on: the leader says so, or a follower has cancelled its observer's request.
+                // The session has moved on: the leader says so, or a follower has cancelled its
+                // observer's request.
                 if !fence::is_fence(header, txn, applied) {
                     state.finish();
                 }
@@ -146,8 +151,8 @@ impl FinalProcessor {
         None
     }
 
-    /// Responds to all queued requests up to the next write, and returns their number. Sets `oldest`, if unset, to the
-    /// arrival time of the first.
+    /// Responds to all queued requests up to the next write, and returns their number. Sets
+    /// `oldest`, if unset, to the arrival time of the first.
     pub(crate) fn respond_to_waiting(
         &self,
         client: &Client,
@@ -166,8 +171,8 @@ impl FinalProcessor {
         count
     }
 
-    /// Responds to one queued request that needs no transaction. Returns the request's arrival time if the response
-    /// counts in the metrics.
+    /// Responds to one queued request that needs no transaction. Returns the request's arrival time
+    /// if the response counts in the metrics.
     fn respond(
         &self,
         client: &Client,
@@ -248,7 +253,8 @@ impl FinalProcessor {
         None
     }
 
-    /// Executes a queued read, unless znodes have grown so much since the estimate that reads would hold up applying.
+    /// Executes a queued read, unless znodes have grown so much since the estimate that reads would
+    /// hold up applying.
     fn read(
         &self,
         client: &Client,
@@ -275,7 +281,8 @@ impl FinalProcessor {
             read::execute(context, client, state, tree, watches, xid, op, body, ids)
         };
 
-        // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is charged up front.
+        // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it
+        // is charged up front.
         let is_charged_afterwards = op != Read::MultiRead && !self.connections.is_overrun();
         if is_charged_afterwards {
             let work = execute(state);
@@ -303,8 +310,8 @@ struct QueuedRead<'a> {
     estimate: usize,
 }
 
-/// Records responses in the metrics. Writes that arrived together on one connection have the same latency and are
-/// recorded together, because each update takes a dozen atomic operations.
+/// Records responses in the metrics. Writes that arrived together on one connection have the same
+/// latency and are recorded together, because each update takes a dozen atomic operations.
 pub(super) struct ResponseMetrics<'a> {
     context: &'a Context,
     /// The clock is read once for a whole group.

@@ -1,9 +1,9 @@
-//! Fires watches while transactions are applied, and queues the events for the connections that may read the znode.
-//! Corresponds to Java's `WatchManager.triggerWatch` and `NIOServerCnxn.process`.
+//! Fires watches while transactions are applied, and queues the events for the connections that may
+//! read the znode. Corresponds to Java's `WatchManager.triggerWatch` and `NIOServerCnxn.process`.
 //!
-//! All of this runs under the tree's write lock, where no time slice applies. One transaction can multiply znodes,
-//! watchers, ACL entries and identities into minutes of work, during which no ping is served. The caches and limits in
-//! this file prevent that.
+//! All of this runs under the tree's write lock, where no time slice applies. One transaction can
+//! multiply znodes, watchers, ACL entries and identities into minutes of work, during which no ping
+//! is served. The caches and limits in this file prevent that.
 
 use std::sync::Arc;
 
@@ -54,16 +54,16 @@ struct Readers<'a> {
     providers: &'a Providers,
     /// Cached lookups for connections with many identities.
     indexed_ids: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
-    /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
-    /// reused.
+    /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the
+    /// address from being reused.
     long_acls: HashMap<usize, (AclList, bool), RandomState>,
     /// Work done so far, in watches and ACL entries.
     work: usize,
 }
 
 impl Readers<'_> {
-    /// Whether the ACL lets everybody read. Closing a session may repeat this check on the same parent for each
-    /// ephemeral.
+    /// Whether the ACL lets everybody read. Closing a session may repeat this check on the same
+    /// parent for each ephemeral.
     fn all_may_read(&mut self, acl: &AclList) -> bool {
         let check = || self.providers.check(acl, perm::READ, &[]);
         if acl.len() <= FEW_ENTRIES {
@@ -99,16 +99,17 @@ const FEW_IDS: usize = 8;
 const FEW_ENTRIES: usize = 8;
 /// After this much work, the locks are released before the next transaction.
 const WORK_MAX: usize = 1 << 18;
-/// Maximum event copies per transaction. Further events are stored once and shared by all connections.
+/// Maximum event copies per transaction. Further events are stored once and shared by all
+/// connections.
 const COPIES_MAX: usize = 1 << 14;
 
 /// A copy counts once more for every this many bytes of path.
 const COPY_BYTES: usize = 256;
 /// A copy counts once more for every this many ACL entries, since the ACL is checked for each copy.
 const COPY_ENTRIES: usize = 32;
-/// Limits the work of grouping connections by the events that they receive from one transaction: connections times ACL
-/// entries, summed over the groups. There are almost always few groups. Beyond the limit, it is cheaper to disconnect
-/// the clients and let them re-read what they watch.
+/// Limits the work of grouping connections by the events that they receive from one transaction:
+/// connections times ACL entries, summed over the groups. There are almost always few groups.
+/// Beyond the limit, it is cheaper to disconnect the clients and let them re-read what they watch.
 const GROUPING_WORK_MAX: usize = 1 << 23;
 /// Groups up to this size do not count towards [`GROUPING_WORK_MAX`].
 const FEW_CONNS: usize = 16;
@@ -158,7 +159,8 @@ impl<'a> WatchDispatcher<'a> {
         }
 
         if is_for_all {
-            // Consecutive events often have the same recipients. Batch them and copy them in one go.
+            // Consecutive events often have the same recipients. Batch them and copy them in one
+            // go.
             if self.watchers.recipients != to {
                 self.distribute();
                 self.watchers.recipients.extend_from_slice(to);
@@ -188,7 +190,8 @@ impl<'a> WatchDispatcher<'a> {
         self.frames.clear();
     }
 
-    /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the znode.
+    /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the
+    /// znode.
     #[cold]
     fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
         self.distribute();
@@ -244,8 +247,8 @@ impl<'a> WatchDispatcher<'a> {
         }
     }
 
-    /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
-    /// must precede the response.
+    /// Locks the state of a connection that is about to get a response, after copying out its
+    /// batched events, which must precede the response.
     pub(crate) fn state_for_response<'c>(
         &mut self,
         client: &'c Client,
@@ -256,8 +259,8 @@ impl<'a> WatchDispatcher<'a> {
         client.state()
     }
 
-    /// Hands out the batched events. Call before unlocking the tree, so that no connection can read a change before its
-    /// event is queued.
+    /// Hands out the batched events. Call before unlocking the tree, so that no connection can read
+    /// a change before its event is queued.
     pub(crate) fn end(&mut self) {
         self.distribute();
     }
@@ -344,7 +347,8 @@ fn lock_if_open(
     state.is_open().then_some((client, state))
 }
 
-/// The connection's send buffer. Adds the connection to `to_flush`, unless a flush is already scheduled.
+/// The connection's send buffer. Adds the connection to `to_flush`, unless a flush is already
+/// scheduled.
 fn output<'s>(
     client: &Arc<Client>,
     state: &'s mut ClientState,

@@ -1,15 +1,18 @@
 //! The fence: a transaction that records that a session has a new connection.
 //!
-//! A client may give up a member, resume elsewhere, and find by sync and read that its write did not happen. The old
-//! member must never submit that write later. Within an epoch the leader's table of owners rejects the write, but an
-//! election forgets that table. So each resumption is logged, and a member that applies a fence closes the session's
-//! older connection. A member has applied all earlier epochs before it resends anything.
+//! A client may give up a member, resume elsewhere, and find by sync and read that its write did
+//! not happen. The old member must never submit that write later. Within an epoch the leader's
+//! table of owners rejects the write, but an election forgets that table. So each resumption is
+//! logged, and a member that applies a fence closes the session's older connection. A member has
+//! applied all earlier epochs before it resends anything.
 //!
-//! The member that has the new connection submits the fence, and the connection's requests wait behind the fence. For a
-//! Java learner the leader submits the fence, which a later sync then waits for.
+//! The member that has the new connection submits the fence, and the connection's requests wait
+//! behind the fence. For a Java learner the leader submits the fence, which a later sync then waits
+//! for.
 //!
-//! A fence is a multi that checks the root. So a fence changes nothing, is valid for Java members, and fails with
-//! `SESSION_MOVED` if the session has moved again. Any other error, as on a full disk, leaves the fence in effect.
+//! A fence is a multi that checks the root. So a fence changes nothing, is valid for Java members,
+//! and fails with `SESSION_MOVED` if the session has moved again. Any other error, as on a full
+//! disk, leaves the fence in effect.
 
 use connection::client::{ClientState, Phase};
 use connection::request_queue::Waiting;
@@ -19,7 +22,8 @@ use proto::client::{CheckVersionRequest, MultiHeader};
 use proto::txn::TxnHeader;
 use proto::{ErrorCode, OpCode};
 
-/// The header, the number of operations, the check of the root with its type and length, and the digest.
+/// The header, the number of operations, the check of the root with its type and length, and the
+/// digest.
 const TXN_BYTES_MAX: usize = TxnHeader::LEN + 4 + 8 + 9 + 12;
 
 /// The body of a fence's request.
@@ -32,8 +36,9 @@ pub(crate) fn body() -> Vec<u8> {
     encoded(&(header, check, MultiHeader::END))
 }
 
-/// Whether the transaction is a fence that is in effect. A client's own multi may look the same, and then proves just
-/// as well where the session was. Needs no lookup, so that other transactions cost nothing.
+/// Whether the transaction is a fence that is in effect. A client's own multi may look the same,
+/// and then proves just as well where the session was. Needs no lookup, so that other transactions
+/// cost nothing.
 #[inline]
 pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) -> bool {
     header.op == OpCode::MULTI
@@ -41,8 +46,8 @@ pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) ->
         && !applied.says(ErrorCode::SESSION_MOVED)
 }
 
-/// Whether the connection still waits for its own fence. Until then the session's other fences are ignored: if one of
-/// them is from a newer connection, the awaited fence fails.
+/// Whether the connection still waits for its own fence. Until then the session's other fences are
+/// ignored: if one of them is from a newer connection, the awaited fence fails.
 pub(crate) fn is_awaited(state: &ClientState) -> bool {
     state.phase() != Phase::Established
         || matches!(state.queue.front(), Some(Waiting::Fence { .. }))

@@ -1,5 +1,5 @@
-//! The leader's end of forwarding: prepares the requests of learners, and tracks their sessions. Corresponds to Java's
-//! `LearnerHandler.run` and the session owners in `SessionTrackerImpl`.
+//! The leader's end of forwarding: prepares the requests of learners, and tracks their sessions.
+//! Corresponds to Java's `LearnerHandler.run` and the session owners in `SessionTrackerImpl`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,7 +34,8 @@ pub(crate) struct LearnerRequests<'a> {
     pub forwarder: &'a Forwarder,
 }
 
-/// The result of a session check: the error for any request, and the error for creating an ephemeral.
+/// The result of a session check: the error for any request, and the error for creating an
+/// ephemeral.
 struct Claim {
     session_error: Option<ErrorCode>,
     ephemeral_error: Option<ErrorCode>,
@@ -50,11 +51,12 @@ impl Claim {
 }
 
 impl LearnerRequests<'_> {
-    /// Prepares a learner's forwarded requests. Each becomes exactly one transaction, possibly an error, because the
-    /// learner waits for one. If a packet cannot be decoded, the packets before it still take effect.
+    /// Prepares a learner's forwarded requests. Each becomes exactly one transaction, possibly an
+    /// error, because the learner waits for one. If a packet cannot be decoded, the packets before
+    /// it still take effect.
     ///
-    /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
-    /// at least one.
+    /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number
+    /// of packets consumed, at least one.
     pub(crate) fn prepare(
         &self,
         link: LinkId,
@@ -73,8 +75,9 @@ impl LearnerRequests<'_> {
         Ok(taken)
     }
 
-    /// Prepares packets under one acquisition of the locks, until the time is used up or a packet cannot be decoded.
-    /// Returns the number of packets consumed, and the flush that the caller must schedule, even after an error.
+    /// Prepares packets under one acquisition of the locks, until the time is used up or a packet
+    /// cannot be decoded. Returns the number of packets consumed, and the flush that the caller
+    /// must schedule, even after an error.
     fn prepare_batch(
         &self,
         link: LinkId,
@@ -84,8 +87,8 @@ impl LearnerRequests<'_> {
         let tree = self.context.tree.read();
         let time = WallTime::now();
         let mut preparing = self.prep.lock();
-        // Prep is gone only if this server no longer leads, and the packets are then dropped. A hand-over does not
-        // remove prep: the driver holds the learners' requests meanwhile.
+        // Prep is gone only if this server no longer leads, and the packets are then dropped. A
+        // hand-over does not remove prep: the driver holds the learners' requests meanwhile.
         let Some(prep) = preparing.prep() else {
             return (Ok(packets.len()), Wake::Nobody);
         };
@@ -117,9 +120,9 @@ impl LearnerRequests<'_> {
             let origin = Origin {
                 link,
                 server_byte: RequestNumbers::server_byte(request.cxid),
-                // A REQUEST's zxid is what the client's server had applied when it last began to serve. If the session
-                // belongs to another link of that server, the write is accepted only if that zxid is later than the
-                // session's last resumption (P4).
+                // A REQUEST's zxid is what the client's server had applied when it last began to
+                // serve. If the session belongs to another link of that server, the write is
+                // accepted only if that zxid is later than the session's last resumption (P4).
                 joined_at: packet.zxid,
             };
             self.prepare_one(origin, &request, &ids, &tree, prep, time);
@@ -131,7 +134,8 @@ impl LearnerRequests<'_> {
         }
 
         *time_left = time_left.saturating_sub(began.elapsed());
-        // A learner always counts as `Many`, because the inline flush is only for a single local connection.
+        // A learner always counts as `Many`, because the inline flush is only for a single local
+        // connection.
         let wake = preparing.submitted(submitted, GroupSource::Many);
         (decoded.map(|()| submitted), wake)
     }
@@ -203,8 +207,8 @@ impl LearnerRequests<'_> {
         Claim::of_all((!session.claim_for(origin)).then_some(ErrorCode::SESSION_MOVED))
     }
 
-    /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
-    /// report the session long before the follower has logged the transaction.
+    /// Tracks the session of a learner's createSession. A follower does this for its observers too:
+    /// they may serve and report the session long before the follower has logged the transaction.
     pub(crate) fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
         let record = request.record.first_chunk();
         let timeout = millis(record.map_or(0, |bytes| i32::from_be_bytes(*bytes)));
@@ -212,8 +216,9 @@ impl LearnerRequests<'_> {
         self.context.sessions.track(id, timeout, self.context.now())
     }
 
-    /// Whether another server may have resumed the session after this handshake reached the learner. The client may then
-    /// have given the handshake up, and moving the session would disconnect the client.
+    /// Whether another server may have resumed the session after this handshake reached the
+    /// learner. The client may then have given the handshake up, and moving the session would
+    /// disconnect the client.
     pub(crate) fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
         let session = self.context.sessions.get(request.touch.session_id);
         session
@@ -223,8 +228,9 @@ impl LearnerRequests<'_> {
             })
     }
 
-    /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `server_byte` is set if the learner submits the fence. Otherwise this leader does.
+    /// Revalidates a session whose client has reconnected to that learner. Returns false if the
+    /// session has ended. `server_byte` is set if the learner submits the fence. Otherwise this
+    /// leader does.
     pub(crate) fn revalidate(
         &self,
         link: LinkId,
@@ -251,7 +257,8 @@ impl LearnerRequests<'_> {
     fn submit_fence(&self, link: LinkId, session: SessionId) -> Wake {
         let request = ForwardedRequest {
             session_id: session,
-            // A Java learner would take a client's xid for the transaction of that client's request.
+            // A Java learner would take a client's xid for the transaction of that client's
+            // request.
             cxid: self.forwarder.numbers.next(),
             op: OpCode::MULTI,
             record: fence::body().into(),

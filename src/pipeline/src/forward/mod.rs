@@ -1,10 +1,12 @@
-//! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results
-//! to their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
-//! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared
-//! when the role ends. The requests stay in the queues of their connections, from where `resend` submits them again.
+//! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and
+//! matches the results to their connections. Corresponds to Java's `FollowerRequestProcessor`,
+//! `LearnerSessionTracker` and the sync and revalidation queues of `Follower`. Syncs from a
+//! leader's own clients wait here too. All of this state is cleared when the role ends. The
+//! requests stay in the queues of their connections, from where `resend` submits them again.
 //!
-//! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
-//! always belongs to the request at the head of that connection's queue, identified by the request number.
+//! The leader commits a learner's requests in the order sent, one transaction each. So a
+//! transaction for a connection always belongs to the request at the head of that connection's
+//! queue, identified by the request number.
 
 pub(crate) mod fence;
 mod leader;
@@ -54,16 +56,18 @@ pub(crate) struct Forwarder {
     has_suspended: AtomicBool,
 }
 
-/// Numbers for forwarded requests. A transaction carries the number of the request that caused the transaction.
+/// Numbers for forwarded requests. A transaction carries the number of the request that caused the
+/// transaction.
 ///
-/// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
-/// still in flight, through this server or another. No two servers assign the same number, and none collides with a
-/// client's xid.
+/// Client xids cannot be used: they may restart on a new connection while requests from the
+/// previous connection are still in flight, through this server or another. No two servers assign
+/// the same number, and none collides with a client's xid.
 ///
-/// A number is assigned outside the link's lock, so the requests of two threads can be sent out of order. That is
-/// harmless. One connection's requests stay in order, and a transaction finds its request by an equal number. Only
-/// [`Forwarder::release`] relies on the order: it frees the permit of an overtaken write early, and each thread has at
-/// most one write that is numbered and not yet sent.
+/// A number is assigned outside the link's lock, so the requests of two threads can be sent out of
+/// order. That is harmless. One connection's requests stay in order, and a transaction finds its
+/// request by an equal number. Only [`Forwarder::release`] relies on the order: it frees the permit
+/// of an overtaken write early, and each thread has at most one write that is numbered and not yet
+/// sent.
 struct RequestNumbers {
     server: u32,
     next: AtomicU32,
@@ -77,14 +81,17 @@ struct Waiters {
     opening: HashMap<SessionId, Arc<Client>, RandomState>,
     /// Handshakes waiting for the leader to revalidate their session, in request order.
     resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
-    /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
-    /// even if their connection closes.
+    /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients
+    /// count as outstanding even if their connection closes.
     syncing: VecDeque<(Syncer, Option<Permit>)>,
-    /// Syncs that the leader has acknowledged, waiting for this server to apply all earlier transactions.
+    /// Syncs that the leader has acknowledged, waiting for this server to apply all earlier
+    /// transactions.
     synced: VecDeque<Synced>,
-    /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
+    /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the
+    /// sync.
     unreported_syncs: Vec<Zxid>,
-    /// The number and the permit of each write that is not delivered yet, even if its connection has closed.
+    /// The number and the permit of each write that is not delivered yet, even if its connection
+    /// has closed.
     writes: VecDeque<(i32, Permit)>,
 }
 
@@ -188,7 +195,8 @@ impl Forwarder {
         self.numbers.done.store(last, Ordering::Relaxed);
     }
 
-    /// Forwards a request to the leader. The caller tracks the pending response in the connection's queue.
+    /// Forwards a request to the leader. The caller tracks the pending response in the connection's
+    /// queue.
     pub(crate) fn request(
         &self,
         session: SessionId,
@@ -209,16 +217,16 @@ impl Forwarder {
         number
     }
 
-    /// Keeps a write's permit until the write is delivered. The caller has held the tree's lock since
-    /// [`Forwarder::write`], so the delivery cannot have happened yet.
+    /// Keeps a write's permit until the write is delivered. The caller has held the tree's lock
+    /// since [`Forwarder::write`], so the delivery cannot have happened yet.
     pub(crate) fn hold_until_delivered(&self, number: i32, permit: Permit) {
         if self.numbers.is_in_flight(number) {
             self.waiting.lock().writes.push_back((number, permit));
         }
     }
 
-    /// Returns the local connection whose forwarded request has become this transaction, if any. Finalize asks about each
-    /// transaction whose completion names no client.
+    /// Returns the local connection whose forwarded request has become this transaction, if any.
+    /// Finalize asks about each transaction whose completion names no client.
     pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
         if !matches!(self.context.role(), Role::Learner | Role::Looking) {
             return None;
@@ -235,7 +243,8 @@ impl Forwarder {
         (head == Some(header.cxid)).then(|| client.clone())
     }
 
-    /// The connection of the transaction's session, if the transaction's number is one of this server's.
+    /// The connection of the transaction's session, if the transaction's number is one of this
+    /// server's.
     pub(crate) fn possible_requester<'w>(
         &self,
         header: &TxnHeader,
@@ -248,7 +257,8 @@ impl Forwarder {
         watchers.clients.get(&session.conn()?)
     }
 
-    /// Releases the permits of the write with this number, which is applied, and of all earlier writes.
+    /// Releases the permits of the write with this number, which is applied, and of all earlier
+    /// writes.
     fn release(&self, number: i32) {
         if !self.numbers.is_in_flight(number) {
             return;
@@ -310,7 +320,8 @@ impl Forwarder {
         self.revalidate(Requester::Observer(link), id, timeout, pass_on);
     }
 
-    /// Queues the requester, and sends under the same lock, so that the queue order matches the order on the wire.
+    /// Queues the requester, and sends under the same lock, so that the queue order matches the
+    /// order on the wire.
     fn revalidate(
         &self,
         requester: Requester,
@@ -338,8 +349,8 @@ impl Forwarder {
         self.waiting.lock().resuming.len()
     }
 
-    /// Fails the session's pending revalidations, because its closeSession is applied. The close may overtake the
-    /// leader's response that the session is valid.
+    /// Fails the session's pending revalidations, because its closeSession is applied. The close
+    /// may overtake the leader's response that the session is valid.
     pub(crate) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
         for revalidation in waiting.resuming.get_mut(&id).into_iter().flatten() {
@@ -377,15 +388,16 @@ impl Forwarder {
         self.sync_for(Syncer::Observer(link), None, pass_on);
     }
 
-    /// Queues the requester, and sends under the same lock, so that the queue order matches the order on the wire.
+    /// Queues the requester, and sends under the same lock, so that the queue order matches the
+    /// order on the wire.
     fn sync_for(&self, syncer: Syncer, permit: Option<Permit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((syncer, permit));
         send();
     }
 
-    /// Registers a sync on a leader, which must confirm it with the quorum. `last` is the last zxid prepared before the
-    /// sync.
+    /// Registers a sync on a leader, which must confirm it with the quorum. `last` is the last zxid
+    /// prepared before the sync.
     pub(crate) fn sync_here(&self, client: &Arc<Client>, last: Zxid) {
         let mut waiting = self.waiting.lock();
         waiting
@@ -394,14 +406,14 @@ impl Forwarder {
         waiting.unreported_syncs.push(last);
     }
 
-    /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that sync. The quorum must
-    /// learn of a sync before any later transaction is proposed.
+    /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that
+    /// sync. The quorum must learn of a sync before any later transaction is proposed.
     pub(crate) fn take_syncs(&self) -> Vec<Zxid> {
         std::mem::take(&mut self.waiting.lock().unreported_syncs)
     }
 
-    /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a
-    /// client, [`Replica::complete_sync`](crate::Replica::complete_sync) follows.
+    /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer
+    /// asked. For a client, [`Replica::complete_sync`](crate::Replica::complete_sync) follows.
     pub(crate) fn record_sync_response(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
@@ -416,7 +428,8 @@ impl Forwarder {
         self.waiting.lock().synced.pop_front()
     }
 
-    /// In an ensemble: queues a global session for a learner's next ping response, or a leader's next ping.
+    /// In an ensemble: queues a global session for a learner's next ping response, or a leader's
+    /// next ping.
     pub(crate) fn touched(&self, session: &Arc<Session>, at: SessionTime) {
         let is_reported = self.forward.get().is_some() && !session.is_local();
         if is_reported && session.mark_touched(at) {

@@ -1,17 +1,21 @@
-//! Completes the requests that were in flight when a role ended, exactly once and in order. Java has no counterpart.
+//! Completes the requests that were in flight when a role ended, exactly once and in order. Java
+//! has no counterpart.
 //!
-//! A learner keeps the body of each forwarded write until the write's transaction arrives. When the role ends, each
-//! connection's queue is suspended: the queue takes no new request, and transactions complete writes as usual. A leader
-//! prepares a learner's requests in order and omits none, so the writes that remain are the newest ones. These are
-//! submitted again once no earlier copy can commit:
+//! A learner keeps the body of each forwarded write until the write's transaction arrives. When the
+//! role ends, each connection's queue is suspended: the queue takes no new request, and
+//! transactions complete writes as usual. A leader prepares a learner's requests in order and omits
+//! none, so the writes that remain are the newest ones. These are submitted again once no earlier
+//! copy can commit:
 //!
-//! - **In a later epoch** at once, because the member has applied all that earlier epochs will ever commit.
-//! - **In the same epoch** after a sync. The leader drops the requests of the old link before it reads the new one, and
-//!   the sync waits for those that were prepared already.
+//! - **In a later epoch** at once, because the member has applied all that earlier epochs will ever
+//!   commit.
+//! - **In the same epoch** after a sync. The leader drops the requests of the old link before it
+//!   reads the new one, and the sync waits for those that were prepared already.
 //!
-//! The client may have resumed its session elsewhere meanwhile, and then a [`fence`](super::fence) has closed the
-//! connection. So a connection is kept only if all leaders in between have logged fences. A former leader closes
-//! the connections that have undecided writes, because a leader does not keep the requests.
+//! The client may have resumed its session elsewhere meanwhile, and then a [`fence`](super::fence)
+//! has closed the connection. So a connection is kept only if all leaders in between have logged
+//! fences. A former leader closes the connections that have undecided writes, because a leader does
+//! not keep the requests.
 
 use std::sync::atomic::Ordering;
 
@@ -83,8 +87,8 @@ impl Forwarder {
         periods.previous = std::mem::replace(&mut periods.current, period);
     }
 
-    /// Records how far this member is when it joins a leader. Call before the next role begins. A held connection's
-    /// fence is among the `applied` transactions.
+    /// Records how far this member is when it joins a leader. Call before the next role begins. A
+    /// held connection's fence is among the `applied` transactions.
     pub(crate) fn set_joined_at(&self, applied: Zxid) {
         let zxid = if self.fences() { applied } else { Zxid::NONE };
         self.joined_at.store(zxid, Ordering::Relaxed);
@@ -111,7 +115,8 @@ impl Forwarder {
         self.has_suspended.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether the leader may still commit writes that this member forwarded in the previous period.
+    /// Whether the leader may still commit writes that this member forwarded in the previous
+    /// period.
     pub(crate) fn needs_sync_before_resend(&self) -> bool {
         self.periods.lock().when() == When::AfterSync
     }
@@ -125,8 +130,8 @@ impl Forwarder {
         self.flush();
     }
 
-    /// Suspends a connection's queue. Call under the tree's write lock, when the role `ended` is over. Returns false if
-    /// the connection must be closed.
+    /// Suspends a connection's queue. Call under the tree's write lock, when the role `ended` is
+    /// over. Returns false if the connection must be closed.
     pub(crate) fn suspend(&self, ended: Role, state: &mut ClientState) -> bool {
         state.queue.suspend();
         self.has_suspended
@@ -134,9 +139,9 @@ impl Forwarder {
         ended != Role::Leading || !state.queue.has_writes()
     }
 
-    /// Checks whether a held connection can go on. Call under the tree's write lock, before the next role begins.
-    /// Returns false if the connection must be closed. Otherwise takes back what the undecided writes have done to the
-    /// session, because they may never be resent.
+    /// Checks whether a held connection can go on. Call under the tree's write lock, before the
+    /// next role begins. Returns false if the connection must be closed. Otherwise takes back what
+    /// the undecided writes have done to the session, because they may never be resent.
     pub(crate) fn prepare_resend(
         &self,
         state: &ClientState,
@@ -152,7 +157,8 @@ impl Forwarder {
         if !state.queue.has_writes() {
             return true;
         }
-        // Without its own fence, a connection cannot tell whether another fence came earlier or later.
+        // Without its own fence, a connection cannot tell whether another fence came earlier or
+        // later.
         if periods.when() == When::Never || super::fence::is_awaited(state) {
             return false;
         }
@@ -164,7 +170,8 @@ impl Forwarder {
         if state.queue.iter().any(is_close) {
             session.undo_closing();
         }
-        // A closeSession would have closed the connection, so a session that the tree lacks was never created.
+        // A closeSession would have closed the connection, so a session that the tree lacks was
+        // never created.
         if self.context.settings.local_sessions && tree.session_timeout(session.id).is_none() {
             session.undo_upgrade();
         }

@@ -1,5 +1,5 @@
-//! Passes administrative requests to the server's [`Administration`](crate::Administration). This module knows no command
-//! and no right. Java has no counterpart.
+//! Passes administrative requests to the server's [`Administration`](crate::Administration). This
+//! module knows no command and no right. Java has no counterpart.
 //!
 //! A command may be slow, so each request is a [job](connection::job).
 
@@ -11,8 +11,8 @@ use proto::ErrorCode;
 
 use crate::handlers::{AdminRequest, Handlers};
 
-/// The longest body, which suffices for a long path and 200 session ids. The limit is low, because a pending body is
-/// not charged to the memory budget.
+/// The longest body, which suffices for a long path and 200 session ids. The limit is low, because
+/// a pending body is not charged to the memory budget.
 const BODY_BYTES_MAX: usize = 10 << 10;
 
 /// Submits a request of a connection that has no other request outstanding.

@@ -1,5 +1,5 @@
-//! The requests that a connection handles under one acquisition of the locks. Everything that costs an atomic operation
-//! or a wake-up is done once for the batch.
+//! The requests that a connection handles under one acquisition of the locks. Everything that costs
+//! an atomic operation or a wake-up is done once for the batch.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,8 +57,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
-    /// standalone.
+    /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this
+    /// server is leader or standalone.
     pub(crate) fn prep(&mut self) -> Option<&mut Prep> {
         let prep = &self.stages.prep;
         self.preparing.get_or_insert_with(|| prep.lock()).prep()
@@ -75,8 +75,8 @@ impl<'a> Batch<'a> {
         Some(written)
     }
 
-    /// On a learner: forwards a write, and charges admission until its transaction arrives. Returns the write's number,
-    /// and whether the write uses an extension.
+    /// On a learner: forwards a write, and charges admission until its transaction arrives. Returns
+    /// the write's number, and whether the write uses an extension.
     #[inline]
     pub(crate) fn forward(
         &mut self,
@@ -138,8 +138,9 @@ impl<'a> Batch<'a> {
         held(self.throttle_permit.take(), large)
     }
 
-    /// Releases the locks and passes the batch's writes on. Returns how long the locks were held. The caller must have
-    /// released the connection's state, because the log may be written on this thread.
+    /// Releases the locks and passes the batch's writes on. Returns how long the locks were held.
+    /// The caller must have released the connection's state, because the log may be written on this
+    /// thread.
     pub(crate) fn finish(self, client: &Client) -> Duration {
         let Stages {
             context,

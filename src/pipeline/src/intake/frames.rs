@@ -1,6 +1,7 @@
 //! Splits a connection's input into frames. A frame is a four-byte length, and that many bytes.
 //!
-//! There are two irregular cases: a request that is [`oversized`], and ClickHouse's frames with a 64-bit xid.
+//! There are two irregular cases: a request that is [`oversized`], and ClickHouse's frames with a
+//! 64-bit xid.
 
 use std::borrow::Cow;
 
@@ -14,7 +15,8 @@ use proto::client::RequestHeader;
 use super::oversized::{self, SEEN_BYTES, SKIPPED_BYTES_MAX};
 use super::routing::Router;
 
-/// The length and the protocol version with which ClickHouse asks to add OpenTelemetry contexts to its requests.
+/// The length and the protocol version with which ClickHouse asks to add OpenTelemetry contexts to
+/// its requests.
 const TRACING_HANDSHAKE: [u8; 8] = [0, 0, 0, 45, 0, 0, 0, 12];
 
 /// A cursor in the input of one batch.
@@ -45,7 +47,8 @@ impl<'b> Frames<'b> {
         self.count += 1;
     }
 
-    /// Returns the next frame and the input after it. `None` if more input is needed, or if the input ends the connection.
+    /// Returns the next frame and the input after it. `None` if more input is needed, or if the
+    /// input ends the connection.
     #[inline]
     pub(super) fn next_frame(
         &mut self,
@@ -86,7 +89,8 @@ impl<'b> Frames<'b> {
         oversized::limit(router.context, router.client, self.beginning())
     }
 
-    /// Splits the next request into header and body, or closes the connection. A 64-bit xid is replaced by its alias.
+    /// Splits the next request into header and body, or closes the connection. A 64-bit xid is
+    /// replaced by its alias.
     #[inline]
     pub(super) fn split_request(
         &self,
@@ -179,7 +183,8 @@ impl<'b> Frames<'b> {
         }
     }
 
-    /// Returns the ordinary connect request within a connection's first frame, or closes the connection.
+    /// Returns the ordinary connect request within a connection's first frame, or closes the
+    /// connection.
     pub(super) fn connect_request(
         &mut self,
         router: &mut Router<'_, '_>,

@@ -1,7 +1,7 @@
 //! Serves a client's request for a planned hand-over of leadership. Java has no counterpart.
 //!
-//! A hand-over is no transaction, and spans an epoch change. So a request is served like a read, and the client asks
-//! again for the result.
+//! A hand-over is no transaction, and spans an epoch change. So a request is served like a read,
+//! and the client asks again for the result.
 
 use base::ids::SessionId;
 use connection::client::ClientState;

@@ -1,7 +1,8 @@
 //! The first frame of a connection, which opens or resumes a session. Corresponds to Java's
 //! `ZooKeeperServer.processConnectRequest`.
 //!
-//! A handshake is rejected by closing without a response, which makes the client try the next server.
+//! A handshake is rejected by closing without a response, which makes the client try the next
+//! server.
 
 use std::hash::BuildHasher;
 use std::sync::{Arc, Once};
@@ -36,8 +37,9 @@ pub(crate) struct Resumed {
     before: Option<ConnId>,
 }
 
-/// Handles a connect request. Returns `Some` only if a session was resumed at once, and the caller must then call
-/// [`take_over`]. Otherwise the handshake was refused, still waits, or is for a new session.
+/// Handles a connect request. Returns `Some` only if a session was resumed at once, and the caller
+/// must then call [`take_over`]. Otherwise the handshake was refused, still waits, or is for a new
+/// session.
 pub(crate) fn connect(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
@@ -52,16 +54,18 @@ pub(crate) fn connect(
     };
 
     let id = request.session_id;
-    // This is only the connection throttle. `attempt` checks whether this server can serve the client.
+    // This is only the connection throttle. `attempt` checks whether this server can serve the
+    // client.
     if !admits(batch.stages, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
 
     let settings = &context.settings;
-    // A drained server still admits the operator's tools, and a session that returns because it has found no other
-    // server. The password is checked this early so that a stranger cannot use up that return. Unless the server is
-    // drained, a wrong password gets its response later, in `Handshake::resume`.
+    // A drained server still admits the operator's tools, and a session that returns because it has
+    // found no other server. The password is checked this early so that a stranger cannot use up
+    // that return. Unless the server is drained, a wrong password gets its response later, in
+    // `Handshake::resume`.
     let is_password_valid = settings.session_keys.accepts(id, request.passwd.or_empty());
     let drain = &batch.stages.connections.drain;
     let Some(drain_class) = drain.admit(&request, is_password_valid, context.now()) else {
@@ -75,8 +79,8 @@ pub(crate) fn connect(
     }
 
     let terms = SessionTerms {
-        // A member that is far from the quorum grants a longer timeout than requested, because the session's lease
-        // would otherwise run out between two renewals.
+        // A member that is far from the quorum grants a longer timeout than requested, because the
+        // session's lease would otherwise run out between two renewals.
         timeout: millis(request.time_out)
             .max(batch.stages.connections.gate.timeout_min())
             .clamp(settings.session_timeout_min, settings.session_timeout_max),
@@ -89,22 +93,24 @@ pub(crate) fn connect(
         zxid_seen: request.last_zxid_seen,
         terms,
         arrived_at: batch.now,
-        // A learner sends this zxid with the revalidation, so that the leader can tell whether the session may have
-        // resumed elsewhere after this request arrived.
+        // A learner sends this zxid with the revalidation, so that the leader can tell whether the
+        // session may have resumed elsewhere after this request arrived.
         applied: Some(batch.tree.applied_zxid()),
     };
     state.begin_handshake(pending);
 
-    // A short wait can save a refusal during an election, or while this server is just behind the client. A new session
-    // also waits for a storm of resumptions to pass. `poll_waiting` continues the handshake.
+    // A short wait can save a refusal during an election, or while this server is just behind the
+    // client. A new session also waits for a storm of resumptions to pass. `poll_waiting` continues
+    // the handshake.
     if must_wait(&pending, batch) {
         return None;
     }
     attempt(batch, client, state, &pending)
 }
 
-/// Warns once if the request for a new session has a password, which ClickHouse Keeper would check and ZooKeeper ignores.
-/// That password is text. Other clients send zeros, or the random bytes of an earlier session.
+/// Warns once if the request for a new session has a password, which ClickHouse Keeper would check
+/// and ZooKeeper ignores. That password is text. Other clients send zeros, or the random bytes of
+/// an earlier session.
 fn warn_of_keeper_password(client: &Client, password: &[u8]) {
     static WARNING: Once = Once::new();
     if str::from_utf8(password).is_ok_and(|text| text.starts_with(|c: char| !c.is_control())) {
@@ -118,7 +124,8 @@ fn warn_of_keeper_password(client: &Client, password: &[u8]) {
     }
 }
 
-/// Continues a handshake that waits. One that is overdue is refused, unless the member can serve it by now.
+/// Continues a handshake that waits. One that is overdue is refused, unless the member can serve it
+/// by now.
 pub(crate) fn poll_waiting(
     stages: &Stages,
     client: &Arc<Client>,
@@ -257,7 +264,8 @@ impl Handshake<'_> {
         session_opened(context, self.client, self.state, session, self.terms);
     }
 
-    /// Submits a createSession. Finalize sends the response, once the createSession transaction is applied.
+    /// Submits a createSession. Finalize sends the response, once the createSession transaction is
+    /// applied.
     fn open_global(mut self, batch: &mut Batch<'_>) {
         let id = self.context.sessions.new_id();
         self.wait_for_quorum();
@@ -310,7 +318,8 @@ impl Handshake<'_> {
             Some(session) => {
                 session.move_here(batch.stages.prep.prepared().unwrap_or_default());
                 let resumed = self.attach(&session);
-                // A local session expires without the tree's lock, so the expiry may have missed this connection.
+                // A local session expires without the tree's lock, so the expiry may have missed
+                // this connection.
                 if sessions.get(id).is_none() {
                     self.state.kill();
                 }
@@ -321,7 +330,8 @@ impl Handshake<'_> {
                 let session = sessions.track(id, self.terms.timeout, context.now());
                 Some(self.attach(&session))
             }
-            // A leader that may have been replaced cannot tell a client that its session has expired.
+            // A leader that may have been replaced cannot tell a client that its session has
+            // expired.
             None if !batch.stages.connections.gate.has_lease(self.terms.timeout) => {
                 self.state.finish();
                 None
@@ -354,8 +364,9 @@ impl Handshake<'_> {
     }
 }
 
-/// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked. Must not
-/// run concurrently with applying transactions, or a closeSession could miss the session's new connection.
+/// Handles the leader's response to a session revalidation. Returns the observer's link if an
+/// observer asked. Must not run concurrently with applying transactions, or a closeSession could
+/// miss the session's new connection.
 pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Option<LinkId> {
     let context = &stages.context;
     let question = stages.forwarder.revalidated(id)?;
@@ -392,8 +403,9 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
     None
 }
 
-/// Handles the leader's response that the session may have resumed elsewhere after this handshake arrived. Asks again
-/// unless the client may have given the handshake up. Returns the observer's link if an observer asked.
+/// Handles the leader's response that the session may have resumed elsewhere after this handshake
+/// arrived. Asks again unless the client may have given the handshake up. Returns the observer's
+/// link if an observer asked.
 pub(crate) fn contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
     let client = match stages.forwarder.revalidated(id)?.requester {
         Requester::Client(client) => client,
@@ -403,7 +415,8 @@ pub(crate) fn contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
     None
 }
 
-/// Responds to a handshake that the leader has revalidated. `session` is `None` if the session has expired.
+/// Responds to a handshake that the leader has revalidated. `session` is `None` if the session has
+/// expired.
 fn finish_revalidation(
     context: &Context,
     client: &Arc<Client>,
@@ -431,13 +444,15 @@ fn finish_revalidation(
     Some(handshake.attach(session))
 }
 
-/// Closes the session's old connection and starts serving the new one. The caller must hold no lock.
+/// Closes the session's old connection and starts serving the new one. The caller must hold no
+/// lock.
 pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed) {
     let mut before = resumed.before;
     while let Some(old) = before.and_then(|id| stages.connections.get(id)) {
         old.set_end_reason(ConnectionState::Moved);
         old.kill();
-        // The old connection may not have closed its own predecessor yet, and that one's writes count too.
+        // The old connection may not have closed its own predecessor yet, and that one's writes
+        // count too.
         before = old.state().replaces();
     }
 
@@ -478,8 +493,8 @@ fn submit_fence(
 
     let may_have_moved = !session.is_local() && forwarder.fences();
     let applied = batch.tree.last_zxid();
-    // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
-    // server are awaited even if moves are not logged.
+    // A reconnecting client reads to find out whether its last write took effect. So the writes
+    // that came through this server are awaited even if moves are not logged.
     if !session.take_orphaned_writes() && !may_have_moved {
         return None;
     }

@@ -1,4 +1,5 @@
-//! Client authentication: auth and sasl requests, which are handled before the next request is read.
+//! Client authentication: auth and sasl requests, which are handled before the next request is
+//! read.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -160,7 +161,8 @@ fn respond_to_sasl(
     state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
 }
 
-/// Logs a successful login in Java's words. Operators search for these lines when they debug authentication failures.
+/// Logs a successful login in Java's words. Operators search for these lines when they debug
+/// authentication failures.
 fn log_success(state: &ClientState, proved: &Proved) {
     let Proved {
         authentication,
@@ -175,8 +177,8 @@ fn log_success(state: &ClientState, proved: &Proved) {
     tracing::info!("Session {session}: adding SASL authorization for authorizationID: {user}");
 }
 
-/// Adds identities to the connection. Returns false if the connection would exceed the limit. Most calls add no new
-/// identity, or a single one.
+/// Adds identities to the connection. Returns false if the connection would exceed the limit. Most
+/// calls add no new identity, or a single one.
 fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: &[Id]) -> bool {
     if proved.iter().all(|id| state.ids().contains(id)) {
         return true;
@@ -193,7 +195,8 @@ fn add_ids(context: &Context, client: &Client, state: &mut ClientState, proved: 
     true
 }
 
-/// Encodes a SASL response. Clients expect a token field even with an error, so a null token is sent.
+/// Encodes a SASL response. Clients expect a token field even with an error, so a null token is
+/// sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
     let header = ReplyHeader {
         xid,

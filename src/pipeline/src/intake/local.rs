@@ -1,9 +1,9 @@
-//! Local sessions: known only to this server, opened and closed without a transaction, and upgraded to global sessions
-//! before they own an ephemeral. Corresponds to Java's `LocalSessionTracker`, `UpgradeableSessionTracker` and
-//! `QuorumZooKeeperServer.checkUpgradeSession`.
+//! Local sessions: known only to this server, opened and closed without a transaction, and upgraded
+//! to global sessions before they own an ephemeral. Corresponds to Java's `LocalSessionTracker`,
+//! `UpgradeableSessionTracker` and `QuorumZooKeeperServer.checkUpgradeSession`.
 //!
-//! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is accepted. So requests
-//! that follow the upgrading request always see a global session.
+//! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is
+//! accepted. So requests that follow the upgrading request always see a global session.
 
 use base::time::{AsMillis, WallTime};
 use connection::client::{Client, ClientState};

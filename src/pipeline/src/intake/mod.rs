@@ -1,10 +1,10 @@
-//! Intake takes requests from a connection's input, and hands them to the stages. Corresponds to Java's
-//! `ZooKeeperServer.processPacket`.
+//! Intake takes requests from a connection's input, and hands them to the stages. Corresponds to
+//! Java's `ZooKeeperServer.processPacket`.
 //!
-//! Everything here runs on the connection's task, in a [`batch`] that holds the tree's read lock and the connection's
-//! lock. [`frames`] splits the input, and flow control decides whether the next request may run. The first frame is the
-//! [`handshake`]. For each later one, [`routing`] serves a read at once or queues it, and sends a write to prep or to the
-//! leader.
+//! Everything here runs on the connection's task, in a [`batch`] that holds the tree's read lock
+//! and the connection's lock. [`frames`] splits the input, and flow control decides whether the
+//! next request may run. The first frame is the [`handshake`]. For each later one, [`routing`]
+//! serves a read at once or queues it, and sends a write to prep or to the leader.
 
 mod admin;
 mod batch;
@@ -42,13 +42,15 @@ pub struct Received {
     pub consumed: usize,
     /// Retry once the remainder has this many bytes.
     pub wanted: usize,
-    /// Why the remainder has to wait. `None` with a complete frame left means that the time slice is over.
+    /// Why the remainder has to wait. `None` with a complete frame left means that the time slice
+    /// is over.
     pub blocked: Option<Blocked>,
     /// How long the batch held the locks.
     pub took: Duration,
 }
 
-/// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
+/// Consumes the complete frames at the front of `input`, responds where possible, and queues the
+/// other requests.
 pub(crate) fn receive(
     stages: &Stages,
     client: &Arc<Client>,
@@ -199,7 +201,8 @@ impl<'b> Intake<'_, 'b> {
         };
         let routed = router.route(header, body, is_too_late);
 
-        // A blocked request is parsed again in a later batch, and its xid must not be recorded twice.
+        // A blocked request is parsed again in a later batch, and its xid must not be recorded
+        // twice.
         if routed.is_err()
             && let Some(xids) = &mut router.state.output.xid64
         {

@@ -1,6 +1,6 @@
-//! Requests longer than `jute.maxbuffer`. They close the connection, as in Java: some programs split a batch only on
-//! ConnectionLoss. ClickHouse would resend the request instead, so its requests are discarded without being buffered,
-//! and get an error response.
+//! Requests longer than `jute.maxbuffer`. They close the connection, as in Java: some programs
+//! split a batch only on ConnectionLoss. ClickHouse would resend the request instead, so its
+//! requests are discarded without being buffered, and get an error response.
 
 use connection::client::{Client, ClientState, Oversized};
 use context::Context;
@@ -13,7 +13,8 @@ pub(super) const SKIPPED_BYTES_MAX: usize = 128 << 20;
 /// Bytes buffered from the start of the request, to identify it in the log.
 pub(super) const SEEN_BYTES: usize = 4096;
 
-/// The size limit for a request that starts with `beginning`. Only ClickHouse's multiRead may exceed `jute.maxbuffer`.
+/// The size limit for a request that starts with `beginning`. Only ClickHouse's multiRead may
+/// exceed `jute.maxbuffer`.
 #[cold]
 pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usize {
     let header = jute::from_slice::<RequestHeader>(beginning);
@@ -25,7 +26,8 @@ pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usi
     }
 }
 
-/// Starts discarding a request, or closes its connection. `body` is the part of the request received so far.
+/// Starts discarding a request, or closes its connection. `body` is the part of the request
+/// received so far.
 #[cold]
 pub(super) fn begin(
     context: &Context,
@@ -67,7 +69,8 @@ pub(super) fn begin(
     }
 }
 
-/// Whether an error response is safe. Clients assume that setWatches succeeds, and would silently miss events.
+/// Whether an error response is safe. Clients assume that setWatches succeeds, and would silently
+/// miss events.
 fn may_get_error(op: OpCode) -> bool {
     match ops::route(op) {
         Route::Read(Read::SetWatches | Read::SetWatches2) => false,

@@ -1,11 +1,12 @@
 //! Decides when a handshake waits instead of being refused.
 //!
-//! The clients of a dead leader arrive at the other members during the election. Java refuses them, and a client that
-//! all members have refused backs off, ClickHouse for 10 s. So a handshake waits briefly for the end of an election, and
-//! for a zxid that the member is about to apply. A member whose election takes longer may be cut off, and refuses at once.
+//! The clients of a dead leader arrive at the other members during the election. Java refuses them,
+//! and a client that all members have refused backs off, ClickHouse for 10 s. So a handshake waits
+//! briefly for the end of an election, and for a zxid that the member is about to apply. A member
+//! whose election takes longer may be cut off, and refuses at once.
 //!
-//! In a storm of reconnects, a new session also waits briefly for the resumptions, whose sessions may be about to expire.
-//! Each renewal of the lease checks again.
+//! In a storm of reconnects, a new session also waits briefly for the resumptions, whose sessions
+//! may be about to expire. Each renewal of the lease checks again.
 
 use base::ids::SessionId;
 use connection::handshake::PendingHandshake;

@@ -1,8 +1,9 @@
-//! Submits the requests again that were in flight when the last role ended. [`crate::forward::resend`] decides whether
-//! and when that is safe.
+//! Submits the requests again that were in flight when the last role ended.
+//! [`crate::forward::resend`] decides whether and when that is safe.
 //!
-//! A request may itself be what breaks the link, as when the leader has a lower `jute.maxbuffer`. So resends are counted,
-//! also across epochs: if the leader needs this member for its quorum, each broken link is an election.
+//! A request may itself be what breaks the link, as when the leader has a lower `jute.maxbuffer`.
+//! So resends are counted, also across epochs: if the leader needs this member for its quorum, each
+//! broken link is an election.
 
 use std::cmp::Reverse;
 use std::iter;
@@ -28,11 +29,12 @@ use crate::stages::Stages;
 /// How often a connection's requests are resent while none of them completes.
 const RESENDS_MAX: u8 = 8;
 
-/// The same for the connection with the longest request. That one is the likely cause, and so fails first and alone.
+/// The same for the connection with the longest request. That one is the likely cause, and so fails
+/// first and alone.
 const LONGEST_RESENDS_MAX: u8 = 2;
 
-/// Resends now, or after a sync. Call once the new role has begun, with no lock held. Returns the number of undecided
-/// writes.
+/// Resends now, or after a sync. Call once the new role has begun, with no lock held. Returns the
+/// number of undecided writes.
 pub(crate) fn start(stages: &Stages) -> u64 {
     let forwarder = &stages.forwarder;
     let writes_of = |client: &Arc<Client>| {
@@ -95,8 +97,8 @@ fn enforce_resend_limits(stages: &Stages) {
     }
 }
 
-/// Submits the connection's suspended requests again in the new role: to the leader, or to prep if this member leads now.
-/// Closes the connection if that role or the session ends meanwhile.
+/// Submits the connection's suspended requests again in the new role: to the leader, or to prep if
+/// this member leads now. Closes the connection if that role or the session ends meanwhile.
 fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut ClientState) {
     // A closed connection has its queue until its task ends.
     if !state.is_open() {
@@ -120,7 +122,8 @@ fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut ClientState) 
     }
 }
 
-/// Resends the requests of one connection. The methods return `None` if the role or the session has ended.
+/// Resends the requests of one connection. The methods return `None` if the role or the session has
+/// ended.
 struct Resender<'a, 'b> {
     batch: &'b mut Batch<'a>,
     client: &'b Arc<Client>,
@@ -176,7 +179,8 @@ impl Resender<'_, '_> {
         Some(())
     }
 
-    /// Repeats what `Forwarder::prepare_resend` took back. Returns the error for creating an ephemeral, if any.
+    /// Repeats what `Forwarder::prepare_resend` took back. Returns the error for creating an
+    /// ephemeral, if any.
     fn update_session(&mut self, op: Write, body: &[u8]) -> Option<Option<ErrorCode>> {
         if op == Write::CloseSession {
             self.session.begin_closing();
@@ -190,7 +194,8 @@ impl Resender<'_, '_> {
         }
     }
 
-    /// Submits a write to prep, on the member that has become leader. Returns the zxid of the write's transaction.
+    /// Submits a write to prep, on the member that has become leader. Returns the zxid of the
+    /// write's transaction.
     fn prepare(
         &mut self,
         xid: i32,

@@ -1,4 +1,5 @@
-//! Dispatches a request by opcode: served immediately, queued, prepared as a transaction, forwarded, or rejected.
+//! Dispatches a request by opcode: served immediately, queued, prepared as a transaction,
+//! forwarded, or rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +38,8 @@ pub(super) struct Router<'a, 'b> {
     pub may_be_slow: bool,
     /// The batch has renewed the session.
     is_touched: bool,
-    /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one for reads.
+    /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one
+    /// for reads.
     uncounted: [(OpCode, u64); 2],
 }
 
@@ -78,8 +80,8 @@ impl<'a, 'b> Router<'a, 'b> {
         self.is_touched
     }
 
-    /// Handles one request of an established session. After an error the request has had no effect, and must be
-    /// retried.
+    /// Handles one request of an established session. After an error the request has had no effect,
+    /// and must be retried.
     pub(crate) fn route(
         &mut self,
         header: RequestHeader,
@@ -187,8 +189,8 @@ impl<'a, 'b> Router<'a, 'b> {
         Ok(())
     }
 
-    /// Whether the leader is known to be Ferrokeeper, because it has announced one of our additions. Unlike a greeting,
-    /// those announcements also reach an observer behind a follower.
+    /// Whether the leader is known to be Ferrokeeper, because it has announced one of our
+    /// additions. Unlike a greeting, those announcements also reach an observer behind a follower.
     fn has_ferrokeeper_leader(&self) -> bool {
         self.context.rules.extensions.are_served() || self.batch.stages.forwarder.fences()
     }
@@ -219,7 +221,8 @@ impl<'a, 'b> Router<'a, 'b> {
         self.batch.answered += 1;
     }
 
-    /// Queues a read behind the connection's writes, unless the read is too expensive for the applying thread.
+    /// Queues a read behind the connection's writes, unless the read is too expensive for the
+    /// applying thread.
     fn queue_read(&mut self, op: Read, request: Incoming<'_>) -> Result<(), Blocked> {
         let ids = self.state.ids().clone();
         let queue = &mut self.state.queue;
@@ -239,8 +242,8 @@ impl<'a, 'b> Router<'a, 'b> {
         Ok(())
     }
 
-    /// Begins a client's sync on a member. A sync waits on the leader too: other servers may have applied more than
-    /// this one, and another server may have become leader.
+    /// Begins a client's sync on a member. A sync waits on the leader too: other servers may have
+    /// applied more than this one, and another server may have become leader.
     fn sync(&mut self, Incoming { xid, body, large }: Incoming<'_>) {
         let Some(session) = self.state.session() else {
             return;
@@ -259,7 +262,8 @@ impl<'a, 'b> Router<'a, 'b> {
         });
     }
 
-    /// Sends a write to prep or to the leader, unless this server can respond without a transaction.
+    /// Sends a write to prep or to the leader, unless this server can respond without a
+    /// transaction.
     fn submit(&mut self, op: Write, request: Incoming<'_>) {
         let context = self.context;
         let Incoming { xid, body, .. } = &request;
@@ -440,7 +444,8 @@ impl<'a, 'b> Router<'a, 'b> {
         self.close_with(xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
     }
 
-    /// Closes the connection, and returns false, if too many large requests are in flight for one of this length.
+    /// Closes the connection, and returns false, if too many large requests are in flight for one
+    /// of this length.
     #[inline]
     pub(crate) fn admit_length(&mut self, length: usize) -> bool {
         let limits = &self.batch.stages.connections.limits;

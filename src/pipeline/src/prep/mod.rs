@@ -1,12 +1,14 @@
-//! The prep stage: validates writes, turns them into transactions in a total order, and queues them for the log.
-//! Corresponds to Java's `PrepRequestProcessor`.
+//! The prep stage: validates writes, turns them into transactions in a total order, and queues them
+//! for the log. Corresponds to Java's `PrepRequestProcessor`.
 //!
-//! This stage has no thread. A connection's task takes the prep lock and validates its own writes: a hop to another
-//! thread would cost more than the validation, and at queue depth one it would add latency before the fsync. The same
-//! lock guards the queue from which sync takes its work, so the order of zxids is the order of the log.
+//! This stage has no thread. A connection's task takes the prep lock and validates its own writes:
+//! a hop to another thread would cost more than the validation, and at queue depth one it would add
+//! latency before the fsync. The same lock guards the queue from which sync takes its work, so the
+//! order of zxids is the order of the log.
 //!
-//! Only a leader or a standalone server has a `Prep`, and only a `Prep` creates transactions. So no write is possible
-//! in another role, neither for a client nor for the server itself (session expiry, container removal).
+//! Only a leader or a standalone server has a `Prep`, and only a `Prep` creates transactions. So no
+//! write is possible in another role, neither for a client nor for the server itself (session
+//! expiry, container removal).
 //!
 //! Prep calls no other stage.
 
@@ -37,7 +39,8 @@ pub(crate) struct PrepProcessor {
     admission: Arc<Admission>,
     /// The size of the open group, for readers that do not hold the lock. Written under the lock.
     waiting_bytes: AtomicUsize,
-    /// Set during a hand-over of leadership. The gate holds clients' requests, and the driver those of learners.
+    /// Set during a hand-over of leadership. The gate holds clients' requests, and the driver those
+    /// of learners.
     is_paused: AtomicBool,
 }
 
@@ -83,8 +86,8 @@ impl PrepProcessor {
         queue.prep = Some(Prep::of_epoch(epoch, counter_end, members));
     }
 
-    /// Drops the transactions that were prepared in the role that has ended and are not proposed yet. Transactions
-    /// from a leader are still written.
+    /// Drops the transactions that were prepared in the role that has ended and are not proposed
+    /// yet. Transactions from a leader are still written.
     pub(crate) fn stop(&self) {
         let mut queue = self.queue.lock();
         queue.prep = None;
@@ -115,7 +118,8 @@ impl PrepProcessor {
         }
     }
 
-    /// Whether to reject this write for lack of disk space. `waiting_bytes` is the size of the open group.
+    /// Whether to reject this write for lack of disk space. `waiting_bytes` is the size of the open
+    /// group.
     pub(crate) fn refuses(&self, op: Write, body: &[u8], waiting_bytes: usize) -> bool {
         self.context.disk_space.refuses(op, body, waiting_bytes)
     }
@@ -137,8 +141,8 @@ impl PrepProcessor {
         Some(group)
     }
 
-    /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the newly applied
-    /// transactions that were prepared on this server.
+    /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the
+    /// newly applied transactions that were prepared on this server.
     pub(crate) fn applied(&self, last: Zxid, prepared: Totals) {
         if let Some(prep) = &mut self.queue.lock().prep {
             prep.applied(last, prepared);
@@ -151,12 +155,14 @@ impl PrepProcessor {
         self.waiting_bytes.load(Ordering::Relaxed)
     }
 
-    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server is leader or standalone.
+    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server is
+    /// leader or standalone.
     pub(crate) fn prepared(&self) -> Option<Zxid> {
         self.queue.lock().prep.as_ref().map(Prep::last)
     }
 
-    /// Sets the membership that a leader validates requests against. Call before the server starts to lead.
+    /// Sets the membership that a leader validates requests against. Call before the server starts
+    /// to lead.
     pub(crate) fn set_members(&self, members: Members) {
         self.queue.lock().members = Some(members);
     }
@@ -187,8 +193,8 @@ impl Preparing<'_> {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
-    /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must
-    /// schedule once it has released all locks.
+    /// Call after submitting: charges the new transactions to admission. Returns the flush that the
+    /// caller must schedule once it has released all locks.
     pub(crate) fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
         if txns == 0 {
             return Wake::Nobody;

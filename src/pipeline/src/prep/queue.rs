@@ -1,5 +1,5 @@
-//! Prep's output and sync's input: everything that waits for the log, in log order. A standalone server logs prep's
-//! group. A member logs only proposals, its own or a leader's.
+//! Prep's output and sync's input: everything that waits for the log, in log order. A standalone
+//! server logs prep's group. A member logs only proposals, its own or a leader's.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use crate::group::{GROUP_BYTES_MAX, Group, GroupSource};
 /// After this many consecutive groups, a connection is assumed to be the only writer.
 const SINGLE_WRITER_GROUPS_MIN: u32 = 8;
 
-/// While the leader's disk and the followers are all busy, a group grows for this long. A proposal per request would
-/// cost system calls on every member, and no disk could begin sooner.
+/// While the leader's disk and the followers are all busy, a group grows for this long. A proposal
+/// per request would cost system calls on every member, and no disk could begin sooner.
 const PROPOSAL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A job that the log writer runs, in order with the writes.
@@ -31,8 +31,8 @@ pub(crate) struct Queue {
     proposed: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
-    /// True while the log writer handles an item, and so may block on the disk. Other threads must then propose prep's
-    /// group.
+    /// True while the log writer handles an item, and so may block on the disk. Other threads must
+    /// then propose prep's group.
     pub is_writer_busy: bool,
     proposed_at: Option<Instant>,
     pub(super) single_writer: SingleWriterDetector,
@@ -66,7 +66,8 @@ impl Queue {
         self.has_prepared() || !self.proposed.is_empty() || !self.sealed.is_empty()
     }
 
-    /// The group that still grows, and is written after the sealed items: prep's, or else the newest proposals.
+    /// The group that still grows, and is written after the sealed items: prep's, or else the
+    /// newest proposals.
     pub(crate) fn open_group(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,
@@ -123,8 +124,8 @@ impl Queue {
         }
     }
 
-    /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader must then step
-    /// down.
+    /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader
+    /// must then step down.
     pub(crate) fn take_epoch_end(&mut self) -> Option<Zxid> {
         self.prep.as_mut().and_then(Prep::take_end)
     }

@@ -1,4 +1,5 @@
-//! Validates a write against the tree and the outstanding changes, and encodes its transaction into the open group.
+//! Validates a write against the tree and the outstanding changes, and encodes its transaction into
+//! the open group.
 
 use base::ids::{Epoch, SessionId, Zxid};
 use base::time::WallTime;
@@ -13,8 +14,8 @@ use proto::ErrorCode;
 use crate::completion::Completion;
 use crate::group::{Group, GroupTxn, Totals};
 
-/// How much longer than its request a transaction usually is, at most. Growing the group for the fields that follow a
-/// large value would copy the value.
+/// How much longer than its request a transaction usually is, at most. Growing the group for the
+/// fields that follow a large value would copy the value.
 const TXN_OVERHEAD_BYTES: usize = 256;
 
 /// Turns requests into transactions, for one term as leader or as standalone server.
@@ -31,7 +32,8 @@ pub(crate) struct Prep {
     pub(super) group: Group,
     /// Leader only.
     pub(super) members: Option<Members>,
-    /// Leader only: the last zxid of the epoch, which is never assigned to a transaction (ZOOKEEPER-1277).
+    /// Leader only: the last zxid of the epoch, which is never assigned to a transaction
+    /// (ZOOKEEPER-1277).
     pub(super) end: Option<Zxid>,
     /// A request arrived after the epoch's zxids ran out.
     is_used_up: bool,
@@ -52,7 +54,8 @@ pub(crate) struct WriteRequest<'a> {
 }
 
 impl WriteRequest<'_> {
-    /// A request that the server generates: without identities, and without a connection that waits.
+    /// A request that the server generates: without identities, and without a connection that
+    /// waits.
     pub(crate) fn internal(session: SessionId, op: Write, body: &[u8]) -> WriteRequest<'_> {
         WriteRequest {
             session,
@@ -92,8 +95,9 @@ impl Prep {
         }
     }
 
-    /// The error, if any, with which local requests of a session fail. Must be checked under the prep lock, because the
-    /// session may expire or move to another server just before the request is prepared.
+    /// The error, if any, with which local requests of a session fail. Must be checked under the
+    /// prep lock, because the session may expire or move to another server just before the request
+    /// is prepared.
     pub(crate) fn refusal(&self, session: &Session) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
@@ -111,7 +115,8 @@ impl Prep {
     ) -> Written {
         let zxid = self.last.next();
         if self.end == Some(zxid) {
-            // The client is disconnected when this leader steps down, and retries with the next leader.
+            // The client is disconnected when this leader steps down, and retries with the next
+            // leader.
             self.is_used_up = true;
             return Written::Txn;
         }
@@ -161,7 +166,8 @@ impl Prep {
         written
     }
 
-    /// Drops the outstanding changes up to `last`, and subtracts the `prepared` transactions that were just applied.
+    /// Drops the outstanding changes up to `last`, and subtracts the `prepared` transactions that
+    /// were just applied.
     pub(super) fn applied(&mut self, last: Zxid, prepared: Totals) {
         self.pending.applied(last);
         if last <= self.start || prepared.txns == 0 {

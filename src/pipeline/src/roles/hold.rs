@@ -1,12 +1,13 @@
 //! Keeps client connections through a change of role, where Java closes them all.
 //!
-//! When a role ends, the [`gate`](connection::flow::gate) shuts. A held connection keeps its session, identities and
-//! watches, and reads while its lease lasts.
-//! The next leader's DIFF is applied like any other transactions, once that leader has committed the DIFF, so
-//! watches fire and closed sessions lose their connections. When the next role begins, the gate opens.
+//! When a role ends, the [`gate`](connection::flow::gate) shuts. A held connection keeps its
+//! session, identities and watches, and reads while its lease lasts.
+//! The next leader's DIFF is applied like any other transactions, once that leader has committed
+//! the DIFF, so watches fire and closed sessions lose their connections. When the next role begins,
+//! the gate opens.
 //!
-//! Closing a connection is always correct, and is the fallback wherever holding is not known to be safe. A snapshot
-//! fires no watches, so the driver closes all connections then.
+//! Closing a connection is always correct, and is the fallback wherever holding is not known to be
+//! safe. A snapshot fires no watches, so the driver closes all connections then.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,8 +35,8 @@ pub enum Clients {
 }
 
 impl Stages {
-    /// Shuts the gate, and holds or closes each connection. Call under the tree's write lock, when the role `ended` is
-    /// over or another attempt to find a leader begins.
+    /// Shuts the gate, and holds or closes each connection. Call under the tree's write lock, when
+    /// the role `ended` is over or another attempt to find a leader begins.
     pub(crate) fn begin_hold(&self, ended: Role, clients: Clients) {
         let now = self.context.now();
         if matches!(ended, Role::Leading | Role::Learner) {
@@ -68,7 +69,8 @@ impl Stages {
             return self.forwarder.suspend(ended, &mut state);
         }
 
-        // A learner forgets what it has asked. If a createSession still commits, that session expires unused.
+        // A learner forgets what it has asked. If a createSession still commits, that session
+        // expires unused.
         if ended == Role::Learner && state.has_handshake() {
             state.repeat_handshake();
         }
@@ -77,8 +79,8 @@ impl Stages {
 
     /// Closes the held connections that cannot go on in the new role.
     ///
-    /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
-    /// connections, of the tree, and the local sessions.
+    /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions
+    /// of the held connections, of the tree, and the local sessions.
     pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
         self.forwarder.set_joined_at(tree.last_zxid());
 
@@ -101,7 +103,8 @@ impl Stages {
                 let is_open =
                     tree.session_timeout(session.id).is_some() && !session.has_ended_locally();
                 if is_open && is_seamless {
-                    // The expiry may have been lost with the role. A new entry would count as just heard.
+                    // The expiry may have been lost with the role. A new entry would count as just
+                    // heard.
                     session.undo_closing();
                 }
                 held.contains(&session.id) || (is_seamless && (is_open || session.is_local()))
@@ -114,7 +117,8 @@ impl Stages {
 
     fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
         let serves = role != Role::Leading || self.context.settings.leader_serves;
-        // This must precede `is_alive`, because it takes back an undecided close or upgrade of the session.
+        // This must precede `is_alive`, because it takes back an undecided close or upgrade of the
+        // session.
         let can_resend = self
             .forwarder
             .prepare_resend(&client.state(), session, tree);
@@ -125,7 +129,8 @@ impl Stages {
         serves && can_resend && is_alive && is_supported
     }
 
-    /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.
+    /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and
+    /// reports the cost.
     pub(crate) fn end_hold(&self) {
         let resent = resend::start(self);
         self.connections.gate.wake_all();
@@ -148,7 +153,8 @@ impl Stages {
         );
     }
 
-    /// Closes the connections that have been held for too long, and returns when the next one is due.
+    /// Closes the connections that have been held for too long, and returns when the next one is
+    /// due.
     pub(crate) fn close_overdue_at(&self, now: SessionTime) -> Option<Duration> {
         if !self.connections.gate.may_hold(now) {
             return None;
@@ -179,8 +185,9 @@ impl Stages {
 
     /// When a held connection is closed.
     ///
-    /// The gate's deadline never comes if each lease has run out by the time it arrives. So a connection is also closed
-    /// once it has got nothing for three leases. The next handshake is granted a timeout that suits the distance.
+    /// The gate's deadline never comes if each lease has run out by the time it arrives. So a
+    /// connection is also closed once it has got nothing for three leases. The next handshake is
+    /// granted a timeout that suits the distance.
     fn deadline(&self, client: &Client, timeout: Duration, now: SessionTime) -> SessionTime {
         let gate = &self.connections.gate;
         let deadline = gate.deadline(timeout);

@@ -1,5 +1,5 @@
-//! Sets the stages up for each role. Java builds a new server with a new chain of processors for each role. Here the
-//! stages stay, and so can the client connections: see [`hold`].
+//! Sets the stages up for each role. Java builds a new server with a new chain of processors for
+//! each role. Here the stages stay, and so can the client connections: see [`hold`].
 
 mod hold;
 
@@ -26,8 +26,8 @@ pub enum NewRole {
 }
 
 impl Stages {
-    /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member logs and applies a
-    /// leader's history before it serves.
+    /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member
+    /// logs and applies a leader's history before it serves.
     pub(crate) fn change_role(&self, new: NewRole) {
         let mut tree = self.context.tree.write();
         if tree.is_placeholder() {
@@ -54,7 +54,8 @@ impl Stages {
                 self.prep.start_epoch(epoch);
                 Role::Leading
             }
-            // forward -> the leader -> sync and commit in parallel -> finalize, once the leader has committed
+            // forward -> the leader -> sync and commit in parallel -> finalize, once the leader has
+            // committed
             NewRole::Learner(epoch) => {
                 self.begin_term(Role::Learner, &mut tree, Zxid::new(epoch, 0));
                 Role::Learner
@@ -87,8 +88,8 @@ impl Stages {
         self.end_hold();
     }
 
-    /// Prepares the tree and the sessions for a role that serves. Each session gets a full timeout, until a quorum has
-    /// told the new leader which clients are silent.
+    /// Prepares the tree and the sessions for a role that serves. Each session gets a full timeout,
+    /// until a quorum has told the new leader which clients are silent.
     fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);

@@ -1,16 +1,18 @@
-//! Measures the log's disk: how long a write usually takes, and how long the current one has taken so far. Only the log
-//! writer updates these values; any thread reads them.
+//! Measures the log's disk: how long a write usually takes, and how long the current one has taken
+//! so far. Only the log writer updates these values; any thread reads them.
 
 use std::time::Duration;
 
 use base::atomics::{AtomicBool, AtomicU64, Ordering};
 
-/// An inline write blocks the thread's other connections, so it is allowed only while the disk is at least this fast.
+/// An inline write blocks the thread's other connections, so it is allowed only while the disk is
+/// at least this fast.
 const INLINE_US_MAX: u64 = 250;
 /// Cap on a single latency sample: one stall says nothing about the next writes.
 const SAMPLE_US_MAX: u64 = 2 * INLINE_US_MAX;
 
-/// Points in time count from the start of the pipeline, at a higher resolution than the session clock.
+/// Points in time count from the start of the pipeline, at a higher resolution than the session
+/// clock.
 #[derive(Default)]
 pub(crate) struct DiskTimer {
     /// Moving average of the write latency.

@@ -1,11 +1,11 @@
-//! The sync stage: takes groups of transactions from prep's queue, makes each durable with one write and one fsync, and
-//! reports that to commit. Corresponds to Java's `SyncRequestProcessor`.
+//! The sync stage: takes groups of transactions from prep's queue, makes each durable with one
+//! write and one fsync, and reports that to commit. Corresponds to Java's `SyncRequestProcessor`.
 //!
-//! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
-//! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
-//! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
-//! on a fast disk. A member writes only on the sync thread, so that a stalled disk blocks nothing else:
-//! see `proposals`.
+//! The thread that holds the log's lock is the log writer. Under load that is the sync thread:
+//! transactions that arrive during one write form the next group, so the slower the disk, the
+//! larger the groups. If only one connection is writing, its own task writes, applies and responds
+//! inline, because waking a thread takes about as long as an fsync on a fast disk. A member writes
+//! only on the sync thread, so that a stalled disk blocks nothing else: see `proposals`.
 
 mod disk;
 mod proposals;
@@ -27,7 +27,8 @@ use crate::commit::CommitProcessor;
 use crate::group::Group;
 use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
 
-/// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
+/// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients
+/// may have gone unread.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// A write that takes this long is recorded as an outage.
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +37,8 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SPACE_POLL: Duration = Duration::from_millis(20);
 /// How often the idle sync thread wakes up to poll the free disk space.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
-/// Nobody waits for an observer's log. So an observer applies first, and writes larger groups after this delay.
+/// Nobody waits for an observer's log. So an observer applies first, and writes larger groups after
+/// this delay.
 const OBSERVER_FLUSH_DELAY: Duration = Duration::from_millis(5);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
@@ -81,13 +83,15 @@ impl SyncProcessor {
         }
     }
 
-    /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted before that is done.
-    /// After an error nothing may be acknowledged any more, and the process must exit.
+    /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted
+    /// before that is done. After an error nothing may be acknowledged any more, and the process
+    /// must exit.
     pub(crate) fn run(&self, log: Log) -> Result<Log, StorageError> {
         *self.log.lock() = Some(log);
 
         let written = std::thread::scope(|scope| {
-            // A member needs no apply thread: the thread that learns of a commit applies the transactions.
+            // A member needs no apply thread: the thread that learns of a commit applies the
+            // transactions.
             if !self.is_member() {
                 std::thread::Builder::new()
                     .name("apply".to_owned())
@@ -109,8 +113,9 @@ impl SyncProcessor {
         self.has_work.notify_all();
     }
 
-    /// Wakes the sync thread for the queued transactions. A leader first proposes them if that is due. A standalone server
-    /// writes inline instead, if `wake` asks for that and the disk is fast. The caller must hold no lock.
+    /// Wakes the sync thread for the queued transactions. A leader first proposes them if that is
+    /// due. A standalone server writes inline instead, if `wake` asks for that and the disk is
+    /// fast. The caller must hold no lock.
     pub(crate) fn schedule_flush(&self, wake: Wake) {
         let is_inline = match wake {
             Wake::Nobody => return,
@@ -124,7 +129,8 @@ impl SyncProcessor {
 
         if let Some(quorum) = self.commit.quorum() {
             let queue = self.prep.queue();
-            // A single writer proposes here, so that sending overlaps the wake-up of the sync thread.
+            // A single writer proposes here, so that sending overlaps the wake-up of the sync
+            // thread.
             let proposes = (is_inline && !queue.is_writer_busy) || queue.is_proposal_due();
             drop(queue);
             if proposes {
@@ -148,7 +154,8 @@ impl SyncProcessor {
         self.disk.writing_since().map_or(Duration::ZERO, elapsed)
     }
 
-    /// How long the current inline write has kept its thread from reading client sockets. Zero below `PAUSE_MIN`.
+    /// How long the current inline write has kept its thread from reading client sockets. Zero
+    /// below `PAUSE_MIN`.
     pub(crate) fn keeps_from_clients_for(&self) -> Duration {
         let busy = self.disk.is_inline().then(|| self.busy_for());
         busy.filter(|busy| *busy >= PAUSE_MIN).unwrap_or_default()
@@ -181,7 +188,8 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Waits for work, or for `IDLE_CHECK`. Returns `false` once the stage is stopping and no work is left.
+    /// Waits for work, or for `IDLE_CHECK`. Returns `false` once the stage is stopping and no work
+    /// is left.
     fn await_work(&self) -> bool {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = false;
@@ -194,7 +202,8 @@ impl SyncProcessor {
                 return false;
             }
             if self.has_work.wait_for(&mut queue, IDLE_CHECK).timed_out() {
-                // Reused buffers only ever grow, so an idle server frees them: of the spare groups, one at each check.
+                // Reused buffers only ever grow, so an idle server frees them: of the spare groups,
+                // one at each check.
                 queue.shrink_to_fit();
                 drop(self.commit.spare_group());
                 return true;
@@ -210,8 +219,8 @@ impl SyncProcessor {
         true
     }
 
-    /// Waits for more transactions to share the next fsync, until none has arrived for a while or the flush delay is
-    /// over.
+    /// Waits for more transactions to share the next fsync, until none has arrived for a while or
+    /// the flush delay is over.
     fn delay_flush(&self, queue: &mut MutexGuard<'_, Queue>, delay: Duration) {
         let settings = self.context.settings.group_commit;
         let deadline = Instant::now() + delay;
@@ -262,8 +271,8 @@ impl SyncProcessor {
         true
     }
 
-    /// Handles the next item of the queue. The log stays locked throughout, which keeps groups in order. After an error
-    /// the log is unavailable to all writers.
+    /// Handles the next item of the queue. The log stays locked throughout, which keeps groups in
+    /// order. After an error the log is unavailable to all writers.
     fn write_or_fail(&self, log: &mut Option<Log>) -> Result<(), StorageError> {
         let written = match (self.take_next(), log.as_mut()) {
             (Some(Sealed::Job(job)), Some(log)) => self.timed(|| job(log)).0,
@@ -281,7 +290,8 @@ impl SyncProcessor {
         written
     }
 
-    /// Takes the next item for the log. A leader first proposes prep's group, which returns to the queue by `append_own`.
+    /// Takes the next item for the log. A leader first proposes prep's group, which returns to the
+    /// queue by `append_own`.
     fn take_next(&self) -> Option<Sealed> {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = true;
@@ -291,8 +301,8 @@ impl SyncProcessor {
             MutexGuard::unlocked(&mut queue, || quorum.propose());
         }
 
-        // Hold the lock until the next item is chosen. Otherwise a group sealed in between could be overtaken by the
-        // open group.
+        // Hold the lock until the next item is chosen. Otherwise a group sealed in between could be
+        // overtaken by the open group.
         queue.sealed.pop_front().or_else(|| {
             #[cfg(test)]
             crate::tests::before_open_group();
@@ -318,11 +328,12 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Appends a group to the log. The group is durable when this returns. The log asserts that the group's zxids
-    /// follow its own.
+    /// Appends a group to the log. The group is durable when this returns. The log asserts that the
+    /// group's zxids follow its own.
     fn append_group(&self, log: &mut Log, group: &Group) -> Result<(), StorageError> {
         let disk_space = &self.context.disk_space;
-        // Prep rejects writes when the disk is nearly full, but transactions from a leader cannot be rejected.
+        // Prep rejects writes when the disk is nearly full, but transactions from a leader cannot
+        // be rejected.
         if disk_space.is_exhausted() && !group.is_prepared {
             self.await_space(log, group.bytes.len())?;
         }

@@ -1,10 +1,13 @@
-//! On a member: hands each proposal to the log writer and to commit at the same time, so that neither waits for the
-//! other. Corresponds to Java's `ProposalRequestProcessor`, and to `FollowerZooKeeperServer.logRequest`.
+//! On a member: hands each proposal to the log writer and to commit at the same time, so that
+//! neither waits for the other. Corresponds to Java's `ProposalRequestProcessor`, and to
+//! `FollowerZooKeeperServer.logRequest`.
 //!
-//! A leader proposes when some disk can take the next group. The log writer proposes before each write. While the log
-//! writer is busy, the threads that prepare and apply do so: see `Queue::is_proposal_due`.
+//! A leader proposes when some disk can take the next group. The log writer proposes before each
+//! write. While the log writer is busy, the threads that prepare and apply do so: see
+//! `Queue::is_proposal_due`.
 //!
-//! What the local disk has yet to write is the **backlog**, which may take half of the account `outstanding`.
+//! What the local disk has yet to write is the **backlog**, which may take half of the account
+//! `outstanding`.
 
 use std::sync::atomic::Ordering;
 
@@ -73,7 +76,8 @@ impl SyncProcessor {
         self.commit.proposed(group);
     }
 
-    /// Proposes prep's group if that must not wait for the log writer. Call after a delivery, and after prep has paused.
+    /// Proposes prep's group if that must not wait for the log writer. Call after a delivery, and
+    /// after prep has paused.
     pub(crate) fn propose_if_due(&self) {
         let is_due = self.prep.queue().is_proposal_due();
         if is_due && let Some(quorum) = self.commit.quorum() {

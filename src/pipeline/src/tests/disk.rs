@@ -62,8 +62,8 @@ fn single_writer_is_flushed_inline() {
     let rig = Rig::new();
     let written = with_disk(&rig, || {
         let peer = opened(&rig);
-        // The sync thread may still hold the log's lock, or take the lock for the once-a-second check. Then that write
-        // is not inline.
+        // The sync thread may still hold the log's lock, or take the lock for the once-a-second
+        // check. Then that write is not inline.
         let at_once = (0..200).filter(|xid| {
             rig.pipeline
                 .stages

@@ -1,4 +1,5 @@
-//! Batched watch events: those of one group, and thousands from one transaction to many connections.
+//! Batched watch events: those of one group, and thousands from one transaction to many
+//! connections.
 
 use std::task::Waker;
 

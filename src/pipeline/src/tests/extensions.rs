@@ -377,7 +377,8 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
-/// Requests recorded from a table engine of ClickHouse 26.11, and responses that the engine accepts.
+/// Requests recorded from a table engine of ClickHouse 26.11, and responses that the engine
+/// accepts.
 #[test]
 fn recorded_clickhouse_requests_get_recorded_responses() {
     let rig = Rig::new();
@@ -401,7 +402,8 @@ fn recorded_clickhouse_requests_get_recorded_responses() {
     }
 }
 
-/// The bytes are written by hand from ClickHouse Keeper's layout, so they do not depend on the records of `proto`.
+/// The bytes are written by hand from ClickHouse Keeper's layout, so they do not depend on the
+/// records of `proto`.
 #[test]
 fn records_match_clickhouse_keeper_wire_format() {
     const A: &str = "00000002 2f61";
@@ -458,8 +460,8 @@ fn records_match_clickhouse_keeper_wire_format() {
             } else {
                 14
             };
-            // As in Java, every create with a Stat is reported as create2. ClickHouse parses the result by its own
-            // request.
+            // As in Java, every create with a Stat is reported as create2. ClickHouse parses the
+            // result by its own request.
             let answered = if *op < 500 { 15 } else { *op };
             let (asked, answer) = if !is_part {
                 (format!("00000001 {op:08x} {body}"), answer.clone())
@@ -533,7 +535,8 @@ fn forbidden_subtree_is_skipped_by_list_and_blocks_removal() {
     assert_eq!(rig.answers(&peer), expected);
 }
 
-/// A watcher gets an event for each removed znode, and none for a createIfNotExists of an existing znode.
+/// A watcher gets an event for each removed znode, and none for a createIfNotExists of an existing
+/// znode.
 #[test]
 fn watches_fire_only_for_actual_changes() {
     let rig = Rig::new();

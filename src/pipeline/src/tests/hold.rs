@@ -26,7 +26,8 @@ impl std::task::Wake for Wakes {
     }
 }
 
-/// Lets the server take both the leader before the next election and the one after it for Ferrokeeper's.
+/// Lets the server take both the leader before the next election and the one after it for
+/// Ferrokeeper's.
 fn expect_fences(server: &Server) {
     for epoch in [Epoch(1), Epoch(2)] {
         server

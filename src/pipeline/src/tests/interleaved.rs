@@ -1,4 +1,5 @@
-//! Races that a single thread cannot show: requests that overtake each other between two locks or atomics.
+//! Races that a single thread cannot show: requests that overtake each other between two locks or
+//! atomics.
 
 use base::interleave::interleave;
 use base::time::{AsMillis, millis};
@@ -244,8 +245,8 @@ fn writes_that_are_forwarded_out_of_order_get_their_responses_and_release_their_
     assert!(overtaken > 0);
 }
 
-/// Reads with watches race with each other and with a delete. Exactly those that found the znode get the event, and get
-/// it after the response.
+/// Reads with watches race with each other and with a delete. Exactly those that found the znode
+/// get the event, and get it after the response.
 #[test]
 fn event_follows_each_read_that_set_a_watch() {
     const EVENT: (i32, i32) = (-1, OK);

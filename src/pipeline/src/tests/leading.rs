@@ -1,4 +1,5 @@
-//! A leader and its clients: when responses are sent, which requests are rejected, and when the leader steps down.
+//! A leader and its clients: when responses are sent, which requests are rejected, and when the
+//! leader steps down.
 
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ fn sync_on_leader_waits_for_quorum_and_earlier_writes() {
     assert_eq!(answers, [(2, OK), (3, OK), (4, OK)]);
 }
 
-/// All requests are sent and applied together. Each read sees the earlier writes and none of the later ones.
+/// All requests are sent and applied together. Each read sees the earlier writes and none of the
+/// later ones.
 #[test]
 fn sync_on_leader_keeps_order_with_later_writes() {
     let mut leader = Server::leader();
@@ -172,7 +174,8 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
     }
 }
 
-/// Java's leader rejects such reads too: the client could miss what the session did on another server.
+/// Java's leader rejects such reads too: the client could miss what the session did on another
+/// server.
 #[test]
 fn moved_session_cannot_read_on_leader() {
     let mut leader = Server::leader();

@@ -1,4 +1,5 @@
-//! A learner and its clients: what is forwarded to the leader, and how transactions are matched to requests.
+//! A learner and its clients: what is forwarded to the leader, and how transactions are matched to
+//! requests.
 
 use std::time::Duration;
 
@@ -194,7 +195,8 @@ fn late_create_session_keeps_new_timeout() {
     assert_eq!(learner.pipeline().take_touched_timeouts(), [(id, 20_000)]);
 }
 
-/// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
+/// The leader uses the last reported timeout, and the client may stay silent for longer than the
+/// old one.
 #[test]
 fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     let mut leader = Server::leader();
@@ -242,7 +244,8 @@ fn late_touch_from_the_leader_keeps_the_timeout_of_an_observers_client() {
     assert_eq!(pipeline.take_touched_timeouts(), [(id, 20_000)]);
 }
 
-/// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
+/// Transactions may overtake the leader's response, especially on a follower that relays both to an
+/// observer.
 #[test]
 fn session_closed_during_revalidation_is_not_resumed() {
     let mut leader = Server::leader();

@@ -362,7 +362,8 @@ fn set_watches_over_budget_closes_connection() {
     assert!(few.client.state().is_open());
 }
 
-/// If the next packet is refused, the client must not believe that it has seen the changes since its last connection.
+/// If the next packet is refused, the client must not believe that it has seen the changes since
+/// its last connection.
 #[test]
 fn packets_of_watches_do_not_change_the_zxid_of_their_client() {
     let rig = Rig::new();

@@ -228,7 +228,8 @@ fn disconnect_before_close_completes_removes_session() {
 
 #[test]
 fn close_after_upgrade_is_global() {
-    // ZOOKEEPER-3471: the close was treated as local, so the ephemeral stayed until the leader expired the session.
+    // ZOOKEEPER-3471: the close was treated as local, so the ephemeral stayed until the leader
+    // expired the session.
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     let frames = [create(1, "/e", EPHEMERAL), close(2)];

@@ -151,7 +151,8 @@ fn unsent_responses_apply_backpressure() {
     rig.send(&peer, &request(2, OpCode::SET_DATA, &big));
     rig.disk();
     assert_eq!(rig.answers(&peer), [(1, OK), (2, OK)]);
-    // Nothing is flushed in between: the second response fills the buffer, so the third request has to wait.
+    // Nothing is flushed in between: the second response fills the buffer, so the third request has
+    // to wait.
     let burst = [get(3, "/a"), get(4, "/a"), get(5, "/a")].concat();
     let received = rig.pipeline.receive_unpaced(&peer.client, &burst);
     assert_eq!(received.consumed, burst.len() * 2 / 3);

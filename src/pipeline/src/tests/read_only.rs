@@ -7,7 +7,8 @@ use proto::client::ConnectResponse;
 use super::member::{Server, has_ended, sync};
 use super::*;
 
-/// Returns a read-only server with the ephemeral `/e`, and the id of the global session that owns the ephemeral.
+/// Returns a read-only server with the ephemeral `/e`, and the id of the global session that owns
+/// the ephemeral.
 fn secluded(local_sessions: bool) -> (Server, SessionId) {
     let mut server = Server::of(Settings {
         local_sessions,

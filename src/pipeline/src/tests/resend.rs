@@ -116,7 +116,8 @@ impl Members {
         self.learner.pipeline().stages.complete_sync();
     }
 
-    /// Resumes the session at the learner. The fence is forwarded, and the leader has not read the fence yet.
+    /// Resumes the session at the learner. The fence is forwarded, and the leader has not read the
+    /// fence yet.
     fn resume(&self, session: SessionId) -> Peer {
         let peer = self.learner.rig.peer();
         self.send(&peer, &[greeting(session, 4000, false)]);
@@ -437,7 +438,8 @@ fn held_session_writes_through_another_link() {
     }
 }
 
-/// The write waits in the follower that an observer has left, while the client resumes at the same observer.
+/// The write waits in the follower that an observer has left, while the client resumes at the same
+/// observer.
 #[test]
 fn write_of_an_earlier_connection_is_rejected_on_an_earlier_link() {
     let (mut members, old) = Members::with_client();

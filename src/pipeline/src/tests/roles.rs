@@ -1,4 +1,5 @@
-//! Only a leader or a standalone server prepares transactions, and each transaction completes only its own request.
+//! Only a leader or a standalone server prepares transactions, and each transaction completes only
+//! its own request.
 
 use base::ids::{Epoch, LinkId, Zxid};
 use base::time::millis;
@@ -35,7 +36,8 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     assert!(old.pipeline().tree().get("/a").is_some());
 }
 
-/// Otherwise a link could seal the open group, queue a job behind it and append more, which would be written first.
+/// Otherwise a link could seal the open group, queue a job behind it and append more, which would
+/// be written first.
 #[test]
 fn queue_stays_locked_between_sealed_check_and_open_group() {
     let mut leader = Server::leader();
@@ -49,7 +51,8 @@ fn queue_stays_locked_between_sealed_check_and_open_group() {
     assert!(BEFORE_OPEN_GROUP.take().is_none(), "it was called");
 }
 
-/// A member that lost its leader may still be applying transactions when the next leader's snapshot arrives.
+/// A member that lost its leader may still be applying transactions when the next leader's snapshot
+/// arrives.
 #[test]
 fn old_commits_are_not_applied_to_installed_snapshot() {
     let mut leader = Server::leader();

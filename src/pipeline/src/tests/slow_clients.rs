@@ -102,7 +102,8 @@ fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
     (rig, clients)
 }
 
-/// Leaves the client with an unsent megabyte that the tree no longer has. The read has waited for memory in vain.
+/// Leaves the client with an unsent megabyte that the tree no longer has. The read has waited for
+/// memory in vain.
 fn ask(rig: &Rig, client: &Arc<Client>) {
     (0..SCARCE_CHECKS_MAX).for_each(|_| rig.pipeline.connections().output.check());
     rig.pipeline.receive_unpaced(client, &get(1, "/big"));
@@ -111,7 +112,8 @@ fn ask(rig: &Rig, client: &Arc<Client>) {
     rig.disk();
 }
 
-/// Creates a znode whose data is too short to be shared, and returns reads of that znode for about 120 kB.
+/// Creates a znode whose data is too short to be shared, and returns reads of that znode for about
+/// 120 kB.
 fn copied_reads(rig: &Rig) -> Vec<u8> {
     let burst = [create(1, "/copied", 0), set(2, "/copied", 10_000)].concat();
     rig.send(&rig.connected(), &burst);
@@ -482,7 +484,8 @@ fn pipelined_reads_are_slowed_down_before_anybody_is_evicted() {
     assert!(kept_bytes(&clients) < 2_500_000);
 }
 
-/// Sends requests as the connection's task would. Returns the number of responses per group of transactions.
+/// Sends requests as the connection's task would. Returns the number of responses per group of
+/// transactions.
 fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
     let mut rounds = Vec::new();
     while !rest.is_empty() {

@@ -117,7 +117,8 @@ fn compression_is_refused() {
 fn responses_echo_all_64_bits() {
     let rig = Rig::new();
     let peer = connected(&rig);
-    // Low halves that are negative, reserved or equal; and the xid with which ClickHouse closes a session.
+    // Low halves that are negative, reserved or equal; and the xid with which ClickHouse closes a
+    // session.
     let requests = [
         (1 << 31, create(0, "/a", 0)),
         (0xffff_ffff, get(0, "/a")),

@@ -1,8 +1,9 @@
-//! Administrative requests in a client's session, which work where the AdminServer is local or off. A Ferrokeeper
-//! extension: Java responds with UNIMPLEMENTED, and closes the connection.
+//! Administrative requests in a client's session, which work where the AdminServer is local or off.
+//! A Ferrokeeper extension: Java responds with UNIMPLEMENTED, and closes the connection.
 //!
-//! A request is an [`AdminCommand`], followed by the command's own body. A response is a boolean, followed by the
-//! command's own body if the boolean is set, and by the reason for a refusal otherwise.
+//! A request is an [`AdminCommand`], followed by the command's own body. A response is a boolean,
+//! followed by the command's own body if the boolean is set, and by the reason for a refusal
+//! otherwise.
 
 use std::fmt;
 
@@ -22,14 +23,16 @@ impl AdminCommand {
     /// Drains a member, or ends the drain, with the records of [`crate::additions::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
     pub const BACKUP: AdminCommand = AdminCommand(4);
-    /// Reads the settings. No body. The response is a zoo.cfg with the values in force, without secrets.
+    /// Reads the settings. No body. The response is a zoo.cfg with the values in force, without
+    /// secrets.
     pub const SETTINGS: AdminCommand = AdminCommand(5);
     /// [`crate::additions::drain::RebalanceRequest`], and its response.
     pub const REBALANCE: AdminCommand = AdminCommand(9);
-    /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such session.
+    /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such
+    /// session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
-    /// Disconnects the session in the body. The response is whether this member had its connection, or has ended it as
-    /// a local session.
+    /// Disconnects the session in the body. The response is whether this member had its connection,
+    /// or has ended it as a local session.
     pub const DISCONNECT_SESSION: AdminCommand = AdminCommand(21);
     /// Closes the revoked session in the body. The response is empty.
     pub const CLOSE_SESSION: AdminCommand = AdminCommand(22);

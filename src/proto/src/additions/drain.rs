@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Marks the connect request of an operator's tool, which a drained member accepts. Every server ignores the password
-/// of a new session. No secret: draining is not access control.
+/// Marks the connect request of an operator's tool, which a drained member accepts. Every server
+/// ignores the password of a new session. No secret: draining is not access control.
 pub const TOOL_PASSWORD: &[u8; 16] = b"ferrokeeper-tool";
 
-/// Starts, continues or ends the draining of a member. The tool sets the pace by repeating the request, so the server
-/// needs no timer.
+/// Starts, continues or ends the draining of a member. The tool sets the pace by repeating the
+/// request, so the server needs no timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainRequest {
     pub is_drained: bool,

@@ -1,5 +1,5 @@
-//! The records of a planned hand-over of leadership: a client's request, and the packets between Ferrokeeper members.
-//! Java has neither, and is never sent such a packet.
+//! The records of a planned hand-over of leadership: a client's request, and the packets between
+//! Ferrokeeper members. Java has neither, and is never sent such a packet.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::{PacketKind, QuorumPacket};
 
-/// A client's request to hand leadership over. The member responds at once. The client repeats the request with
-/// `begins` unset, until the response shows a refusal or a new epoch.
+/// A client's request to hand leadership over. The member responds at once. The client repeats the
+/// request with `begins` unset, until the response shows a refusal or a new epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOverRequest {
     pub begins: bool,

@@ -1,10 +1,12 @@
-//! What a member remembers about its ensemble, and tells other Ferrokeeper members in bytes that Java ignores.
+//! What a member remembers about its ensemble, and tells other Ferrokeeper members in bytes that
+//! Java ignores.
 //!
-//! Each member keeps a **member record** beside its epochs, and sends it in a **trailer** of notifications and quorum
-//! packets.
+//! Each member keeps a **member record** beside its epochs, and sends it in a **trailer** of
+//! notifications and quorum packets.
 //!
-//! Records only; `zab` decides what they mean. The encoding is `key=value` lines, on disk and on the wire. Unknown keys
-//! are skipped and missing keys have their default, so that releases can add fields. Java has no counterpart.
+//! Records only; `zab` decides what they mean. The encoding is `key=value` lines, on disk and on
+//! the wire. Unknown keys are skipped and missing keys have their default, so that releases can add
+//! fields. Java has no counterpart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -46,7 +48,8 @@ impl FromStr for EnsembleId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub id: EnsembleId,
-    /// A quorum has stored this identity. Until then it is tentative: it excludes nobody, and can be replaced.
+    /// A quorum has stored this identity. Until then it is tentative: it excludes nobody, and can
+    /// be replaced.
     pub is_confirmed: bool,
     /// The ensemble whose history this one continues, after a recovery or a standalone run.
     pub predecessor: Option<EnsembleId>,
@@ -61,7 +64,8 @@ pub struct StandaloneRun {
     pub began_at: Zxid,
 }
 
-/// A member's durable knowledge about its ensemble. Outlives snapshots and repairs, and is not part of a backup.
+/// A member's durable knowledge about its ensemble. Outlives snapshots and repairs, and is not part
+/// of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRecord {
     pub identity: Option<Identity>,
@@ -76,11 +80,14 @@ pub struct MemberRecord {
     pub has_lost_data: bool,
     /// The data was imported or restored, and this member has not entered an epoch since.
     pub is_imported: bool,
-    /// The data is a **copy**: the files of a member of this ensemble, which are stale, set back or cut.
+    /// The data is a **copy**: the files of a member of this ensemble, which are stale, set back or
+    /// cut.
     pub copy_of: Option<EnsembleId>,
-    /// The ensemble starts from this member's data, after a recovery or a standalone run, and has not served yet.
+    /// The ensemble starts from this member's data, after a recovery or a standalone run, and has
+    /// not served yet.
     pub is_recovering: bool,
-    /// The member whose ensemble the operator has let this one join. Set until this member has that history.
+    /// The member whose ensemble the operator has let this one join. Set until this member has that
+    /// history.
     pub awaits: Option<ServerId>,
 }
 
@@ -88,12 +95,15 @@ pub struct MemberRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailer {
     pub record: MemberRecord,
-    /// How far the sender's history reaches: the end of its log, or the start of its current epoch if that is later.
+    /// How far the sender's history reaches: the end of its log, or the start of its current epoch
+    /// if that is later.
     pub history: Option<Zxid>,
-    /// The end of the sender's log, and its current epoch. They say how much of the record's timeline counts.
+    /// The end of the sender's log, and its current epoch. They say how much of the record's
+    /// timeline counts.
     pub log_end: Option<Zxid>,
     pub current_epoch: Option<Epoch>,
-    /// The end of the sender's log, if the sender has lost its vote, and has a [copy](MemberRecord::copy_of).
+    /// The end of the sender's log, if the sender has lost its vote, and has a
+    /// [copy](MemberRecord::copy_of).
     pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,
@@ -101,19 +111,24 @@ pub struct Trailer {
     pub counts_lost_voters: bool,
     /// Those voters are no quorum, so every committed write has survived on another voter.
     pub is_lossless: bool,
-    /// The notification only tells the receiver that the sender takes no part in the receiver's elections.
+    /// The notification only tells the receiver that the sender takes no part in the receiver's
+    /// elections.
     pub is_refusal: bool,
-    /// In LEADERINFO: the timeline of the history that the sender will send. It ends with the proposed epoch.
+    /// In LEADERINFO: the timeline of the history that the sender will send. It ends with the
+    /// proposed epoch.
     pub next_timeline: Timeline,
     /// In NEWLEADER: since this epoch, every leader has logged a fence for each session that moved.
     pub fenced_since: Option<Epoch>,
-    /// In FOLLOWERINFO: the sender acts on a COMMIT only once the transaction is on the sender's own disk.
+    /// In FOLLOWERINFO: the sender acts on a COMMIT only once the transaction is on the sender's
+    /// own disk.
     pub takes_early_commits: bool,
     /// In a greeting: the sender takes leases.
     pub lessee: Option<Lessee>,
-    /// In notifications: where the sender listens for clients. Only for tools: `zab` does not look at this.
+    /// In notifications: where the sender listens for clients. Only for tools: `zab` does not look
+    /// at this.
     pub clients: ClientAddresses,
-    /// In notifications: other members may probe the sender's ports. `zab` does not look at this either.
+    /// In notifications: other members may probe the sender's ports. `zab` does not look at this
+    /// either.
     pub accepts_probes: bool,
 }
 
@@ -280,7 +295,8 @@ impl QuorumPacket {
         }
     }
 
-    /// The sender's trailer. Meaningless in a ping response, where Java echoes the authinfo of the ping.
+    /// The sender's trailer. Meaningless in a ping response, where Java echoes the authinfo of the
+    /// ping.
     pub fn trailer(&self) -> Option<Trailer> {
         let is_trailer = |entry: &&Id<'_>| entry.scheme.or_empty() == Trailer::NAME;
         Trailer::decode(self.ids().first().filter(is_trailer)?.id.or_empty())

@@ -1,5 +1,5 @@
-//! The packets with which Ferrokeeper members renew leases, and tell each other when clients were heard. Java has no
-//! such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
+//! The packets with which Ferrokeeper members renew leases, and tell each other when clients were
+//! heard. Java has no such packets, and is never sent one. `zab/PROTOCOL.md` has the rules.
 
 use base::ids::SessionId;
 use jute::Trailing;
@@ -11,9 +11,11 @@ use crate::quorum::{PacketKind, QuorumPacket, Touch};
 pub struct Lease {
     /// How often the sender pings.
     pub interval_ms: i64,
-    /// How many of the ping responses on this link arrived before the sender's last contact with the quorum.
+    /// How many of the ping responses on this link arrived before the sender's last contact with
+    /// the quorum.
     pub responses: i64,
-    /// Whether the leader has a learner that takes no leases, so that all members must elect as Java does.
+    /// Whether the leader has a learner that takes no leases, so that all members must elect as
+    /// Java does.
     pub is_mixed: bool,
 }
 
@@ -28,8 +30,8 @@ impl Lease {
     }
 }
 
-/// A random name of a process that takes leases. The server's id would not do, because a restarted member must not vouch
-/// for the touches that its previous process has lost.
+/// A random name of a process that takes leases. The server's id would not do, because a restarted
+/// member must not vouch for the touches that its previous process has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Lessee(pub i64);
@@ -37,15 +39,19 @@ pub struct Lessee(pub i64);
 /// The data of SESSIONS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionUpdate {
-    /// From the leader, before a ping: the sessions that any member has touched since the last ping.
+    /// From the leader, before a ping: the sessions that any member has touched since the last
+    /// ping.
     pub touched: Vec<Touch>,
-    /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts as just heard.
+    /// In both directions, when a follower starts to serve. Sorted by id. A missing session counts
+    /// as just heard.
     pub silences: Option<Vec<Silence>>,
     /// From a follower, before a ping response: the last reports of its observers.
     pub observers: Vec<ReportAge>,
-    /// The ages of `touched`, or from a learner those of the touches in the next ping response. A missing age is 0.
+    /// The ages of `touched`, or from a learner those of the touches in the next ping response. A
+    /// missing age is 0.
     pub ages_ms: Trailing<Vec<i32>>,
-    /// The ids that `silences` covers, if the list has several parts. Needs `ages_ms`, as the field before.
+    /// The ids that `silences` covers, if the list has several parts. Needs `ages_ms`, as the field
+    /// before.
     pub part: Trailing<IdRange>,
 }
 

@@ -10,8 +10,8 @@
 //! | the zxid of REQUEST | [`ForwardedRequest::put`](crate::quorum::ForwardedRequest::put) | ignores the bytes |
 //! | clients' requests | [`reads`], [`hand_over`], [`admin`], [`drain`], [`raise`] | rejects the opcodes |
 //!
-//! Members skip unknown packets, tags, keys and trailing bytes, so a later release may append to a record. Our numbers
-//! are far above Java's, so that a later Java release does not collide.
+//! Members skip unknown packets, tags, keys and trailing bytes, so a later release may append to a
+//! record. Our numbers are far above Java's, so that a later Java release does not collide.
 
 pub mod admin;
 pub mod drain;

@@ -34,7 +34,8 @@ impl LearnerFeatures {
 /// The data of UPTODATE and of a PING to a Ferrokeeper learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnsembleFeatures {
-    /// The members that support ClickHouse Keeper's extensions: 1 for the leader, 2 for all members.
+    /// The members that support ClickHouse Keeper's extensions: 1 for the leader, 2 for all
+    /// members.
     pub reach: u8,
     pub all_have_ttl: bool,
     /// The bytes of requests that the learner may have in flight.
@@ -57,7 +58,8 @@ impl QuorumPacket {
     }
 }
 
-/// What a learner supports. A follower lists its observers with their support in the authinfo of a ping response.
+/// What a learner supports. A follower lists its observers with their support in the authinfo of a
+/// ping response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Support {
     Plain = 0,
@@ -89,7 +91,8 @@ pub struct Revalidate {
     pub touch: Touch,
     /// The low byte of the learner's id, if the learner submits the session's fence itself.
     pub server_byte: Option<u8>,
-    /// Only with `server_byte`: what the learner had applied when the handshake arrived. Allows [`Contested`].
+    /// Only with `server_byte`: what the learner had applied when the handshake arrived. Allows
+    /// [`Contested`].
     pub applied: Option<Zxid>,
 }
 
@@ -114,7 +117,8 @@ impl Revalidate {
     }
 }
 
-/// A leader's REVALIDATE that decides nothing: the session may have resumed elsewhere after the handshake arrived.
+/// A leader's REVALIDATE that decides nothing: the session may have resumed elsewhere after the
+/// handshake arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contested {
     pub session_id: SessionId,
@@ -135,7 +139,8 @@ impl Contested {
     }
 }
 
-/// The data of SNAP: the last zxid of each of the most recent epochs in the leader's history, newest first.
+/// The data of SNAP: the last zxid of each of the most recent epochs in the leader's history,
+/// newest first.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct EpochEnds(pub Vec<Zxid>);
 
@@ -157,8 +162,8 @@ impl EpochEnds {
         EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
     }
 
-    /// Whether a learner's log, which ends at `last`, is known to have exactly the transactions up to `snapshot`. `epoch`
-    /// is the learner's current epoch.
+    /// Whether a learner's log, which ends at `last`, is known to have exactly the transactions up
+    /// to `snapshot`. `epoch` is the learner's current epoch.
     pub fn is_level_with(&self, snapshot: Zxid, last: Zxid, epoch: Epoch) -> bool {
         if snapshot.counter() != 0 {
             return snapshot == last;
@@ -172,7 +177,8 @@ impl EpochEnds {
         lacks_nothing && has_nothing_more
     }
 
-    /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.
+    /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a
+    /// later epoch.
     pub fn has(&self, zxid: Zxid) -> Option<bool> {
         if zxid <= Zxid::ZERO {
             return Some(true);

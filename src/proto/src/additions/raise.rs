@@ -1,5 +1,6 @@
-//! The request that raises a znode's sequence counter or one of its versions. A Ferrokeeper extension: Java responds
-//! with UNIMPLEMENTED, and closes the connection. `datatree::ops::raise` has the rules.
+//! The request that raises a znode's sequence counter or one of its versions. A Ferrokeeper
+//! extension: Java responds with UNIMPLEMENTED, and closes the connection. `datatree::ops::raise`
+//! has the rules.
 
 use std::fmt;
 
@@ -24,7 +25,8 @@ pub struct RaiseRequest<'a> {
     pub target: i64,
 }
 
-/// Identifies a znode with its data and its ACL. The czxid tells it from a later znode at the same path.
+/// Identifies a znode with its data and its ACL. The czxid tells it from a later znode at the same
+/// path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     pub czxid: Zxid,

@@ -22,6 +22,6 @@ pub struct GetChildrenPageResponse<'a> {
     pub has_more: bool,
 }
 
-/// Follows a `GetAclRequest` to ask that the stat's owner show the mark of a container or TTL znode, as it did up to
-/// ZooKeeper 3.5.3. Java ignores trailing bytes.
+/// Follows a `GetAclRequest` to ask that the stat's owner show the mark of a container or TTL
+/// znode, as it did up to ZooKeeper 3.5.3. Java ignores trailing bytes.
 pub const SHOW_KIND: i64 = i64::from_be_bytes(*b"showkind");

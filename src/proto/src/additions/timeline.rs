@@ -1,7 +1,8 @@
-//! The **timeline** of a member: the recent epochs of its history, each with a random tag that the epoch's leader drew.
+//! The **timeline** of a member: the recent epochs of its history, each with a random tag that the
+//! epoch's leader drew.
 //!
-//! Records only; `zab::timeline` decides what they mean. The text is `epoch:tag` pairs with commas between them, oldest
-//! first. Java has no counterpart.
+//! Records only; `zab::timeline` decides what they mean. The text is `epoch:tag` pairs with commas
+//! between them, oldest first. Java has no counterpart.
 
 use std::fmt;
 

@@ -1,6 +1,8 @@
-//! The packets with which Ferrokeeper members compare their trees. Java has no such packets, and is never sent one.
+//! The packets with which Ferrokeeper members compare their trees. Java has no such packets, and is
+//! never sent one.
 //!
-//! The zxid of each packet is the commit point at which the trees are compared. The data is a tag, then the digests.
+//! The zxid of each packet is the commit point at which the trees are compared. The data is a tag,
+//! then the digests.
 
 use base::ids::Zxid;
 

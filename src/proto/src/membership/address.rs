@@ -71,7 +71,8 @@ pub fn with_zone(host: &str) -> Option<(Ipv6Addr, Option<&str>)> {
     Some((address.parse().ok()?, zone))
 }
 
-/// Formats a host for use before a colon. IPv6 addresses get brackets, as does any other host that needs them to parse.
+/// Formats a host for use before a colon. IPv6 addresses get brackets, as does any other host that
+/// needs them to parse.
 pub struct HostText<'a>(pub &'a str);
 
 impl fmt::Display for HostText<'_> {
@@ -92,9 +93,9 @@ pub(super) fn port(input: &str) -> IResult<&str, u16> {
     .parse(input)
 }
 
-/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them). Java accepts any text as a name,
-/// and a Java leader commits it. So only text that could not be read back from a file is rejected. An empty host means
-/// `localhost`.
+/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them). Java accepts
+/// any text as a name, and a Java leader commits it. So only text that could not be read back from
+/// a file is rejected. An empty host means `localhost`.
 pub(super) fn host(input: &str) -> IResult<&str, &str> {
     let is_of_host = |c: char| !c.is_control() && !"[];|\\".contains(c);
     let bracketed = delimited(char('['), take_while(is_of_host), char(']'));

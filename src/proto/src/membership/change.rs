@@ -1,8 +1,9 @@
 //! Computes the next membership from the current one and a reconfiguration request.
 //!
-//! Must not know whether the change is allowed right now. Clients see the error codes, so they match Java's: requests
-//! that Java rejects get a different code from those that cause an unexpected exception there. Corresponds to the core
-//! of the reconfiguration in Java's `PrepRequestProcessor`, and `QuorumPeerConfig.parseDynamicConfig`.
+//! Must not know whether the change is allowed right now. Clients see the error codes, so they
+//! match Java's: requests that Java rejects get a different code from those that cause an
+//! unexpected exception there. Corresponds to the core of the reconfiguration in Java's
+//! `PrepRequestProcessor`, and `QuorumPeerConfig.parseDynamicConfig`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -33,8 +34,8 @@ pub enum ChangeError {
 
 use ChangeError::{BadArguments, Unreadable};
 
-/// The longest list in a request, enough for several hundred members. Parsing it blocks all writes, and the sender
-/// needs no permission to cause that.
+/// The longest list in a request, enough for several hundred members. Parsing it blocks all writes,
+/// and the sender needs no permission to cause that.
 const LIST_BYTES_MAX: usize = 64 << 10;
 
 fn check_length(list: &str) -> Result<(), ChangeError> {
@@ -79,7 +80,8 @@ pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
     }
 }
 
-/// Removes members by id, and adds or replaces others by their lines. Both lists are separated by commas.
+/// Removes members by id, and adds or replaces others by their lines. Both lists are separated by
+/// commas.
 pub fn adjust(
     last: &Membership,
     joining: Option<&str>,
@@ -205,8 +207,8 @@ fn of_server(error: ServerLineError) -> ChangeError {
 /// Addresses in use, with the server that uses each.
 type Taken = BTreeSet<(String, ServerId)>;
 
-/// Adds a server's addresses to `taken`, or fails if another server has one of them. Names are not resolved, so they
-/// are only compared as text. Loopback and wildcard addresses are not compared.
+/// Adds a server's addresses to `taken`, or fails if another server has one of them. Names are not
+/// resolved, so they are only compared as text. Loopback and wildcard addresses are not compared.
 fn take_addresses(line: &ServerLine, taken: &mut Taken) -> Result<(), ChangeError> {
     let own = addresses(line);
     for (address, id) in &own {

@@ -1,8 +1,8 @@
-//! The members of an ensemble, as plain data: in a configuration file, in messages between servers, and in the znode
-//! `/zookeeper/config`.
+//! The members of an ensemble, as plain data: in a configuration file, in messages between servers,
+//! and in the znode `/zookeeper/config`.
 //!
-//! Must not know where the text came from, resolve names, or count votes. Corresponds to Java's `QuorumVerifier` and
-//! `QuorumPeer.QuorumServer`.
+//! Must not know where the text came from, resolve names, or count votes. Corresponds to Java's
+//! `QuorumVerifier` and `QuorumPeer.QuorumServer`.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -17,7 +17,8 @@ pub use address::{HostText, ListenAddress, with_zone};
 use base::ids::{ServerId, Zxid};
 pub use server_line::{PeerAddress, Role, ServerLine};
 
-/// The members and the weights of their votes. `Display` gives the text that servers exchange, as Java prints it.
+/// The members and the weights of their votes. `Display` gives the text that servers exchange, as
+/// Java prints it.
 ///
 /// `==` compares everything, unlike [`Membership::has_same_members`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,7 +33,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Whether any server has a secure client port. ZooKeeper before 3.10 cannot parse such a membership.
+    /// Whether any server has a secure client port. ZooKeeper before 3.10 cannot parse such a
+    /// membership.
     pub fn has_secure_ports(&self) -> bool {
         let mut lines = self.servers.values();
         lines.any(|line| line.secure_client.is_some())
@@ -64,13 +66,14 @@ impl Membership {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
 
-    /// Whether this server runs the quorum protocol: there is more than one voter, or standalone mode is off.
+    /// Whether this server runs the quorum protocol: there is more than one voter, or standalone
+    /// mode is off.
     pub fn is_distributed(&self, standalone_enabled: bool) -> bool {
         self.voters().count() > usize::from(standalone_enabled)
     }
 
-    /// Whether both have the same servers with the same addresses, roles and weights. Hosts are compared as text: two
-    /// names for one address differ here, but are equal in Java.
+    /// Whether both have the same servers with the same addresses, roles and weights. Hosts are
+    /// compared as text: two names for one address differ here, but are equal in Java.
     pub fn has_same_members(&self, other: &Membership) -> bool {
         let alike = |(a, b): (&ServerLine, &ServerLine)| a.is_same_member(b);
         self.is_hierarchical() == other.is_hierarchical()
@@ -99,8 +102,8 @@ impl Membership {
         weights
     }
 
-    /// The lines of a dynamic configuration file, sorted bytewise. The version is omitted, because the file name
-    /// contains it.
+    /// The lines of a dynamic configuration file, sorted bytewise. The version is omitted, because
+    /// the file name contains it.
     pub fn file_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.lines().collect();
         lines.sort();
@@ -132,8 +135,9 @@ impl fmt::Display for Membership {
     }
 }
 
-/// Sorts entries in the iteration order of a Java `HashMap` of longs. Parsers do not need this order, but it makes
-/// equal memberships print identically on every server of an ensemble, including Java servers.
+/// Sorts entries in the iteration order of a Java `HashMap` of longs. Parsers do not need this
+/// order, but it makes equal memberships print identically on every server of an ensemble,
+/// including Java servers.
 fn in_java_order<K, V>(
     map: impl IntoIterator<Item = (K, V)>,
     number_of: fn(&K) -> i64,
@@ -175,7 +179,8 @@ pub enum MembershipError {
     OnlyObservers,
 }
 
-/// Parses the output of `Display`, with its lines in any order. Multiple addresses per server are always accepted.
+/// Parses the output of `Display`, with its lines in any order. Multiple addresses per server are
+/// always accepted.
 impl std::str::FromStr for Membership {
     type Err = MembershipError;
 

@@ -62,7 +62,8 @@ impl fmt::Display for ServerLine {
 }
 
 impl PeerAddress {
-    /// Whether the host stands for all local addresses, as in the own line of many containers. Nobody can dial that.
+    /// Whether the host stands for all local addresses, as in the own line of many containers.
+    /// Nobody can dial that.
     pub fn is_wildcard(&self) -> bool {
         ListenAddress::new(Some(&self.host), self.election_port).is_wildcard()
     }
@@ -83,8 +84,8 @@ impl ServerLine {
         self.client.is_some() || self.secure_client.is_some()
     }
 
-    /// Whether the ids, peer addresses, client addresses and roles are the same. With multiple addresses, the quorum
-    /// addresses and the election addresses are each compared as a set.
+    /// Whether the ids, peer addresses, client addresses and roles are the same. With multiple
+    /// addresses, the quorum addresses and the election addresses are each compared as a set.
     pub(crate) fn is_same_member(&self, other: &ServerLine) -> bool {
         let set = |line: &ServerLine, address: fn(&PeerAddress) -> String| -> BTreeSet<String> {
             line.addresses.iter().map(address).collect()

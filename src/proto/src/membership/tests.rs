@@ -10,8 +10,8 @@ fn parse(text: &str) -> Membership {
     text.parse().unwrap()
 }
 
-/// Lines have the form `membership INPUT OUTPUT`: the text that Java parsed, and the text that Java printed. `|` stands
-/// for a newline.
+/// Lines have the form `membership INPUT OUTPUT`: the text that Java parsed, and the text that Java
+/// printed. `|` stands for a newline.
 #[test]
 fn text_matches_java() {
     let lines = GOLDEN

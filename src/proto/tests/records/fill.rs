@@ -1,6 +1,7 @@
 //! A serde deserializer without input, which generates a value for every field.
 //!
-//! One implementation fills every record, so testing a new record needs no new code. The values come from a [`Source`].
+//! One implementation fills every record, so testing a new record needs no new code. The values
+//! come from a [`Source`].
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, SeqAccess, Visitor};
 
@@ -41,8 +42,8 @@ impl Filler<'_> {
     }
 }
 
-/// Maps a field name to the schema's: `last_zxid_seen` is `lastZxidSeen`, and `op` and `kind` stand for the keyword
-/// `type`.
+/// Maps a field name to the schema's: `last_zxid_seen` is `lastZxidSeen`, and `op` and `kind` stand
+/// for the keyword `type`.
 fn schema_name(field: &str) -> String {
     if field == "op" || field == "kind" {
         return "type".to_owned();

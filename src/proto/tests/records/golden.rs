@@ -12,7 +12,8 @@ use crate::list::with_every_record;
 pub(crate) const GOLDEN: &str =
     include_str!("../../../../compat-tests/protocol/golden/records.txt");
 
-/// Records that are in the schema, but have no type here: they are unused, or written field by field.
+/// Records that are in the schema, but have no type here: they are unused, or written field by
+/// field.
 const UNUSED: [&str; 17] = [
     "CreateTxnV0",
     "CreateTTLTxn",
@@ -137,7 +138,8 @@ where
 fn every_record_encodes_as_in_java() {
     let golden: &'static BTreeMap<_, _> = Box::leak(Box::new(golden()));
     let mut seen: BTreeSet<&str> = UNUSED.into();
-    // A `QuorumPacket` is unframed and arrives incrementally, so it has its own decoder: see `servers.rs`.
+    // A `QuorumPacket` is unframed and arrives incrementally, so it has its own decoder: see
+    // `servers.rs`.
     seen.insert("QuorumPacket");
     macro_rules! check_all {
         (() $($module:ident::$record:ident = $name:literal,)*) => {$(

@@ -97,8 +97,8 @@ fn random_records_round_trip() {
         .unwrap();
 }
 
-/// Whether text in `encoded` may hold the surrogates of a character above U+FFFF, which Java writes but does not read
-/// back.
+/// Whether text in `encoded` may hold the surrogates of a character above U+FFFF, which Java writes
+/// but does not read back.
 fn has_surrogates(encoded: &[u8]) -> bool {
     let mut pairs = encoded.windows(2);
     pairs.any(|pair| pair[0] == 0xed && pair[1] >= 0xa0)

@@ -1,5 +1,5 @@
-//! A combining lock: runs queued work in order. The thread that gets the lock also runs the work that other threads
-//! queued, so none of them blocks. Must not know what the work is.
+//! A combining lock: runs queued work in order. The thread that gets the lock also runs the work
+//! that other threads queued, so none of them blocks. Must not know what the work is.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -21,8 +21,9 @@ impl<T> Default for CombiningLock<T> {
 }
 
 impl<T> CombiningLock<T> {
-    /// Runs the queued work, unless another thread is already doing so. `swap` exchanges an empty queue for the queue
-    /// of new work. Returns true if the time limit was reached. Work may then remain, and another thread must continue.
+    /// Runs the queued work, unless another thread is already doing so. `swap` exchanges an empty
+    /// queue for the queue of new work. Returns true if the time limit was reached. Work may then
+    /// remain, and another thread must continue.
     pub(crate) fn run(
         &self,
         swap: impl Fn(&mut VecDeque<T>),
@@ -57,8 +58,8 @@ impl<T> CombiningLock<T> {
                 }
             }
 
-            // Look again after unlocking. A thread that queued work after the last swap may have found the lock taken,
-            // and that work would be stranded.
+            // Look again after unlocking. A thread that queued work after the last swap may have
+            // found the lock taken, and that work would be stranded.
             drop(doing);
             if !is_more_left() {
                 return false;

@@ -1,5 +1,5 @@
-//! The handle through which the member's other modules pass an input to the driver, when a task or a disk write
-//! completes.
+//! The handle through which the member's other modules pass an input to the driver, when a task or
+//! a disk write completes.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,5 @@
-//! Where inputs come from: the election port, the log writer, the links from learners, and the link to the leader.
+//! Where inputs come from: the election port, the log writer, the links from learners, and the link
+//! to the leader.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::role::Role;
 use crate::status::Heard;
 use crate::{QuorumPeer, recovery};
 
-/// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the disk.
+/// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the
+/// disk.
 pub(crate) const JOINING_BYTES_MAX: usize = 16 << 20;
 
 impl QuorumPeer {
@@ -57,7 +59,8 @@ impl QuorumPeer {
         self.feed.input_later(Input::HandOver { to, ticket });
     }
 
-    /// Asked before the log is purged. Returns false if a member still needs that part, unless disk space is short.
+    /// Asked before the log is purged. Returns false if a member still needs that part, unless disk
+    /// space is short.
     pub fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.core.lock();
         let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
@@ -243,7 +246,8 @@ impl Events for FromLeader {
 
     fn has_space(&self) -> bool {
         let backlog = self.member.replica.backlog();
-        // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its memory allows.
+        // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its
+        // memory allows.
         let serves = self.member.context.role() == context::Role::Learner;
         let is_within_limit = serves || backlog.bytes <= JOINING_BYTES_MAX;
         is_within_limit && !backlog.is_full && !self.member.sync.awaits_release()
@@ -267,7 +271,8 @@ fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
     });
 }
 
-/// Validates the transaction in a leader's packet, because the transaction is later logged and applied unchecked.
+/// Validates the transaction in a leader's packet, because the transaction is later logged and
+/// applied unchecked.
 fn check(packet: &QuorumPacket) -> io::Result<()> {
     let activated;
     let txn = match packet.kind {

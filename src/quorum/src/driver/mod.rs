@@ -5,9 +5,10 @@
 //!                  \______ under the core lock ______/
 //! ```
 //!
-//! One lock, the core, guards the state machine and orders the outputs: packets are buffered on their links and writes
-//! are queued for the log under the lock. Work that is slow or locks the tree (applying, responding, changing
-//! roles) is deferred, and runs in the same order on the first available thread.
+//! One lock, the core, guards the state machine and orders the outputs: packets are buffered on
+//! their links and writes are queued for the log under the lock. Work that is slow or locks the
+//! tree (applying, responding, changing roles) is deferred, and runs in the same order on the first
+//! available thread.
 
 mod combining_lock;
 mod feed;
@@ -129,7 +130,8 @@ impl QuorumPeer {
         self.step_with(now, core, input, |core, output| self.execute(core, output));
     }
 
-    /// Steps the state machine with one input, and passes each output to `execute`. Every input goes through here.
+    /// Steps the state machine with one input, and passes each output to `execute`. Every input
+    /// goes through here.
     fn step_with(
         &self,
         now: PeerTime,
@@ -164,7 +166,8 @@ impl QuorumPeer {
         core.outputs = outputs;
     }
 
-    /// Shows an input to the parts before the state machine gets it. Returns the link of a learner's greeting.
+    /// Shows an input to the parts before the state machine gets it. Returns the link of a
+    /// learner's greeting.
     fn observe(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
         let peer = &core.peer;
         let outbox = &mut core.outbox;
@@ -204,8 +207,8 @@ impl QuorumPeer {
         None
     }
 
-    /// On a follower that serves observers: the metric for the processing time of this leader packet, and the start
-    /// time.
+    /// On a follower that serves observers: the metric for the processing time of this leader
+    /// packet, and the start time.
     fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
         self.settings.observer_master_port?;
 
@@ -299,7 +302,8 @@ impl QuorumPeer {
                 if let Some(learner) = self.links.get(link) {
                     learner.mark_served();
                     core.outbox.send(link, &packet);
-                    // A learner does not respond to pings before UPTODATE, so none may overtake that packet.
+                    // A learner does not respond to pings before UPTODATE, so none may overtake
+                    // that packet.
                     learner.pin_queued();
                     return self.learner_joined(core, link);
                 }

@@ -1,7 +1,8 @@
 //! Asserts the order of the zxids that cross from the state machine to the log and the tree.
 //!
-//! The state machine validates every packet, so only a bug can violate this order. The driver checks it independently,
-//! because a wrong append or delivery would corrupt the data without any other symptom.
+//! The state machine validates every packet, so only a bug can violate this order. The driver
+//! checks it independently, because a wrong append or delivery would corrupt the data without any
+//! other symptom.
 
 use base::ids::Zxid;
 use zab::{Output, Write};
@@ -24,7 +25,8 @@ impl ZxidOrder {
         }
     }
 
-    /// Asserts that the output keeps the order, and advances the positions. Call before the output is executed.
+    /// Asserts that the output keeps the order, and advances the positions. Call before the output
+    /// is executed.
     pub(super) fn check(&mut self, output: &Output) {
         match output {
             Output::Persist(Write::Append(txns)) => {
@@ -50,7 +52,8 @@ impl ZxidOrder {
         }
     }
 
-    /// Asserts and records that the log is durable up to `zxid`. Call before the state machine learns that.
+    /// Asserts and records that the log is durable up to `zxid`. Call before the state machine
+    /// learns that.
     pub(super) fn durable(&mut self, zxid: Zxid) {
         let is_valid = self.durable < zxid && zxid <= self.appended;
         assert!(is_valid, "log durable up to {zxid} at {self:?}");

@@ -1,5 +1,5 @@
-//! Collects what the steps under one hold of the core lock produce: packets, writes, and deferred work. Each of the
-//! three keeps its order.
+//! Collects what the steps under one hold of the core lock produce: packets, writes, and deferred
+//! work. Each of the three keeps its order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub(crate) struct Outbox {
 /// Work that runs after the core lock is released.
 pub(crate) enum Deferred {
     Deliver(Zxid),
-    /// One link's REQUEST, REVALIDATE and SYNC packets. Without packets, only the link's backlog is drained.
+    /// One link's REQUEST, REVALIDATE and SYNC packets. Without packets, only the link's backlog is
+    /// drained.
     Forwarded(LinkId, Vec<QuorumPacket>),
     ContinueTimeouts,
     SyncedHere,

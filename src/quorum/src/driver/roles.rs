@@ -1,8 +1,8 @@
-//! Executes the steps of a role, in this order: the role begins, the member dials or listens, learners join, and
-//! clients are served.
+//! Executes the steps of a role, in this order: the role begins, the member dials or listens,
+//! learners join, and clients are served.
 //!
-//! A function that takes the core runs within a step. The others are the deferred halves, which change the pipeline's
-//! role once all earlier transactions are applied.
+//! A function that takes the core runs within a step. The others are the deferred halves, which
+//! change the pipeline's role once all earlier transactions are applied.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,8 +39,9 @@ impl QuorumPeer {
         self.start_timer();
     }
 
-    /// Applies what was known to be committed before the restart. A leader needs a quorum to commit the rest, and a
-    /// follower with a full disk can only join through a snapshot that is newer than its own log.
+    /// Applies what was known to be committed before the restart. A leader needs a quorum to commit
+    /// the rest, and a follower with a full disk can only join through a snapshot that is newer
+    /// than its own log.
     fn apply_committed(&self) {
         // A checkpoint could use up the disk space needed for the leader's snapshot.
         if self.core.lock().peer.is_outgrown() {
@@ -58,8 +59,8 @@ impl QuorumPeer {
             core.monitor.recorder.role_ended(end);
         }
 
-        // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration makes this server a
-        // voter.
+        // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration
+        // makes this server a voter.
         self.wait_for_the_disk(core, true);
         core.extensions.role_ended();
         core.left_at.get_or_insert_with(Instant::now);
@@ -91,8 +92,8 @@ impl QuorumPeer {
         self.context.rules.tree_limit.set_lowest_of_voters(None);
     }
 
-    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve them from its current
-    /// tree.
+    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve
+    /// them from its current tree.
     fn hold_clients(&self) {
         let core = self.core.lock();
         let peer = &core.peer;
@@ -112,8 +113,8 @@ impl QuorumPeer {
         self.replica.set_role(NewRole::Looking(clients));
     }
 
-    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
-    /// [`QuorumPeer::disk_is_ready`].
+    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable
+    /// after [`QuorumPeer::disk_is_ready`].
     pub(crate) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
         if self.settings.observes_lazily {
             core.outbox
@@ -121,8 +122,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Waits until the log is as durable as the current role requires. Await this before reporting the log's contents
-    /// to other servers: an observer that becomes a voter acknowledges earlier log entries.
+    /// Waits until the log is as durable as the current role requires. Await this before reporting
+    /// the log's contents to other servers: an observer that becomes a voter acknowledges earlier
+    /// log entries.
     pub(crate) async fn disk_is_ready(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = oneshot::channel();
@@ -135,7 +137,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Opens or moves the port for learners, if the role has one. Call when the role or the configuration changes.
+    /// Opens or moves the port for learners, if the role has one. Call when the role or the
+    /// configuration changes.
     fn listen(&self, core: &mut Core) {
         if let Some(learners) = core.role.learners() {
             let events = Arc::new(FromLearner(self.feed.member()));
@@ -155,8 +158,9 @@ impl QuorumPeer {
             return self.feed.input_later(Input::Unreachable(leader));
         };
 
-        // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
-        // see the new tree, and their watches would miss the changes in between.
+        // The previous role may still have much to apply. A snapshot must not overtake that work:
+        // the old clients would see the new tree, and their watches would miss the changes in
+        // between.
         let (done, last_role_ends) = oneshot::channel();
         core.outbox.defer(Deferred::Barrier(done));
 
@@ -199,8 +203,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Records that a learner gets UPTODATE. Drops the backlog of its previous link, because a learner that returns
-    /// within the epoch resends its requests.
+    /// Records that a learner gets UPTODATE. Drops the backlog of its previous link, because a
+    /// learner that returns within the epoch resends its requests.
     pub(super) fn learner_joined(&self, core: &mut Core, link: LinkId) {
         let Some((server, _)) = learner_on(&core.peer, link) else {
             return;
@@ -286,14 +290,15 @@ impl QuorumPeer {
         self.log_serving(&role);
     }
 
-    /// Overwrites the config znode with the committed configuration. The tree's own copy is not trusted, because a
-    /// snapshot may come from a server with different formatting.
+    /// Overwrites the config znode with the committed configuration. The tree's own copy is not
+    /// trusted, because a snapshot may come from a server with different formatting.
     fn show_configuration(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         self.replica.set_configuration(&committed);
     }
 
-    /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
+    /// Passes the membership to the leader's prep stage. Later changes are passed under the same
+    /// lock.
     fn publish_members(&self) {
         let core = self.core.lock();
         let id = self.settings.id;
@@ -327,8 +332,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Read-only mode begins after a period without a leader. Corresponds to the part of Java's `QuorumPeer.run` that
-    /// starts a `ReadOnlyZooKeeperServer`. After a silence, Java would have begun that period `syncLimit` later.
+    /// Read-only mode begins after a period without a leader. Corresponds to the part of Java's
+    /// `QuorumPeer.run` that starts a `ReadOnlyZooKeeperServer`. After a silence, Java would have
+    /// begun that period `syncLimit` later.
     fn restart_read_only_timer(&self, core: &mut Core) {
         if let Role::Looking { read_only_timer } = &mut core.role
             && let Some(grace) = self.settings.read_only_after
@@ -348,9 +354,10 @@ impl QuorumPeer {
         }
     }
 
-    /// Starts read-only mode, if the member is still looking. Without a leader the commit point is unknown, so this
-    /// applies only what was recorded as committed, possibly before a restart. A log that has come without such a
-    /// record is applied completely, as in Java. If a leader then lacks its end, the member takes a snapshot.
+    /// Starts read-only mode, if the member is still looking. Without a leader the commit point is
+    /// unknown, so this applies only what was recorded as committed, possibly before a restart. A
+    /// log that has come without such a record is applied completely, as in Java. If a leader then
+    /// lacks its end, the member takes a snapshot.
     pub(crate) fn begin_read_only(&self) {
         let committed = self
             .records
@@ -363,8 +370,8 @@ impl QuorumPeer {
             || core.peer.exclusion().is_some()
             || core.peer.voter_with_data().is_some();
         if is_tree_unusable {
-            // The tree is still being loaded after an interrupted snapshot, is foreign, or is empty beside a voter with
-            // data, so try again later.
+            // The tree is still being loaded after an interrupted snapshot, is foreign, or is empty
+            // beside a voter with data, so try again later.
             self.restart_read_only_timer(&mut core);
         } else if core.peer.status() == Status::Looking && !core.peer.withholds_tree() {
             if let Some(committed) = committed {
@@ -397,8 +404,8 @@ impl QuorumPeer {
         self.log_serving("a read-only server, as there is no leader");
     }
 
-    /// Updates the alarm about this server's own data, and ends read-only mode if that data is foreign, or if this
-    /// server is empty beside a voter with data.
+    /// Updates the alarm about this server's own data, and ends read-only mode if that data is
+    /// foreign, or if this server is empty beside a voter with data.
     pub(super) fn check_exclusion(&self, core: &mut Core) {
         let is_foreign = core.monitor.report_exclusion(&core.peer);
         let is_tree_unusable = is_foreign || core.peer.voter_with_data().is_some();

@@ -18,8 +18,9 @@ const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 /// How often a stopping leader checks whether it may go on.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Whether a leaving member still processes this input: only log completions, local or from followers. New work is
-/// refused: if others sent faster than the disk writes, the log would never drain.
+/// Whether a leaving member still processes this input: only log completions, local or from
+/// followers. New work is refused: if others sent faster than the disk writes, the log would never
+/// drain.
 pub(crate) fn still_counts(input: &Input) -> bool {
     match input {
         Input::Persisted(_) => true,
@@ -31,9 +32,10 @@ pub(crate) fn still_counts(input: &Input) -> bool {
 impl QuorumPeer {
     /// Closes all links, so that the other members start an election immediately.
     ///
-    /// A leader first waits until the followers have logged all committed transactions. A Java 3.8 follower that loses
-    /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
-    /// that follower lacks those writes after the next restart.
+    /// A leader first waits until the followers have logged all committed transactions. A Java 3.8
+    /// follower that loses its leader can drop transactions that are applied but not yet logged
+    /// (ZOOKEEPER-4409). They are never resent, so that follower lacks those writes after the next
+    /// restart.
     pub fn leave(&self) {
         self.replica.suspend_expiry();
         self.leaving.store(true, Ordering::Relaxed);
@@ -59,16 +61,17 @@ impl QuorumPeer {
         }
     }
 
-    /// Closes a new link if this member is leaving, because nothing would respond. An observer may reconnect to its old
-    /// leader during the election, and would otherwise hang until the final checkpoint is written.
+    /// Closes a new link if this member is leaving, because nothing would respond. An observer may
+    /// reconnect to its old leader during the election, and would otherwise hang until the final
+    /// checkpoint is written.
     pub(crate) fn close_if_leaving(&self, link: &Link) {
         if self.leaving.load(Ordering::Relaxed) {
             link.close();
         }
     }
 
-    /// The followers that a stopping leader still waits for. Skips closed links, because the state machine is not
-    /// notified of them while this member is leaving.
+    /// The followers that a stopping leader still waits for. Skips closed links, because the state
+    /// machine is not notified of them while this member is leaving.
     fn followers_behind(&self, core: &Core) -> Vec<ServerId> {
         let learners = core.peer.learners().into_iter();
         learners
@@ -91,7 +94,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over has ended.
+    /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over
+    /// has ended.
     pub fn hand_over_before_stop(&self) {
         if !self.context.settings.seamless_elections {
             return;

@@ -1,8 +1,9 @@
-//! Periodic work: the thread that ticks the state machine, and so sends the pings, and what housekeeping calls.
+//! Periodic work: the thread that ticks the state machine, and so sends the pings, and what
+//! housekeeping calls.
 //!
-//! Silence deposes a leader within the failure timeout, so a ping must not wait for the runtime: its workers may be
-//! reading the log or applying a large transaction. This thread does neither. It takes the core, writes to sockets
-//! without blocking, and leaves deferred work to the runtime.
+//! Silence deposes a leader within the failure timeout, so a ping must not wait for the runtime:
+//! its workers may be reading the log or applying a large transaction. This thread does neither. It
+//! takes the core, writes to sockets without blocking, and leaves deferred work to the runtime.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -57,7 +58,8 @@ impl QuorumPeer {
         if core.peer.is_contact_overdue(core.sessions.contact(), now) {
             for link in self.links.with_unread_input() {
                 self.step_at(now, &mut core, Input::Unread(link));
-                // The worker that polled the sockets may be blocked. An empty task wakes another one to take over.
+                // The worker that polled the sockets may be blocked. An empty task wakes another
+                // one to take over.
                 self.feed.spawn(async {});
             }
         }
@@ -75,8 +77,9 @@ impl QuorumPeer {
         self.input(Input::OutOfSpace);
     }
 
-    /// Tells the state machine the health of `dataDir`, and whether the log's backlog is full. Called once a second:
-    /// `zab` takes a longer gap for a pause, which does not count against the disk.
+    /// Tells the state machine the health of `dataDir`, and whether the log's backlog is full.
+    /// Called once a second: `zab` takes a longer gap for a pause, which does not count against the
+    /// disk.
     pub fn report_disks(&self, data_dir: DataDirHealth) {
         let mut core = self.core.lock();
         self.step(&mut core, Input::DataDir(data_dir));
@@ -109,8 +112,8 @@ impl QuorumPeer {
         self.finish_with(guard, QuorumPeer::run_deferred_later);
     }
 
-    /// Lets the state machine compare the members' trees, and updates the alarm about differing trees. Called
-    /// periodically.
+    /// Lets the state machine compare the members' trees, and updates the alarm about differing
+    /// trees. Called periodically.
     pub fn compare_trees(&self) {
         let may_repair = self.sync.may_repair();
         self.input(Input::CompareTrees { may_repair });
@@ -139,7 +142,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Called periodically. Persists the zxid up to which the log is known to be committed, and the end of a restore.
+    /// Called periodically. Persists the zxid up to which the log is known to be committed, and the
+    /// end of a restore.
     pub fn store_progress(&self) {
         self.records.note_committed();
 
@@ -155,7 +159,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Called periodically, so that the log does not wait for these writes. Stores how far each voter is known to be.
+    /// Called periodically, so that the log does not wait for these writes. Stores how far each
+    /// voter is known to be.
     pub fn store_positions(&self) {
         let known = self.core.lock().peer.record().clone();
         // An outdated copy must not erase the position that marks a recovered history as sent.

@@ -1,8 +1,9 @@
 //! Reports a second process with the `myid` of another member.
 //!
-//! A member that looks for a leader has no link. So if notifications say that a member is looking, and that member's
-//! link still outlives `syncLimit`, two processes use the id. The leader detects this for its learners, and a learner
-//! for its leader. A second process that cannot get an election connection reports itself (`admin::checks::duplicate`).
+//! A member that looks for a leader has no link. So if notifications say that a member is looking,
+//! and that member's link still outlives `syncLimit`, two processes use the id. The leader detects
+//! this for its learners, and a learner for its leader. A second process that cannot get an
+//! election connection reports itself (`admin::checks::duplicate`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,11 +13,11 @@ use proto::election::{Notification, PeerState};
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
 use zab::{Peer, Status};
 
-/// How many notifications it takes to prove a duplicate. A few prove nothing, because a new election connection repeats
-/// the last notification, however old.
+/// How many notifications it takes to prove a duplicate. A few prove nothing, because a new
+/// election connection repeats the last notification, however old.
 const NOTIFICATIONS_MIN: u32 = 5;
-/// A suspicion and its alarm end after this long without a notification. By default, a looking member sends a
-/// notification at least once a minute.
+/// A suspicion and its alarm end after this long without a notification. By default, a looking
+/// member sends a notification at least once a minute.
 const QUIET: Duration = Duration::from_secs(150);
 
 /// Identifies an unbroken connection to a member: the epoch, and for a learner also the link.
@@ -44,7 +45,8 @@ impl Duplicates {
         }
     }
 
-    /// Raises the alarm if this notification proves that two processes use the sender's id. Call for each notification.
+    /// Raises the alarm if this notification proves that two processes use the sender's id. Call
+    /// for each notification.
     pub(crate) fn check(
         &mut self,
         peer: &Peer,
@@ -99,7 +101,8 @@ fn bond_with(peer: &Peer, other: ServerId) -> Option<Bond> {
 mod tests {
     use super::*;
 
-    /// Whether notifications at these seconds, each under the link with that number, prove a duplicate.
+    /// Whether notifications at these seconds, each under the link with that number, prove a
+    /// duplicate.
     fn is_proven(notifications: impl IntoIterator<Item = (u64, u64)>) -> bool {
         let mut duplicates = Duplicates::new(Duration::from_secs(10));
         let began = Instant::now();

@@ -1,9 +1,10 @@
 //! The member's election port. `zab::election` decides what to send.
 //!
-//! Members tell each other where they listen for clients, because the usual `server.N` line does not say. That lets a
-//! tool find all members from any one.
+//! Members tell each other where they listen for clients, because the usual `server.N` line does
+//! not say. That lets a tool find all members from any one.
 //!
-//! The addresses travel in the trailer of notifications, so they are known without a quorum. Java members tell nothing.
+//! The addresses travel in the trailer of notifications, so they are known without a quorum. Java
+//! members tell nothing.
 
 mod duplicates;
 
@@ -20,8 +21,8 @@ use proto::election::Notification;
 use crate::JoinError;
 use crate::settings::{Settings, election_config};
 
-/// Limit on the servers whose client addresses are remembered. Servers that are about to join send notifications too,
-/// under any id.
+/// Limit on the servers whose client addresses are remembered. Servers that are about to join send
+/// notifications too, under any id.
 const SERVERS_MAX: usize = 256;
 
 pub(crate) struct ElectionPort {

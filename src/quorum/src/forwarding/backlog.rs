@@ -1,14 +1,15 @@
-//! Queues learners' requests while this server is overloaded: a leader with too many unapplied transactions, or a
-//! follower with too many requests not yet sent to the leader. Requests are also queued if the leader spent too long
-//! validating the previous ones, and while prep is paused for a hand-over.
+//! Queues learners' requests while this server is overloaded: a leader with too many unapplied
+//! transactions, or a follower with too many requests not yet sent to the leader. Requests are also
+//! queued if the leader spent too long validating the previous ones, and while prep is paused for a
+//! hand-over.
 //!
-//! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
-//! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their
-//! account is exhausted, the learner with the largest backlog is disconnected. All of this runs as deferred
-//! work, one action at a time.
+//! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a
+//! separate in-flight budget, so none waits for another's backlog. The queued requests are charged
+//! to the memory budget; when their account is exhausted, the learner with the largest backlog is
+//! disconnected. All of this runs as deferred work, one action at a time.
 //!
-//! So that ordinary load does not exhaust the account, each learner is given a window, and makes its own clients wait
-//! beyond that. A Java learner knows no window.
+//! So that ordinary load does not exhaust the account, each learner is given a window, and makes
+//! its own clients wait beyond that. A Java learner knows no window.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -36,7 +37,8 @@ pub(crate) struct Backlog {
     waiting_bytes: usize,
     /// Pays for `waiting`.
     charge: Reservation,
-    /// For each batch in flight: the completion position and the size. See [`Forwarding::positions`].
+    /// For each batch in flight: the completion position and the size. See
+    /// [`Forwarding::positions`].
     in_flight: VecDeque<(i64, usize)>,
     in_flight_bytes: usize,
     /// When this learner last exhausted a time slice.
@@ -110,8 +112,8 @@ fn bytes_of(packet: &QuorumPacket) -> usize {
     size_of_val(packet) + packet.data_or_empty().len() + ids.sum::<usize>()
 }
 
-/// Replaces a write of this session with one that every leader rejects: deleting the root. The write cannot simply be
-/// dropped, because a learner expects one transaction per write.
+/// Replaces a write of this session with one that every leader rejects: deleting the root. The
+/// write cannot simply be dropped, because a learner expects one transaction per write.
 fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
     if packet.kind == PacketKind::REQUEST
@@ -131,8 +133,9 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     }
 }
 
-/// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
-/// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
+/// The bytes that each of `learners` may have in flight. All windows together take half of the
+/// account. The other half is for Java learners, for what admission lets in beyond a window, and
+/// for windows that have just shrunk.
 pub(crate) fn learner_window(context: &Context, replica: &dyn Replica, learners: usize) -> usize {
     let share = context.settings.memory.backlogs.limit() / 2 / learners;
     share.min(replica.admitted_bytes_max())
@@ -186,7 +189,8 @@ impl Forwarding {
         backlog.update_charge();
     }
 
-    /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
+    /// The positions of the last completed request and the last dequeued one. On a leader these are
+    /// zxids.
     fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
         if let Some(leader) = upstream {
             return leader.request_positions();
@@ -196,9 +200,9 @@ impl Forwarding {
         (applied.0, prepared.0)
     }
 
-    /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
-    /// queued from other observers must not take effect after its newer writes. The leader cannot reject them, because
-    /// they all arrive on the same link.
+    /// Called when a session has moved to this follower, or to its observer `to`. The session's
+    /// writes that are still queued from other observers must not take effect after its newer
+    /// writes. The leader cannot reject them, because they all arrive on the same link.
     pub(super) fn cancel_writes_left_behind(&self, session: SessionId, to: Option<LinkId>) {
         let mut backlogs = self.backlogs.lock();
         for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {
@@ -210,8 +214,8 @@ impl Forwarding {
         }
     }
 
-    /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is
-    /// gone, so that no later request overtakes the queued ones.
+    /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept
+    /// until the link is gone, so that no later request overtakes the queued ones.
     pub(super) fn limit_backlogs(&self) {
         let account = &self.context.settings.memory.backlogs;
         if !account.is_exceeded() {

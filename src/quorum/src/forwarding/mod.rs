@@ -1,5 +1,6 @@
-//! The traffic on links that is not part of ZAB, in both directions: requests, revalidations and syncs. Corresponds
-//! to the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that handle these packets.
+//! The traffic on links that is not part of ZAB, in both directions: requests, revalidations and
+//! syncs. Corresponds to the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that
+//! handle these packets.
 
 mod backlog;
 
@@ -27,8 +28,8 @@ use zab::{Input, Status};
 use crate::driver::DriverHandle;
 use crate::links::Links;
 
-/// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
-/// leader applies committed transactions and validates other writes.
+/// After the leader has validated one learner's writes for this long, the rest wait in the backlog.
+/// Meanwhile the leader applies committed transactions and validates other writes.
 const TIME_SLICE: Duration = TimeSlice::LONG;
 
 /// An observer's budget in a follower's send queue to the leader.
@@ -43,7 +44,8 @@ pub(crate) struct Forwarding {
     backlogs: Mutex<BTreeMap<LinkId, Backlog>>,
 }
 
-/// Where requests go. Changes with the pipeline's role, which lags behind that of the state machine.
+/// Where requests go. Changes with the pipeline's role, which lags behind that of the state
+/// machine.
 enum Route {
     /// This member leads, or does not serve.
     Local,
@@ -60,8 +62,8 @@ impl Route {
     }
 }
 
-/// Forwards the requests of a learner's clients to the leader. Without a leader the packet is dropped: the request is
-/// resent in the next role, or its client is disconnected.
+/// Forwards the requests of a learner's clients to the leader. Without a leader the packet is
+/// dropped: the request is resent in the next role, or its client is disconnected.
 impl Forward for Forwarding {
     fn request(
         &self,
@@ -152,9 +154,9 @@ impl Forwarding {
         let upstream = self.upstream();
         let upstream = upstream.as_deref();
 
-        // `window` is the byte limit of admission, and `share` is what one learner may have in flight. No learner's
-        // window is larger, so a learner within its window never waits for its share on a leader. Below this load,
-        // requests bypass the backlog.
+        // `window` is the byte limit of admission, and `share` is what one learner may have in
+        // flight. No learner's window is larger, so a learner within its window never waits for its
+        // share on a leader. Below this load, requests bypass the backlog.
         let window = self.replica.admitted_bytes_max();
         let (load, share) = match upstream {
             None => (self.replica.admitted_bytes(), window + window / 2),
@@ -194,8 +196,9 @@ impl Forwarding {
         }
     }
 
-    /// Processes a link's packets, or relays them to the leader if this follower serves their sender. Returns the
-    /// number of packets handled if the learner's writes exhausted their time slice, or `None` if all were handled.
+    /// Processes a link's packets, or relays them to the leader if this follower serves their
+    /// sender. Returns the number of packets handled if the learner's writes exhausted their time
+    /// slice, or `None` if all were handled.
     fn handle(
         &self,
         link: &Link,
@@ -283,8 +286,8 @@ impl Forwarding {
             }
             PacketKind::REQUEST => {
                 let request = ForwardedRequest::decode(packet)?;
-                // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
-                // log.
+                // The sync must not overtake this learner's earlier writes, or writes that are
+                // still waiting for the log.
                 if request.op == OpCode::SYNC
                     && let Some(last) = self.replica.prepared()
                 {
@@ -321,8 +324,8 @@ impl Forwarding {
         ))
     }
 
-    /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
-    /// the input with one for that observer.
+    /// The leader responds to syncs in order. If a response belongs to an observer that this
+    /// follower serves, replaces the input with one for that observer.
     pub(crate) fn addressed(&self, input: Input) -> Input {
         if let Input::Packet(link, packet) = &input
             && packet.kind == PacketKind::SYNC

@@ -1,5 +1,5 @@
-//! Accepts learners. A leader listens for all learners. A serving follower listens for observers, on a port that is the
-//! same across the ensemble.
+//! Accepts learners. A leader listens for all learners. A serving follower listens for observers,
+//! on a port that is the same across the ensemble.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +21,8 @@ use crate::driver::{DriverHandle, Task};
 /// Retry delay for binding the port.
 const LISTEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// The addresses at which learners are accepted, with a task for each. Closed at first, and when dropped.
+/// The addresses at which learners are accepted, with a task for each. Closed at first, and when
+/// dropped.
 #[derive(Default)]
 pub(crate) struct LearnerPort {
     addresses: Addresses,
@@ -73,7 +74,8 @@ impl Links {
         .await;
     }
 
-    /// Binds the port for learners. Retries until successful or aborted, because an unreachable leader is useless.
+    /// Binds the port for learners. Retries until successful or aborted, because an unreachable
+    /// leader is useless.
     async fn listener(&self, host: &str, port: u16) -> Listener {
         let on_all = self.settings.listen_on_all_addresses;
         for attempt in 1_u64.. {
@@ -90,7 +92,8 @@ impl Links {
         unreachable!("the loop retries forever")
     }
 
-    /// Runs a learner's link, once the TLS handshake and authentication are done and the first bytes have arrived.
+    /// Runs a learner's link, once the TLS handshake and authentication are done and the first
+    /// bytes have arrived.
     async fn serve(
         &self,
         stream: TcpStream,
@@ -122,7 +125,8 @@ impl Links {
         Ok(())
     }
 
-    /// Performs the TLS handshake and authentication, then waits for the start of the learner's first packet.
+    /// Performs the TLS handshake and authentication, then waits for the start of the learner's
+    /// first packet.
     async fn hear(
         &self,
         stream: TcpStream,

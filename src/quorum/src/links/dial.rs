@@ -1,12 +1,13 @@
 //! Connects a learner to the leader, or an observer to a follower if followers serve observers.
 //!
-//! An observer tries all voters in a random order. Each attempt starts with a different voter, even if the previous one
-//! worked well before failing, which spreads observers over the followers. The leader is one of the voters, but does
-//! not listen on that port. Corresponds to Java's `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
+//! An observer tries all voters in a random order. Each attempt starts with a different voter, even
+//! if the previous one worked well before failing, which spreads observers over the followers. The
+//! leader is one of the voters, but does not listen on that port. Corresponds to Java's
+//! `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
 //!
-//! Unlike in Java, an observer that no follower accepts in time "visits" the leader: it connects there temporarily. The
-//! observer may be a voter in a proposed configuration. The leader may then need the observer for a quorum, and no
-//! follower serves until the leader has one.
+//! Unlike in Java, an observer that no follower accepts in time "visits" the leader: it connects
+//! there temporarily. The observer may be a voter in a proposed configuration. The leader may then
+//! need the observer for a quorum, and no follower serves until the leader has one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +29,8 @@ use crate::jitter::{random_below, random_delay};
 /// Delay between rounds: a follower may not be serving yet.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// If a voter has not responded after this long, the next one is tried too. The host of the first may be gone.
+/// If a voter has not responded after this long, the next one is tried too. The host of the first
+/// may be gone.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(crate) enum Destination {
@@ -59,8 +61,8 @@ impl Links {
         Some(Destination::Followers(followers.collect()))
     }
 
-    /// How long to wait before dialling. Observers wait a random time, because many may have lost the same leader at
-    /// once.
+    /// How long to wait before dialling. Observers wait a random time, because many may have lost
+    /// the same leader at once.
     pub(crate) fn dial_delay(&self, peer: &Peer) -> Duration {
         if peer.is_observer() {
             random_delay(self.settings.observer_reconnect_max)
@@ -140,16 +142,16 @@ impl Links {
         self.masters.lock().order.first().copied()
     }
 
-    /// Makes the next attempt of a visiting observer go to the leader again. Called on NEWLEADER: a leader that gives
-    /// up now may have needed other observers too. Observers that tried the followers in between could miss each other
-    /// forever.
+    /// Makes the next attempt of a visiting observer go to the leader again. Called on NEWLEADER: a
+    /// leader that gives up now may have needed other observers too. Observers that tried the
+    /// followers in between could miss each other forever.
     pub(crate) fn leader_waits_for_quorum(&self) {
         let mut masters = self.masters.lock();
         masters.visits_next = masters.visits_leader;
     }
 
-    /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and must disconnect:
-    /// the operator wants observers attached to followers.
+    /// Call when an observer is in sync. Returns true if the observer was visiting the leader, and
+    /// must disconnect: the operator wants observers attached to followers.
     pub(crate) fn end_visit(&self) -> bool {
         let mut masters = self.masters.lock();
         masters.visits_next &= !masters.visits_leader;
@@ -157,7 +159,8 @@ impl Links {
     }
 }
 
-/// Makes attempts to `count` addresses in rounds. An attempt that outlasts its head start goes on beside the later ones.
+/// Makes attempts to `count` addresses in rounds. An attempt that outlasts its head start goes on
+/// beside the later ones.
 async fn first_to_accept<T, F>(
     count: usize,
     jitter_max: Duration,
@@ -204,8 +207,8 @@ where
 pub(crate) struct Masters {
     /// The order of the current attempt.
     order: Vec<ServerId>,
-    /// The next attempt goes to the leader: no follower accepted this observer, or the last visit ended without a
-    /// quorum.
+    /// The next attempt goes to the leader: no follower accepted this observer, or the last visit
+    /// ended without a quorum.
     visits_next: bool,
     /// The current attempt goes to the leader.
     visits_leader: bool,
@@ -228,8 +231,8 @@ impl Masters {
         &self.order
     }
 
-    /// The voter at `index` accepted this observer. Rotates that voter to the front, so that the next attempt
-    /// starts with the following one.
+    /// The voter at `index` accepted this observer. Rotates that voter to the front, so that the
+    /// next attempt starts with the following one.
     fn chose(&mut self, index: usize) {
         let count = index.min(self.order.len());
         self.order.rotate_left(count);

@@ -1,5 +1,5 @@
-//! The member's open links, and how they come about: `accept` on a leader, `dial` on a learner. Must not know what a
-//! packet means.
+//! The member's open links, and how they come about: `accept` on a leader, `dial` on a learner.
+//! Must not know what a packet means.
 
 mod accept;
 mod dial;

@@ -1,8 +1,8 @@
 //! The configuration files of a member with dynamic reconfiguration. The log thread writes them.
 //!
 //! Must not know why or when a configuration is written. Corresponds to the file handling in Java's
-//! `QuorumPeer.setQuorumVerifier` and `setLastSeenQuorumVerifier`. Unlike in Java, a failed write is fatal, like a
-//! failed log write.
+//! `QuorumPeer.setQuorumVerifier` and `setLastSeenQuorumVerifier`. Unlike in Java, a failed write
+//! is fatal, like a failed log write.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use crate::JoinError;
 pub(super) struct ConfigFiles {
     files: DynamicFiles,
     place: PathBuf,
-    /// The active configuration while not yet written to any file, because zoo.cfg cannot be replaced and no
-    /// reconfiguration has happened yet. Until then an operator's edits to the members in zoo.cfg take effect, as in
-    /// Java.
+    /// The active configuration while not yet written to any file, because zoo.cfg cannot be
+    /// replaced and no reconfiguration has happened yet. Until then an operator's edits to the
+    /// members in zoo.cfg take effect, as in Java.
     unwritten: Option<Membership>,
     /// Version of the newest configuration written, whether committed or not.
     seen_version: Zxid,
@@ -30,9 +30,10 @@ pub(super) struct ConfigFiles {
 }
 
 impl ConfigFiles {
-    /// Prepares the configuration files at startup. Returns `None` if reconfiguration is disabled. Backs up a zoo.cfg
-    /// that still lists the members, because the file will be rewritten. Also probes whether zoo.cfg can be replaced;
-    /// if not, new configurations are written under dataDir.
+    /// Prepares the configuration files at startup. Returns `None` if reconfiguration is disabled.
+    /// Backs up a zoo.cfg that still lists the members, because the file will be rewritten. Also
+    /// probes whether zoo.cfg can be replaced; if not, new configurations are written under
+    /// dataDir.
     pub(crate) fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
         if !config.reconfig_enabled {
             return Ok(None);
@@ -158,7 +159,8 @@ mod tests {
         }
     }
 
-    /// A zoo.cfg that cannot be replaced, even by root: a directory occupies the name of the temporary file.
+    /// A zoo.cfg that cannot be replaced, even by root: a directory occupies the name of the
+    /// temporary file.
     fn fixed() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path();
@@ -245,8 +247,8 @@ mod tests {
         }
     }
 
-    /// Whether `clientPort` from zoo.cfg is opened at startup, after the `server.N` line had each of these ports in
-    /// turn.
+    /// Whether `clientPort` from zoo.cfg is opened at startup, after the `server.N` line had each
+    /// of these ports in turn.
     fn is_open_after(ports: &[&str], is_replaced: bool) -> bool {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();

@@ -1,4 +1,5 @@
-//! Shares the member's small files in `dataDir` between threads, so that a reader never waits for the disk.
+//! Shares the member's small files in `dataDir` between threads, so that a reader never waits for
+//! the disk.
 
 use base::locks::{Mutex, Rank};
 use storage::Epochs;
@@ -22,7 +23,8 @@ impl SharedEpochs {
         read(&self.written.lock())
     }
 
-    /// Runs `write` on the files, and then publishes the new values to readers. Blocks for as long as `dataDir` hangs.
+    /// Runs `write` on the files, and then publishes the new values to readers. Blocks for as long
+    /// as `dataDir` hangs.
     pub(crate) fn write<T>(&self, write: impl FnOnce(&mut Epochs) -> T) -> T {
         let mut epochs = self.writer.lock();
         let result = write(&mut epochs);

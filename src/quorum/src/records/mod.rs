@@ -1,4 +1,5 @@
-//! What a member keeps on disk: the stores, the epochs, the member record and the configuration files.
+//! What a member keeps on disk: the stores, the epochs, the member record and the configuration
+//! files.
 
 mod config_files;
 mod epochs;
@@ -36,7 +37,8 @@ pub struct Stores {
 }
 
 pub(crate) struct Records {
-    /// The end of the log at startup, if the files had no commit mark, as after Java has run or after a restore.
+    /// The end of the log at startup, if the files had no commit mark, as after Java has run or
+    /// after a restore.
     pub unmarked_log_end: Option<Zxid>,
     context: Arc<Context>,
     replica: Arc<dyn Replica>,
@@ -49,7 +51,8 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// Executes a write of the state machine. Call on the log writer, which keeps the writes in order.
+    /// Executes a write of the state machine. Call on the log writer, which keeps the writes in
+    /// order.
     pub(crate) fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
         let files = self.config_files.as_ref();
         match write {
@@ -96,7 +99,8 @@ impl Records {
         }
     }
 
-    /// Stores how far each voter is known to be. The rest of `known` must wait for its turn among the writes.
+    /// Stores how far each voter is known to be. The rest of `known` must wait for its turn among
+    /// the writes.
     pub(crate) fn store_positions(&self, known: MemberRecord) {
         self.epochs.write(|epochs| {
             let record = MemberRecord {
@@ -112,8 +116,9 @@ impl Records {
         });
     }
 
-    /// The first leader after a restore closes all restored sessions, because their clients cannot know what happened
-    /// to their ephemeral znodes. Returns the sessions if this member is the restored one.
+    /// The first leader after a restore closes all restored sessions, because their clients cannot
+    /// know what happened to their ephemeral znodes. Returns the sessions if this member is the
+    /// restored one.
     pub(crate) fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
         let is_restored = self.epochs.read(Epochs::is_restored);
         let is_over = |timeout| is_restored || timeout == datatree::session::RESTORED_TIMEOUT;
@@ -138,8 +143,8 @@ impl Records {
         }
     }
 
-    /// Raises or clears the alarm `lost_data`. Called at startup, after each notification, and whenever the member
-    /// record is written.
+    /// Raises or clears the alarm `lost_data`. Called at startup, after each notification, and
+    /// whenever the member record is written.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
         let has_lost_data = peer.record().has_lost_data;
         if has_lost_data {

@@ -1,8 +1,9 @@
-//! A running member's part in `ferrokeeper ensemble recover`: reports the member's history to that command, and lets an
-//! unused ensemble yield to a recovered member.
+//! A running member's part in `ferrokeeper ensemble recover`: reports the member's history to that
+//! command, and lets an unused ensemble yield to a recovered member.
 //!
-//! Empty members that start before the recovered one may form a new ensemble. As long as no client has changed a znode
-//! there, nothing is lost by giving that ensemble up. A member that was away meanwhile follows the others later.
+//! Empty members that start before the recovered one may form a new ensemble. As long as no client
+//! has changed a znode there, nothing is lost by giving that ensemble up. A member that was away
+//! meanwhile follows the others later.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use datatree::tree::quota::QUOTA_ROOT;
@@ -18,8 +19,8 @@ use zab::identity::Exclusion;
 
 use super::Records;
 
-/// Limit on the transactions that are read to tell whether the ensemble is unused. Bounds the time for which a
-/// notification or a status query waits for the log.
+/// Limit on the transactions that are read to tell whether the ensemble is unused. Bounds the time
+/// for which a notification or a status query waits for the log.
 const TAIL_TXNS_MAX: usize = 10_000;
 
 /// What a member tells about its history, in the response to a status query.
@@ -73,15 +74,17 @@ pub(crate) fn successor(peer: &Peer, from: ServerId, said: &Notification) -> Opt
     (prevails && peer.committed_config().servers.contains_key(&from)).then_some(recovered)
 }
 
-/// Whether so many voters have left this server's ensemble that no quorum remains. A member that has yielded counts
-/// as having lost data, and so does not go back and forth between two other ensembles.
+/// Whether so many voters have left this server's ensemble that no quorum remains. A member that
+/// has yielded counts as having lost data, and so does not go back and forth between two other
+/// ensembles.
 fn has_missed_recovery(peer: &Peer) -> bool {
     !peer.record().has_lost_data && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
 }
 
 impl Records {
-    /// The last zxid up to which no client has changed a znode, unless the tree shows a change already. Includes the
-    /// uncommitted end of the log, which never commits once the other members have yielded.
+    /// The last zxid up to which no client has changed a znode, unless the tree shows a change
+    /// already. Includes the uncommitted end of the log, which never commits once the other members
+    /// have yielded.
     pub(crate) fn unused_at(&self) -> Option<Zxid> {
         let mut last = self.tree_unused_at()?;
         let mut reader = self.log.read_after(last)?;
@@ -97,7 +100,8 @@ impl Records {
     fn tree_unused_at(&self) -> Option<Zxid> {
         let tree = self.context.tree.read();
 
-        // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
+        // Any other change needs a znode below one of these, and creating or deleting a child sets
+        // the pzxid.
         let is_unchanged = |path| {
             let stat = tree.get(path).map(|node| tree.stat(node));
             stat.is_some_and(|stat| {
@@ -112,8 +116,8 @@ impl Records {
     }
 }
 
-/// Whether the transaction leaves every znode of an unused tree unchanged. In such a tree, a session has no ephemeral
-/// znodes to delete. A resumed session logs a multi that only checks.
+/// Whether the transaction leaves every znode of an unused tree unchanged. In such a tree, a
+/// session has no ephemeral znodes to delete. A resumed session logs a multi that only checks.
 fn changes_no_znode(mut txn: &[u8]) -> bool {
     let only_checks = |multi: MultiTxn<'_>| {
         let mut parts = multi.txns.iter();

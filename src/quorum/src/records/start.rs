@@ -16,7 +16,8 @@ use crate::JoinError;
 use crate::jitter::fresh_identity;
 
 impl Records {
-    /// Reads the member's records. Also returns the durable state from which the state machine starts.
+    /// Reads the member's records. Also returns the durable state from which the state machine
+    /// starts.
     pub(crate) fn open(
         config: &Config,
         id: ServerId,
@@ -42,16 +43,17 @@ impl Records {
     }
 }
 
-/// The durable state. A missing epoch file defaults to the epoch of the last transaction. That epoch can also be higher
-/// than the files say, because a standalone server's counter overflows into the next epoch.
+/// The durable state. A missing epoch file defaults to the epoch of the last transaction. That
+/// epoch can also be higher than the files say, because a standalone server's counter overflows
+/// into the next epoch.
 fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Durable, JoinError> {
     let log = shape(&stores.log)?;
     let epochs = &mut stores.epochs;
     let of_log = log.last().epoch();
     let current_epoch = epochs.current().unwrap_or(of_log);
 
-    // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs a
-    // higher version than theirs.
+    // The data may have been wiped while the dynamic configuration files were kept. The next
+    // reconfiguration needs a higher version than theirs.
     let seen = config
         .last_seen
         .as_ref()
@@ -75,7 +77,8 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
         log,
     };
 
-    // The state machine does not write an already accepted epoch, and the file must never be below the current epoch.
+    // The state machine does not write an already accepted epoch, and the file must never be below
+    // the current epoch.
     if accepted_epoch > epochs.accepted().unwrap_or(Epoch::ZERO) {
         epochs.set_accepted(accepted_epoch)?;
     }
@@ -89,11 +92,13 @@ fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
         .map_err(|gap| JoinError::Ensemble(format!("the transaction log has a gap: {gap}")))
 }
 
-/// Whether this server may have lost data that it voted for: the log is empty, and the operator has not declared the
-/// server new, either with an `initialize` file next to the log directory or with `db.autocreate`.
+/// Whether this server may have lost data that it voted for: the log is empty, and the operator has
+/// not declared the server new, either with an `initialize` file next to the log directory or with
+/// `db.autocreate`.
 ///
-/// This holds until the server has a leader's complete history. The current epoch is written last, so a server with an
-/// accepted epoch but no current epoch may have the leader's snapshot without the transactions that follow.
+/// This holds until the server has a leader's complete history. The current epoch is written last,
+/// so a server with an accepted epoch but no current epoch may have the leader's snapshot without
+/// the transactions that follow.
 fn may_have_lost_data(
     data_log_dir: &Path,
     autocreate: bool,
@@ -134,15 +139,16 @@ fn may_have_lost_data(
     Ok(is_lost)
 }
 
-/// Removes the marker, which is valid for one start only. Otherwise the server would still vote after a later data
-/// loss.
+/// Removes the marker, which is valid for one start only. Otherwise the server would still vote
+/// after a later data loss.
 pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
     let marker = data_log_dir.join(INITIALIZE);
     atomic_file::remove(&marker)
         .map_err(|e| JoinError::Ensemble(format!("removing {}: {e}", marker.display())))
 }
 
-/// Notes the start of a standalone run in the member record. Call before a standalone server takes writes.
+/// Notes the start of a standalone run in the member record. Call before a standalone server takes
+/// writes.
 pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
     let last = stores.log.last_zxid();
@@ -162,8 +168,8 @@ pub fn start_standalone(stores: &mut Stores) -> Result<(), StorageError> {
     }
 }
 
-/// Ends a standalone run in the member record: data that the run has changed gets a new identity. Call before a member
-/// reads its record.
+/// Ends a standalone run in the member record: data that the run has changed gets a new identity.
+/// Call before a member reads its record.
 fn start_as_member(stores: &mut Stores) -> Result<(), StorageError> {
     let before = stores.epochs.record();
     let record = identity::start_as_member(before, stores.log.last_zxid());
@@ -214,7 +220,8 @@ mod tests {
         assert!(lost(false, &empty), "unless all is gone again");
     }
 
-    /// The server was killed after the leader's snapshot, but before the end of the transactions that follow.
+    /// The server was killed after the leader's snapshot, but before the end of the transactions
+    /// that follow.
     #[test]
     fn incomplete_sync_prevents_voting_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();

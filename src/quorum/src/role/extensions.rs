@@ -1,9 +1,10 @@
-//! Determines whether the whole ensemble supports ClickHouse Keeper's extensions and TTL znodes. A learner announces
-//! its [`LearnerFeatures`], and the leader the [`EnsembleFeatures`]. The leader cannot see observers that a follower
-//! serves, so the follower lists them.
+//! Determines whether the whole ensemble supports ClickHouse Keeper's extensions and TTL znodes. A
+//! learner announces its [`LearnerFeatures`], and the leader the [`EnsembleFeatures`]. The leader
+//! cannot see observers that a follower serves, so the follower lists them.
 //!
-//! The same records carry two limits. The leader refuses writes that would not fit on the smallest connected voter,
-//! because followers cannot refuse what is committed. Each learner gets a window: see [`learner_window`].
+//! The same records carry two limits. The leader refuses writes that would not fit on the smallest
+//! connected voter, because followers cannot refuse what is committed. Each learner gets a window:
+//! see [`learner_window`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(crate) struct Extensions {
     settings: Arc<Settings>,
     context: Arc<Context>,
     replica: Arc<dyn Replica>,
-    /// Announced to other members immediately. Clients see the change later, ordered with role changes.
+    /// Announced to other members immediately. Clients see the change later, ordered with role
+    /// changes.
     served: Served,
     /// What the Ferrokeeper learners of the current role have announced.
     links: BTreeMap<LinkId, LearnerFeatures>,
@@ -76,8 +78,8 @@ impl Extensions {
         }
     }
 
-    /// Forgets what members have announced in the role. Held clients go on reading, so they keep the extensions until
-    /// [`Extensions::serve`].
+    /// Forgets what members have announced in the role. Held clients go on reading, so they keep
+    /// the extensions until [`Extensions::serve`].
     pub(crate) fn role_ended(&mut self) {
         self.links.clear();
         self.observers.clear();
@@ -86,7 +88,8 @@ impl Extensions {
         self.replica.set_admission_window(None);
     }
 
-    /// Recomputes the ensemble's support, and has it published to clients. Call when this member starts to serve.
+    /// Recomputes the ensemble's support, and has it published to clients. Call when this member
+    /// starts to serve.
     pub(crate) fn serve(&mut self, peer: &Peer, outbox: &mut Outbox) {
         self.update(peer, outbox);
         outbox.defer(Deferred::Extensions(self.served));
@@ -130,8 +133,8 @@ impl Extensions {
         }
     }
 
-    /// Recomputes the ensemble's support on the leader. Called when serving starts, and when members join, leave or
-    /// change.
+    /// Recomputes the ensemble's support on the leader. Called when serving starts, and when
+    /// members join, leave or change.
     pub(crate) fn update(&mut self, peer: &Peer, outbox: &mut Outbox) {
         if peer.status() != Status::Leading {
             return;
@@ -239,7 +242,8 @@ impl Extensions {
             .map_or(Support::Plain, |one| one.support())
     }
 
-    /// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact majority.
+    /// The lowest tree limit of a connected voter. A voter that is down must not restrict an intact
+    /// majority.
     fn lowest_tree_limit(&self, peer: &Peer) -> Option<usize> {
         let is_voter = |server| peer.committed_config().is_voter(server);
         let learners = peer.learners().into_iter();

@@ -1,5 +1,5 @@
-//! Passes a client's request for a planned hand-over to the state machine, and keeps the result for that client.
-//! `zab::leader::hand_over` decides.
+//! Passes a client's request for a planned hand-over to the state machine, and keeps the result for
+//! that client. `zab::leader::hand_over` decides.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use zab::Input;
 
 use crate::driver::DriverHandle;
 
-/// How many refusals are kept. A few suffice: clients poll every few milliseconds, and few may request a hand-over.
+/// How many refusals are kept. A few suffice: clients poll every few milliseconds, and few may
+/// request a hand-over.
 const REFUSALS_MAX: usize = 16;
 
 #[derive(Clone)]
@@ -20,7 +21,8 @@ pub(crate) struct HandOvers {
     results: Arc<Mutex<Results>>,
 }
 
-/// What a client learns when asking for the result. Behind a leaf lock, because clients ask under the tree's lock.
+/// What a client learns when asking for the result. Behind a leaf lock, because clients ask under
+/// the tree's lock.
 #[derive(Default)]
 struct Results {
     /// The leader under which this server has served last, and the epoch.

@@ -1,5 +1,6 @@
-//! The role that is being served, and what members tell each other in a role beside ZAB: when clients were heard
-//! (`sessions`), and what the members support (`extensions`). Both keep some knowledge for the next role.
+//! The role that is being served, and what members tell each other in a role beside ZAB: when
+//! clients were heard (`sessions`), and what the members support (`extensions`). Both keep some
+//! knowledge for the next role.
 
 mod extensions;
 mod hand_over;
@@ -20,8 +21,8 @@ use crate::links::LearnerPort;
 use crate::settings::Settings;
 use crate::status::Acks;
 
-/// The driver's state that exists in one role only. Replaced at each [`zab::Output::Became`]. A role's tasks end with
-/// the role.
+/// The driver's state that exists in one role only. Replaced at each [`zab::Output::Became`]. A
+/// role's tasks end with the role.
 pub(crate) enum Role {
     Looking {
         /// Starts read-only mode if no leader is found in time.
@@ -86,7 +87,8 @@ impl Role {
         self.learners()?.last_links.insert(server, link)
     }
 
-    /// A link is down. Returns the learner that served on the link, unless the learner has a newer one.
+    /// A link is down. Returns the learner that served on the link, unless the learner has a newer
+    /// one.
     pub(crate) fn left(&mut self, link: LinkId) -> Option<ServerId> {
         if let Role::Leading { acks, .. } = self {
             acks.left(link);

@@ -1,7 +1,8 @@
-//! Steps the [`leases`] machine, sends its packets, and copies its contact to the gate. Makes no decision.
+//! Steps the [`leases`] machine, sends its packets, and copies its contact to the gate. Makes no
+//! decision.
 //!
-//! Everything here runs under the core lock, and no step is deferred. The next output of `zab` may be a ping, which
-//! vouches for all touches that have arrived.
+//! Everything here runs under the core lock, and no step is deferred. The next output of `zab` may
+//! be a ping, which vouches for all touches that have arrived.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,8 +19,8 @@ use zab::Peer;
 use crate::driver::{Deferred, Outbox};
 use crate::settings::Settings;
 
-/// Size limit for a packet that lists sessions. Keeps a packet within the default `jute.maxbuffer`, whatever this
-/// member's own setting is.
+/// Size limit for a packet that lists sessions. Keeps a packet within the default `jute.maxbuffer`,
+/// whatever this member's own setting is.
 const PACKET_BYTES_MAX: usize = 1 << 20;
 /// Upper bound on the size of a SESSIONS packet without entries.
 const HEADER_BYTES: usize = 64;
@@ -55,8 +56,8 @@ impl Sessions {
         }
     }
 
-    /// The last contact with a quorum, on the clock of ZAB. The session clock has the same zero, so this and
-    /// [`Self::step`] convert between them.
+    /// The last contact with a quorum, on the clock of ZAB. The session clock has the same zero, so
+    /// this and [`Self::step`] convert between them.
     pub(crate) fn contact(&self) -> Option<PeerTime> {
         self.contact.map(|at| PeerTime::from_millis(at.as_millis()))
     }
@@ -107,22 +108,25 @@ impl Sessions {
         report
     }
 
-    /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is released.
+    /// Copies the contact to the gate, if the gate's copy is outdated. Call before the core lock is
+    /// released.
     pub(crate) fn update_gate(&mut self) {
         if std::mem::take(&mut self.is_gate_outdated) {
             self.replica.set_quorum_contact(self.contact);
         }
     }
 
-    /// Puts the lease back on the gate, if read-only mode has taken it off. Call from the deferred work that begins to
-    /// serve. Read-only mode is deferred too, and so can begin after the step in which the next role got its lease.
+    /// Puts the lease back on the gate, if read-only mode has taken it off. Call from the deferred
+    /// work that begins to serve. Read-only mode is deferred too, and so can begin after the step
+    /// in which the next role got its lease.
     pub(crate) fn restore_gate(&self) {
         if !self.replica.is_leased() {
             self.replica.set_quorum_contact(self.contact);
         }
     }
 
-    /// Queues a packet on a link. Heartbeats for a learner that takes leases overtake the proposals on the link.
+    /// Queues a packet on a link. Heartbeats for a learner that takes leases overtake the proposals
+    /// on the link.
     pub(crate) fn send(&self, outbox: &mut Outbox, link: LinkId, packet: &QuorumPacket) {
         let heartbeats = [PacketKind::PING, PacketKind::LEASE, PacketKind::SESSIONS];
         let is_urgent =

@@ -1,8 +1,9 @@
-//! Measures each member's ACK latency. One proposal in `leader.ackLoggingFrequency` is sampled, from creation until the
-//! member's ACK.
+//! Measures each member's ACK latency. One proposal in `leader.ackLoggingFrequency` is sampled,
+//! from creation until the member's ACK.
 //!
-//! Must not know how ACKs are transported or used. Corresponds to the metric in Java's `Leader.processAck`, but also
-//! counts ACKs that arrive after the quorum, because the slow members are the interesting ones.
+//! Must not know how ACKs are transported or used. Corresponds to the metric in Java's
+//! `Leader.processAck`, but also counts ACKs that arrive after the quorum, because the slow members
+//! are the interesting ones.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,8 +27,8 @@ pub(crate) struct Acks {
 }
 
 struct Acknowledger {
-    /// The member's last acknowledged zxid. `None` until the member has caught up with everything proposed before
-    /// joining; nothing is measured until then.
+    /// The member's last acknowledged zxid. `None` until the member has caught up with everything
+    /// proposed before joining; nothing is measured until then.
     acked: Option<Zxid>,
     latency: Arc<DetailedSummary>,
 }
@@ -71,8 +72,8 @@ impl Acks {
         self.learners.remove(&link);
     }
 
-    /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called only if a sample is
-    /// recorded.
+    /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called
+    /// only if a sample is recorded.
     pub(crate) fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
@@ -170,7 +171,8 @@ mod tests {
     fn every_nth_proposal_is_sampled_for_each_member() {
         let (metrics, mut acks) = rig(10);
         acks.acked(LinkId(7), z(0), at(0));
-        // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero in decimal.
+        // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero
+        // in decimal.
         acks.proposed(&proposals(1..=12));
         acks.proposed(&proposals(13..=30));
         acks.durable(z(3), || panic!("nothing that is measured"));

@@ -14,8 +14,8 @@ use zab::timeline::Fork;
 use super::Monitor;
 use crate::recovery::join_command;
 
-/// How long the alarm about a foreign member lasts unless it is raised again. By default a LOOKING server repeats its
-/// notification at least once a minute.
+/// How long the alarm about a foreign member lasts unless it is raised again. By default a LOOKING
+/// server repeats its notification at least once a minute.
 const FOREIGN_MEMBER_LIFETIME: Duration = Duration::from_secs(180);
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
@@ -34,8 +34,8 @@ impl Monitor {
         }
     }
 
-    /// Raises the alarm that `server` has foreign data. The text takes no side: either server may be the one with the
-    /// wrong data.
+    /// Raises the alarm that `server` has foreign data. The text takes no side: either server may
+    /// be the one with the wrong data.
     pub(crate) fn report_foreign(&self, peer: &Peer, server: ServerId, why: Foreign) {
         let (Some(own), None) = (peer.record().origin(), peer.exclusion()) else {
             return;
@@ -58,7 +58,8 @@ impl Monitor {
         alarms.raise(alarm.lasting(FOREIGN_MEMBER_LIFETIME));
     }
 
-    /// Raises or clears the alarm about this server's own data. Returns whether that data is foreign.
+    /// Raises or clears the alarm about this server's own data. Returns whether that data is
+    /// foreign.
     pub(crate) fn report_exclusion(&self, peer: &Peer) -> bool {
         let alarms = &self.context.alarms;
         let (Some(own), Some(exclusion)) = (peer.record().origin(), peer.exclusion()) else {
@@ -72,7 +73,8 @@ impl Monitor {
         true
     }
 
-    /// Raises an alarm if committed writes may have been lost. Called when this member starts to serve.
+    /// Raises an alarm if committed writes may have been lost. Called when this member starts to
+    /// serve.
     pub(crate) fn report_lost_writes(&self, peer: &Peer) {
         if peer.may_have_lost_writes() {
             reached("all voters present");

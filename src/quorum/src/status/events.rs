@@ -1,7 +1,8 @@
-//! Records this member's view of the ensemble in [`telemetry::events`], and remembers since when other members are absent.
-//! Only observes.
+//! Records this member's view of the ensemble in [`telemetry::events`], and remembers since when
+//! other members are absent. Only observes.
 //!
-//! A leader sees its learners come and go. A learner sees only its leader, and the election connections of the others.
+//! A leader sees its learners come and go. A learner sees only its leader, and the election
+//! connections of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ pub(crate) struct Recorder {
     events: Arc<Events>,
     /// The role in which this server serves.
     serving: Option<Status>,
-    /// When this server last began to serve, or left a role. An earlier pause explains nothing more.
+    /// When this server last began to serve, or left a role. An earlier pause explains nothing
+    /// more.
     role_changed_at: Instant,
     committed: Membership,
     /// The members that had an election connection at the last poll.
@@ -41,8 +43,8 @@ impl Recorder {
         }
     }
 
-    /// Records why a role has ended. A role in which this server never served is only logged, so that futile attempts
-    /// do not flood the record.
+    /// Records why a role has ended. A role in which this server never served is only logged, so
+    /// that futile attempts do not flood the record.
     pub(crate) fn role_ended(&mut self, end: RoleEnd) {
         let served = self.serving.take();
         let was_just_paused = self.was_just_paused();
@@ -72,7 +74,8 @@ impl Recorder {
         self.serving
     }
 
-    /// How much of a silence that ends now is not yet counted as an outage: as a pause, or as the previous election.
+    /// How much of a silence that ends now is not yet counted as an outage: as a pause, or as the
+    /// previous election.
     pub(crate) fn uncounted_part(&self, silence: Duration) -> Duration {
         let now = Instant::now();
         let in_role = silence.min(now - self.role_changed_at);
@@ -130,7 +133,8 @@ impl Recorder {
         self.absent.remove(&server);
     }
 
-    /// Remembers when contact with `server` ended. Only members are remembered, because an observer may choose any id.
+    /// Remembers when contact with `server` ended. Only members are remembered, because an observer
+    /// may choose any id.
     fn note_absence(&mut self, server: ServerId) {
         if self.committed.servers.contains_key(&server) {
             self.absent.entry(server).or_insert_with(Instant::now);
@@ -139,7 +143,8 @@ impl Recorder {
 
     pub(super) fn connections_are(&mut self, connected: BTreeSet<ServerId>) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
-        // A leader knows better from its links: a learner may follow without an election connection.
+        // A leader knows better from its links: a learner may follow without an election
+        // connection.
         if self.serving == Some(Status::Leading) {
             return;
         }

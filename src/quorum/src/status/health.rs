@@ -1,7 +1,8 @@
-//! What an operator must know about this member's place in the ensemble: why the member is not serving, and whether the
-//! ensemble could lose another voter. Only observes.
+//! What an operator must know about this member's place in the ensemble: why the member is not
+//! serving, and whether the ensemble could lose another voter. Only observes.
 //!
-//! The texts avoid the names of roles, because scripts search the output of `zkServer.sh status` for those.
+//! The texts avoid the names of roles, because scripts search the output of `zkServer.sh status`
+//! for those.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -132,8 +133,8 @@ impl QuorumPeer {
         }
     }
 
-    /// The addresses that the members were started with, as far as known. A `server.N` line with a port takes
-    /// precedence, because a reconfiguration may have moved the port.
+    /// The addresses that the members were started with, as far as known. A `server.N` line with a
+    /// port takes precedence, because a reconfiguration may have moved the port.
     pub fn client_addresses(&self) -> BTreeMap<ServerId, ClientAddresses> {
         let mut all = self.election.client_addresses(self.settings.id);
         let core = self.core.lock();
@@ -180,8 +181,8 @@ fn advice_for_newcomer(voter: ServerId) -> String {
     )
 }
 
-/// The missing voters, unless the quorum would survive the loss of any one more. A complete ensemble of one or two
-/// voters has no spare voter by design, which is no reason for an alarm.
+/// The missing voters, unless the quorum would survive the loss of any one more. A complete
+/// ensemble of one or two voters has no spare voter by design, which is no reason for an alarm.
 fn missing_without_spare(quorum: &Quorum, present: &[ServerId]) -> Option<Vec<ServerId>> {
     let is_spare = |lost: &ServerId| quorum.met(|id| id != *lost && present.contains(&id));
     let voters = quorum.voters().iter().copied();

@@ -13,7 +13,8 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use proto::txn::TxnHeader;
 use telemetry::metrics::{DetailedSummary, Metrics, Summary};
 
-/// Limit on the uncommitted proposals that a follower tracks. Beyond this, the oldest are not measured.
+/// Limit on the uncommitted proposals that a follower tracks. Beyond this, the oldest are not
+/// measured.
 const UNCOMMITTED_MAX: usize = 4096;
 
 /// A larger clock skew between two members is logged.
@@ -21,8 +22,8 @@ const SKEW_MAX: Duration = Duration::from_secs(1);
 /// The length of one skew measurement.
 const SKEW_MEASURED: Duration = Duration::from_secs(60);
 
-/// Estimates how far this server's clock is ahead of the leader's: the minimum over one minute of arrival time minus
-/// transaction time. At least one packet should have arrived without delay.
+/// Estimates how far this server's clock is ahead of the leader's: the minimum over one minute of
+/// arrival time minus transaction time. At least one packet should have arrived without delay.
 #[derive(Default)]
 struct Skew {
     since: Option<WallTime>,
@@ -246,7 +247,8 @@ mod tests {
     fn clock_skew_is_reported_once_a_minute() {
         let metrics = Metrics::default();
         let proposal = [with_txn(PacketKind::PROPOSAL, 5)];
-        // Every proposal is created at time 3. `first` is the first arrival time, `told` the expected skew.
+        // Every proposal is created at time 3. `first` is the first arrival time, `told` the
+        // expected skew.
         for (first, told) in [(4, None), (5003, Some(5000)), (-4997, Some(-5000))] {
             let mut heard = Heard::default();
             let first = WallTime::from_millis(first);

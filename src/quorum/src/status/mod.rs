@@ -30,7 +30,8 @@ pub struct MemberView {
     pub host: String,
     /// The member's client address, as far as this server can tell.
     pub client: Option<(String, u16)>,
-    /// The leader is always identified. Other members' modes are known only if they are this server's learners.
+    /// The leader is always identified. Other members' modes are known only if they are this
+    /// server's learners.
     pub mode: Option<Mode>,
 }
 
@@ -90,8 +91,9 @@ impl QuorumPeer {
         let view = |server: &ServerLine| {
             let learner = learners.iter().find(|l| l.server == Some(server.id));
             let host = host(server);
-            // For a wildcard client address, use the member's host. If the configuration has no client port, assume
-            // this server's own: members on other machines nearly always use the same port.
+            // For a wildcard client address, use the member's host. If the configuration has no
+            // client port, assume this server's own: members on other machines nearly always use
+            // the same port.
             let client = match &server.client {
                 Some(at) if at.is_wildcard() => host.clone().map(|host| (host, at.port)),
                 Some(at) => at.host.clone().map(|host| (host, at.port)),

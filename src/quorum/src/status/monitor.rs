@@ -1,5 +1,5 @@
-//! Records elections, synchronisations and role changes as metrics and events. Corresponds to the metrics of Java's
-//! `QuorumPeer` and `FastLeaderElection`.
+//! Records elections, synchronisations and role changes as metrics and events. Corresponds to the
+//! metrics of Java's `QuorumPeer` and `FastLeaderElection`.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -2,7 +2,8 @@
 
 use zab::{Status, TreeVerdict};
 
-/// `has_mismatches`: the latest digest in a transaction was not the tree's. Under a Java leader there is no other evidence.
+/// `has_mismatches`: the latest digest in a transaction was not the tree's. Under a Java leader
+/// there is no other evidence.
 pub(crate) fn alarm_text(
     verdict: TreeVerdict,
     status: Status,

@@ -50,12 +50,14 @@ impl Mode {
 pub struct Position {
     /// `None` while looking. A member has its role before it serves.
     pub role: Option<Role>,
-    /// Whether the member serves clients. Also false while the member withholds a tree that is wrong.
+    /// Whether the member serves clients. Also false while the member withholds a tree that is
+    /// wrong.
     pub is_serving: bool,
     pub leader: Option<ServerId>,
     /// `None` until the member serves.
     pub epoch: Option<Epoch>,
-    /// The time since the last contact with a quorum. `None` without leases, as beside Java members.
+    /// The time since the last contact with a quorum. `None` without leases, as beside Java
+    /// members.
     pub contact_age: Option<Duration>,
     /// How many znodes have arrived, while the member receives a snapshot.
     pub snapshot_nodes: Option<usize>,

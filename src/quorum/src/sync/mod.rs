@@ -1,11 +1,14 @@
-//! A learner's synchronisation. `streams` is the sender's side; this file receives a snapshot in place of the tree.
+//! A learner's synchronisation. `streams` is the sender's side; this file receives a snapshot in
+//! place of the tree.
 //!
-//! Memory may not suffice for two trees, so the old tree is freed before the new one is built. The stores on disk are
-//! untouched until the snapshot is complete, and then replaced in an order that Java and Ferrokeeper can both start
-//! from after a crash. If the transfer fails, or the state machine finds that the log suffices, the old tree is loaded
-//! from the stores again, as after a restart, before the member votes.
+//! Memory may not suffice for two trees, so the old tree is freed before the new one is built. The
+//! stores on disk are untouched until the snapshot is complete, and then replaced in an order that
+//! Java and Ferrokeeper can both start from after a crash. If the transfer fails, or the state
+//! machine finds that the log suffices, the old tree is loaded from the stores again, as after a
+//! restart, before the member votes.
 //!
-//! All three steps are jobs of the log writer, which orders them with each other and with the state machine's writes.
+//! All three steps are jobs of the log writer, which orders them with each other and with the state
+//! machine's writes.
 
 mod repair;
 pub(crate) mod streams;
@@ -32,7 +35,8 @@ use zab::TreeVerdict;
 use crate::driver::Outbox;
 use crate::records::Records;
 
-/// A learner gets a snapshot when missing more log bytes than both this limit and the size of the tree.
+/// A learner gets a snapshot when missing more log bytes than both this limit and the size of the
+/// tree.
 pub(crate) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct Synchroniser {
@@ -74,7 +78,8 @@ impl Synchroniser {
         })
     }
 
-    /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole DIFF in memory.
+    /// Whether the DIFF for a learner at `zxid` would be too large. A Java learner holds the whole
+    /// DIFF in memory.
     #[cold]
     pub(crate) fn is_far_behind(&self, zxid: Zxid) -> bool {
         self.records.log.bytes_from(zxid) > HISTORY_BYTES_MAX.max(self.records.files.tree_bytes())
@@ -100,7 +105,8 @@ impl Synchroniser {
         let sync = self.clone();
         outbox.log_job(move |_| {
             replace::release_tree(&sync.context, &sync.records.state, delivered);
-            // A connection attempt of an earlier role may have brought this link up before that role's last action.
+            // A connection attempt of an earlier role may have brought this link up before that
+            // role's last action.
             sync.replica.set_role(NewRole::Looking(Clients::Close));
             sync.awaits_release.store(false, Ordering::Relaxed);
             Ok(())
@@ -142,7 +148,8 @@ impl Synchroniser {
         self.reader.lock().take().map(|(_, reader)| reader)
     }
 
-    /// Replaces tree, state and log with a leader's snapshot. `verdict` judges the tree that is replaced.
+    /// Replaces tree, state and log with a leader's snapshot. `verdict` judges the tree that is
+    /// replaced.
     pub(crate) fn install(
         &self,
         log: &mut Log,
@@ -153,8 +160,8 @@ impl Synchroniser {
         let snapshot = self.take();
         let snapshot = snapshot.expect("a snapshot is installed only after it was received");
 
-        // The flag is durable before any file is replaced. Otherwise a restart could take the snapshot for an exact
-        // tree, although the transactions that repair it have not arrived.
+        // The flag is durable before any file is replaced. Otherwise a restart could take the
+        // snapshot for an exact tree, although the transactions that repair it have not arrived.
         epochs.write(|epochs| epochs.set_fuzzy(true))?;
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
@@ -170,7 +177,8 @@ impl Synchroniser {
         }
         self.keep_replaced_data(&install, log.last_zxid(), diverged)?;
 
-        // Read these first, because the installation clears the damage and moves the end of the log.
+        // Read these first, because the installation clears the damage and moves the end of the
+        // log.
         let is_expected = files.history_without_log().is_some();
         let damage = files.damage().filter(|_| !is_expected);
         let is_newer = zxid > log.last_zxid();
@@ -186,8 +194,8 @@ impl Synchroniser {
             self.record_repair(&damage)?;
         }
         if is_newer {
-            // The sessions now come from the leader, not from a backup. They must survive even if this server leads
-            // next.
+            // The sessions now come from the leader, not from a backup. They must survive even if
+            // this server leads next.
             self.records.forget_restore();
         }
         Ok(())

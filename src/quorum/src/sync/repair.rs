@@ -1,8 +1,9 @@
-//! Counts a member's self-repairs, raises their alarm, and decides whether the data that a snapshot replaces goes into
-//! the quarantine.
+//! Counts a member's self-repairs, raises their alarm, and decides whether the data that a snapshot
+//! replaces goes into the quarantine.
 //!
-//! A snapshot usually replaces a prefix of the leader's history, which needs no quarantine. To recognise the exceptions, a
-//! Ferrokeeper leader puts the last zxid of each epoch in its log into the SNAP packet, whose data Java ignores.
+//! A snapshot usually replaces a prefix of the leader's history, which needs no quarantine. To
+//! recognise the exceptions, a Ferrokeeper leader puts the last zxid of each epoch in its log into
+//! the SNAP packet, whose data Java ignores.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,8 +22,8 @@ use crate::records::Records;
 const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 impl Synchroniser {
-    /// Records a repair if the tree that is replaced was wrong, and returns the reason. A repair keeps the old data as
-    /// evidence.
+    /// Records a repair if the tree that is replaced was wrong, and returns the reason. A repair
+    /// keeps the old data as evidence.
     pub(super) fn record_divergence(
         &self,
         verdict: TreeVerdict,
@@ -67,8 +68,9 @@ impl Synchroniser {
         }
     }
 
-    /// Whether the log, which ends at `last`, may stay beside the leader's snapshot. A log that lacks transactions may not,
-    /// because after a return to Java, Java would send a DIFF across the gap (ZOOKEEPER-2846).
+    /// Whether the log, which ends at `last`, may stay beside the leader's snapshot. A log that
+    /// lacks transactions may not, because after a return to Java, Java would send a DIFF across
+    /// the gap (ZOOKEEPER-2846).
     pub(super) fn leads_up_to(&self, snapshot: Zxid, last: Zxid) -> bool {
         let epoch = self.records.epochs.read(|epochs| {
             // Restored files may have other transactions under the same zxids.
@@ -85,9 +87,10 @@ impl Synchroniser {
         })
     }
 
-    /// Whether this member is intact, and the ensemble has skipped epochs since its last leader. The new leader's history
-    /// may then come from a copy, which has other transactions under the zxids that this member has used since a restore.
-    /// Timelines keep such a leader out, but a copy from Java has none.
+    /// Whether this member is intact, and the ensemble has skipped epochs since its last leader.
+    /// The new leader's history may then come from a copy, which has other transactions under the
+    /// zxids that this member has used since a restore. Timelines keep such a leader out, but a
+    /// copy from Java has none.
     fn may_have_reused_zxids(&self) -> bool {
         self.records.epochs.read(|epochs| {
             let record = epochs.record();
@@ -98,7 +101,8 @@ impl Synchroniser {
         })
     }
 
-    /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their log ends at `last`.
+    /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their
+    /// log ends at `last`.
     pub(super) fn keep_replaced_data(
         &self,
         install: &Install,
@@ -119,7 +123,8 @@ impl Synchroniser {
             return install.keep_old(Reason::Diverged, &why);
         }
 
-        // The commit mark of a copy lags behind its log, so the rest of the log may have been committed too.
+        // The commit mark of a copy lags behind its log, so the rest of the log may have been
+        // committed too.
         let lacks_end_of_copy = epochs.read(|epochs| epochs.record().has_lost_data)
             && self.leader_history.lock().has(last) == Some(false);
         let end = match has {
@@ -134,13 +139,15 @@ impl Synchroniser {
         install.keep_old(Reason::Replaced, &leader_lacks("may lack", end))
     }
 
-    /// Keeps the dataDir of a member whose log is missing as expected, unless the leader provably has all of it.
+    /// Keeps the dataDir of a member whose log is missing as expected, unless the leader provably
+    /// has all of it.
     fn keep_history_without_log(
         &self,
         install: &Install,
         history: &HistoryWithoutLog,
     ) -> Result<(), StorageError> {
-        // Without a log this member has shown no timeline to the leader. Its record has the leader's timeline by now.
+        // Without a log this member has shown no timeline to the leader. Its record has the
+        // leader's timeline by now.
         let (timeline, epoch) = self.records.epochs.read(|epochs| {
             let epoch = epochs.accepted().unwrap_or_default();
             (epochs.record().timeline.clone(), epoch)
@@ -164,7 +171,8 @@ impl Synchroniser {
         let why = leader_lacks("lacks", committed);
         install.keep_old(Reason::Replaced, &why)?;
 
-        // Beside Java and with imported data, this member's idea of what was committed may be wrong.
+        // Beside Java and with imported data, this member's idea of what was committed may be
+        // wrong.
         let epochs = &self.records.epochs;
         if epochs.read(|epochs| epochs.record().confirmed_identity().is_some()) {
             let text = format!(

@@ -1,5 +1,5 @@
-//! Sync streams, which are too large for a link's send queue: a range of the log, the transactions of stubs, or the
-//! whole tree. They are generated in chunks as the socket drains.
+//! Sync streams, which are too large for a link's send queue: a range of the log, the transactions
+//! of stubs, or the whole tree. They are generated in chunks as the socket drains.
 //!
 //! The log is not purged while a learner synchronises from it, unless the disk is nearly full.
 
@@ -20,7 +20,8 @@ use zab::{HistoryForm, Input, LogShape};
 use crate::driver::DriverHandle;
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays later reads.
+/// Bytes of a snapshot per acquisition of the tree's lock. A write waits for one piece, and delays
+/// later reads.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 10;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.
@@ -83,7 +84,8 @@ impl Chunks for History {
 pub(crate) struct FilledStubs {
     log: LogHandle,
     encoded: BytesMut,
-    /// A stub whose transaction was not in the log yet: a leader proposes a transaction before logging it.
+    /// A stub whose transaction was not in the log yet: a leader proposes a transaction before
+    /// logging it.
     waiting: Option<QuorumPacket>,
 }
 
@@ -147,8 +149,8 @@ fn put_filled(
     )))
 }
 
-/// Converts a failed read of the log into the link's error. The checkpoint thread withdraws a damaged part of the log,
-/// so the learner will get a snapshot instead.
+/// Converts a failed read of the log into the link's error. The checkpoint thread withdraws a
+/// damaged part of the log, so the learner will get a snapshot instead.
 fn read_failed(error: StorageError) -> io::Error {
     io::Error::other(error.damage().unwrap_or_else(|| error.to_string()))
 }
@@ -207,10 +209,12 @@ impl Snapshot {
         writer.map_or(Zxid::ZERO, SnapshotWriter::zxid)
     }
 
-    /// Replaces `piece` with the next one. Before the first piece, appends the SNAP packet to `out`.
+    /// Replaces `piece` with the next one. Before the first piece, appends the SNAP packet to
+    /// `out`.
     fn fill_piece(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let tree = self.context.tree.read();
-        // A chunk may run long after its link has closed, when this server already learns from another.
+        // A chunk may run long after its link has closed, when this server already learns from
+        // another.
         if self.context.installs() != self.installs {
             return Err(io::Error::other("the tree was replaced"));
         }

@@ -233,7 +233,8 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
 
-/// The observer gets the transaction, and serves the client, before the follower's log write completes.
+/// The observer gets the transaction, and serves the client, before the follower's log write
+/// completes.
 #[tokio::test]
 async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
@@ -360,7 +361,8 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     disk.stop();
 }
 
-/// Each transaction is larger than the account, and the observer falls behind by far more than its socket holds.
+/// Each transaction is larger than the account, and the observer falls behind by far more than its
+/// socket holds.
 #[tokio::test]
 async fn lagging_learner_gets_everything_from_the_log() {
     let dir = tempfile::tempdir().unwrap();

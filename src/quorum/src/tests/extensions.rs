@@ -4,12 +4,14 @@ use datatree::ops::keeper::Reach;
 
 use super::*;
 
-/// The features of a learner or of an ensemble: the byte about the extensions, no TTLs, and plenty of memory.
+/// The features of a learner or of an ensemble: the byte about the extensions, no TTLs, and plenty
+/// of memory.
 fn features(extensions: u8) -> Vec<u8> {
     [&[extensions, 0][..], &(1_i64 << 40).to_be_bytes()].concat()
 }
 
-/// The leader announces whether the ensemble supports the extensions. A Java leader announces nothing.
+/// The leader announces whether the ensemble supports the extensions. A Java leader announces
+/// nothing.
 #[tokio::test]
 async fn a_follower_has_the_extensions_that_its_leader_has() {
     let mut follower = Follower::serving().await;

@@ -69,8 +69,8 @@ struct Follower {
     _dir: tempfile::TempDir,
 }
 
-/// A unique loopback address for each member, so that the ports are free. The ports are below 10,000, because other
-/// suites use the higher ones, some on the wildcard address.
+/// A unique loopback address for each member, so that the ports are free. The ports are below
+/// 10,000, because other suites use the higher ones, some on the wildcard address.
 fn own_host() -> String {
     static GIVEN: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -318,8 +318,8 @@ fn last(log: &LogHandle) -> Zxid {
     runs.last().map_or(Zxid::ZERO, |(_, last)| *last)
 }
 
-/// If the leader sent faster than the disk writes, the member would never finish stopping. So the member first stops
-/// accepting packets.
+/// If the leader sent faster than the disk writes, the member would never finish stopping. So the
+/// member first stops accepting packets.
 #[tokio::test]
 async fn stopping_member_accepts_no_new_proposals() {
     let mut follower = Follower::serving().await;
@@ -329,8 +329,8 @@ async fn stopping_member_accepts_no_new_proposals() {
     assert_eq!(links.len(), 1);
 
     follower.member.leave();
-    // A packet that was read just before. With no await in between, the member has not yet noticed that the link is
-    // closed.
+    // A packet that was read just before. With no await in between, the member has not yet noticed
+    // that the link is closed.
     let late = links.iter().map(|link| Input::Packet(link.id, proposal(2)));
     follower.member.inputs(late);
     let mut rest = Vec::new();
@@ -524,7 +524,8 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
     disk.stop();
 }
 
-/// A stopping leader no longer receives session touches, but the followers would still commit the expirations.
+/// A stopping leader no longer receives session touches, but the followers would still commit the
+/// expirations.
 #[tokio::test]
 async fn stopping_leader_expires_no_sessions() {
     let dir = tempfile::tempdir().unwrap();
@@ -656,7 +657,8 @@ fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     }
 }
 
-/// Otherwise the state machine would offer learners a purged part of the log, or truncate applied transactions.
+/// Otherwise the state machine would offer learners a purged part of the log, or truncate applied
+/// transactions.
 #[tokio::test]
 async fn the_peer_knows_what_a_read_only_server_has_applied() {
     let mut follower = Follower::serving().await;
@@ -680,8 +682,8 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
     follower.disk.stop();
 }
 
-/// Otherwise the member's snapshot would be as old as the last checkpoint, and a follower with a full disk would have
-/// to log everything since.
+/// Otherwise the member's snapshot would be as old as the last checkpoint, and a follower with a
+/// full disk would have to log everything since.
 #[tokio::test]
 async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
     let zxids = [1, 2].map(|counter| Zxid::new(EPOCH, counter));
@@ -738,8 +740,9 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     disk.stop();
 }
 
-/// A role ends only after all transactions are applied, and a snapshot could overtake that. A client that read from the
-/// new tree would see the new zxid, and never get events for the watched changes.
+/// A role ends only after all transactions are applied, and a snapshot could overtake that. A
+/// client that read from the new tree would see the new zxid, and never get events for the watched
+/// changes.
 #[tokio::test]
 async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     let follower = Follower::serving().await;
@@ -758,7 +761,8 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     began.recv().unwrap();
     let link = member.links.all()[0].id;
     member.input(Input::Down(link));
-    // Each sleep lets all other tasks run, however slow the machine is, because they share this thread.
+    // Each sleep lets all other tasks run, however slow the machine is, because they share this
+    // thread.
     let turn = || tokio::time::sleep(Duration::from_millis(1));
     while !matches!(
         member.core.lock().role,
@@ -770,8 +774,9 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
         member.inputs(notifications());
         turn().await;
     }
-    // The member's connection attempt starts in one round, and the delay ends in the next. If nothing else held it
-    // back, that attempt would arrive before ours, which takes the same code path.
+    // The member's connection attempt starts in one round, and the delay ends in the next. If
+    // nothing else held it back, that attempt would arrive before ours, which takes the same code
+    // path.
     turn().await;
     turn().await;
     let port = follower.listener.local_addr().unwrap().port();
@@ -829,7 +834,8 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
     }
 }
 
-/// The data is older than the dynamic configuration files, for example after restoring a volume snapshot.
+/// The data is older than the dynamic configuration files, for example after restoring a volume
+/// snapshot.
 #[tokio::test]
 async fn accepted_epoch_from_config_version_is_persisted() {
     let dir = tempfile::tempdir().unwrap();
@@ -848,7 +854,8 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     disk.stop();
 }
 
-/// The leader may be lost before UPTODATE. As the next leader, this member would then close live sessions.
+/// The leader may be lost before UPTODATE. As the next leader, this member would then close live
+/// sessions.
 #[tokio::test]
 async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let mut follower = Follower::connected("participant", "").await;
@@ -909,7 +916,8 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         while replica.backlog().bytes <= bytes_max {
             tokio::task::yield_now().await;
         }
-        // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
+        // The link's task runs on this thread. Without backpressure, these yields would let the
+        // task read the rest.
         for _ in 0..2000 {
             tokio::task::yield_now().await;
         }

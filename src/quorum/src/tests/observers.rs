@@ -34,8 +34,8 @@ async fn sync_enabled_false_applies_only_to_observers() {
     }
 }
 
-/// The observer may be a voter in a proposed configuration. In that case no follower serves until the observer has
-/// joined the leader.
+/// The observer may be a voter in a proposed configuration. In that case no follower serves until
+/// the observer has joined the leader.
 #[tokio::test]
 async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay() {
     let lines = "peerType=observer\nobserverMasterPort=14\nconnectToLearnerMasterLimit=1\n";
@@ -50,8 +50,8 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     observer.disk.stop();
 }
 
-/// The leader may need two observers at once. If each tried the followers in between, they could miss each other
-/// forever.
+/// The leader may need two observers at once. If each tried the followers in between, they could
+/// miss each other forever.
 #[tokio::test]
 async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
     let follower = tokio::net::TcpSocket::new_v4().unwrap();

@@ -38,8 +38,9 @@ fn empty_snapshot() -> Vec<u8> {
     bytes
 }
 
-/// A follower that has applied "committed" to the root and logged "proposed", neither of them in a checkpoint. The next
-/// leader has announced a snapshot at `zxid`, and the follower has released its tree.
+/// A follower that has applied "committed" to the root and logged "proposed", neither of them in a
+/// checkpoint. The next leader has announced a snapshot at `zxid`, and the follower has released
+/// its tree.
 async fn receiving(zxid: Zxid) -> Follower {
     let mut follower = Follower::serving().await;
     let member = follower.member.clone();

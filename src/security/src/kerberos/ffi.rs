@@ -1,10 +1,12 @@
-//! Safe wrappers for the functions of MIT's library that we call (RFC 2744, `gssapi_ext.h`, `krb5.h`).
+//! Safe wrappers for the functions of MIT's library that we call (RFC 2744, `gssapi_ext.h`,
+//! `krb5.h`).
 //!
-//! Each handle has one owner, which releases the handle when dropped. The library lets a handle move between threads,
-//! but not be used by two at once, so the owners are `Send` and not `Sync`. The library never writes to its inputs,
-//! although the C declarations lack `const`.
+//! Each handle has one owner, which releases the handle when dropped. The library lets a handle
+//! move between threads, but not be used by two at once, so the owners are `Send` and not `Sync`.
+//! The library never writes to its inputs, although the C declarations lack `const`.
 //!
-//! The crate `libgssapi` is not used, because it links MIT's library, and the binary must start without that library.
+//! The crate `libgssapi` is not used, because it links MIT's library, and the binary must start
+//! without that library.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;
@@ -45,8 +47,8 @@ macro_rules! api {
 
         impl Api {
             fn load() -> Result<Api, libloading::Error> {
-                // SAFETY: the library's initializers have no preconditions. The signatures are those of its headers,
-                // and the pointers stay valid because `Api` owns the library.
+                // SAFETY: the library's initializers have no preconditions. The signatures are
+                // those of its headers, and the pointers stay valid because `Api` owns the library.
                 unsafe {
                     let library = libloading::Library::new(LIBRARY)?;
                     Ok(Api {
@@ -142,7 +144,8 @@ impl Context {
 
         // Kerberos needs one token. Only DCE's variant, which SASL does not use, continues.
         let reply = api.call("accept the ticket", COMPLETE, |minor, output| {
-            // SAFETY: the credentials and the input are live, and the null pointers are for optional parameters.
+            // SAFETY: the credentials and the input are live, and the null pointers are for
+            // optional parameters.
             unsafe {
                 (api.gss_accept_sec_context)(
                     minor,
@@ -177,7 +180,8 @@ impl Context {
         Ok((context, token))
     }
 
-    /// Establishes an initiator's context, if the acceptor's reply proves that the acceptor has the service's key.
+    /// Establishes an initiator's context, if the acceptor's reply proves that the acceptor has the
+    /// service's key.
     pub(crate) fn verify_reply(&mut self, reply: &[u8]) -> Result<(), Error> {
         self.init("authenticate the server", COMPLETE, reply)?;
         Ok(())
@@ -188,17 +192,20 @@ impl Context {
         let api = self.credentials.api;
         let input = Input::new(message);
         api.call("sign a message", COMPLETE, |minor, output| {
-            // SAFETY: the context and the input are live, and the null pointer is for an optional result.
+            // SAFETY: the context and the input are live, and the null pointer is for an optional
+            // result.
             unsafe { (api.gss_wrap)(minor, self.handle, 0, 0, &input, null_mut(), output) }
         })
     }
 
-    /// Verifies a wrapped token, and returns its message. Also rejects a token that is repeated or out of sequence.
+    /// Verifies a wrapped token, and returns its message. Also rejects a token that is repeated or
+    /// out of sequence.
     pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         let input = Input::new(token);
         api.call("verify a message", COMPLETE, |minor, output| {
-            // SAFETY: the context and the input are live, and the null pointers are for optional results.
+            // SAFETY: the context and the input are live, and the null pointers are for optional
+            // results.
             unsafe { (api.gss_unwrap)(minor, self.handle, &input, output, null_mut(), null_mut()) }
         })
     }
@@ -219,8 +226,8 @@ impl Context {
     ) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         api.call(action, expected, |minor, output| {
-            // SAFETY: the context is null or live, the other handles and the input are live, and the null pointers are
-            // for optional parameters.
+            // SAFETY: the context is null or live, the other handles and the input are live, and
+            // the null pointers are for optional parameters.
             unsafe {
                 (api.gss_init_sec_context)(
                     minor,
@@ -268,8 +275,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Acquires credentials. They are for Kerberos alone, so an acceptor rejects the tokens of SPNEGO and other
-    /// mechanisms. `store` names the keytab and the caches.
+    /// Acquires credentials. They are for Kerberos alone, so an acceptor rejects the tokens of
+    /// SPNEGO and other mechanisms. `store` names the keytab and the caches.
     pub(crate) fn acquire(
         usage: Usage,
         name: Option<&Name>,
@@ -296,8 +303,8 @@ impl Credentials {
         let handle = null_mut();
         let mut credentials = Credentials { api, handle };
         api.call(action, COMPLETE, |minor, _| {
-            // SAFETY: the name, the set and the store with its strings outlive the call, which copies what it keeps.
-            // The null pointers are for optional parameters.
+            // SAFETY: the name, the set and the store with its strings outlive the call, which
+            // copies what it keeps. The null pointers are for optional parameters.
             unsafe {
                 (api.gss_acquire_cred_from)(
                     minor,
@@ -377,7 +384,8 @@ impl Profile {
 
     pub(crate) fn default_realm(&self) -> Option<String> {
         let mut realm = null_mut();
-        // SAFETY: the context is live. On success `realm` is a C string, which is copied before it is freed.
+        // SAFETY: the context is live. On success `realm` is a C string, which is copied before it
+        // is freed.
         unsafe {
             if (self.api.krb5_get_default_realm)(self.handle, &mut realm) != 0 {
                 return None;
@@ -391,8 +399,8 @@ impl Profile {
     /// The host's realm according to `[domain_realm]`.
     pub(crate) fn realm_of(&self, host: &CStr) -> Option<String> {
         let mut realms = null_mut();
-        // SAFETY: the context is live. On success `realms` is a null-terminated list of C strings, whose first entry is
-        // copied before the list is freed.
+        // SAFETY: the context is live. On success `realms` is a null-terminated list of C strings,
+        // whose first entry is copied before the list is freed.
         unsafe {
             if (self.api.krb5_get_host_realm)(self.handle, host.as_ptr(), &mut realms) != 0 {
                 return None;
@@ -406,7 +414,8 @@ impl Profile {
     /// Empties a ticket cache. Credentials that refer to the cache stay safe to use.
     pub(crate) fn destroy_cache(&self, name: &CStr) {
         let mut cache = null_mut();
-        // SAFETY: the context is live. On success `cache` is a handle of ours, which the second call releases.
+        // SAFETY: the context is live. On success `cache` is a handle of ours, which the second
+        // call releases.
         unsafe {
             if (self.api.krb5_cc_resolve)(self.handle, name.as_ptr(), &mut cache) == 0 {
                 (self.api.krb5_cc_destroy)(self.handle, cache);
@@ -438,7 +447,8 @@ unsafe fn text(string: *const c_char) -> Option<String> {
 }
 
 impl Api {
-    /// Runs a function that must return the status `expected`, and returns what the function put in the output buffer.
+    /// Runs a function that must return the status `expected`, and returns what the function put in
+    /// the output buffer.
     fn call(
         &self,
         action: &'static str,
@@ -458,11 +468,12 @@ impl Api {
         Err(Error::failed(action, why))
     }
 
-    /// The library's message for a status code. Must run on the thread of the failed call, where the library keeps the
-    /// details.
+    /// The library's message for a status code. Must run on the thread of the failed call, where
+    /// the library keeps the details.
     fn describe(&self, status: u32, kind: c_int) -> String {
         let (_, bytes) = self.with_output(|output| {
-            // SAFETY: the pointers are valid for the results, and null selects the default mechanism.
+            // SAFETY: the pointers are valid for the results, and null selects the default
+            // mechanism.
             unsafe { (self.gss_display_status)(&mut 0, status, kind, null(), &mut 0, output) }
         });
         let text = String::from_utf8_lossy(&bytes);
@@ -480,7 +491,8 @@ impl Api {
             return (major, Vec::new());
         }
 
-        // SAFETY: the library has allocated `length` bytes, which are copied before they are released.
+        // SAFETY: the library has allocated `length` bytes, which are copied before they are
+        // released.
         unsafe {
             let bytes = std::slice::from_raw_parts(output.bytes, output.length).to_vec();
             (self.gss_release_buffer)(&mut 0, &mut output);

@@ -1,13 +1,14 @@
-//! Maps a principal to the id used in ACLs: applies the `security.auth_to_local` rules, and strips the host and realm
-//! if so configured.
+//! Maps a principal to the id used in ACLs: applies the `security.auth_to_local` rules, and strips
+//! the host and realm if so configured.
 //!
 //! ```text
 //! DEFAULT                                     alice@R, alice/host@R -> alice, where R is the default realm
 //! RULE:[2:$1;$2](.*;admin)s/;admin/-root/g    alice/admin@R -> alice;admin -> alice-root
 //! ```
 //!
-//! The first matching rule wins. Corresponds to Java's `KerberosName` and the part of `SaslServerCallbackHandler` that
-//! builds the id. Patterns use the `regex-lite` crate; Java regex features that the crate lacks are rejected.
+//! The first matching rule wins. Corresponds to Java's `KerberosName` and the part of
+//! `SaslServerCallbackHandler` that builds the id. Patterns use the `regex-lite` crate; Java regex
+//! features that the crate lacks are rejected.
 
 use regex_lite::{Captures, Regex};
 
@@ -55,7 +56,8 @@ struct Substitution {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Literal(char),
-    /// In a format, a name component (0 is the realm). In a replacement, a capture group (0 is the whole match).
+    /// In a format, a name component (0 is the realm). In a replacement, a capture group (0 is the
+    /// whole match).
     Number(usize),
 }
 
@@ -107,8 +109,8 @@ impl LocalNames {
         })
     }
 
-    /// Returns the client's id. `asserted` is the requested authorization id, which must be the client's own name. If
-    /// no rule matches, the id is the full principal name.
+    /// Returns the client's id. `asserted` is the requested authorization id, which must be the
+    /// client's own name. If no rule matches, the id is the full principal name.
     pub fn of(
         &self,
         client: &Principal,
@@ -129,8 +131,8 @@ impl LocalNames {
         })
     }
 
-    /// Maps a principal to an id by the first matching rule. `None` if no rule matches, or if that rule yields a name
-    /// with a host or realm; later rules are not tried.
+    /// Maps a principal to an id by the first matching rule. `None` if no rule matches, or if that
+    /// rule yields a name with a host or realm; later rules are not tried.
     fn map(&self, client: &Principal) -> Option<String> {
         let is_local = client.realm() == self.default_realm;
         let short_name = self.rules.iter().find_map(|rule| match rule {
@@ -217,9 +219,10 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
     Ok(rules)
 }
 
-/// Parses a rule's format or replacement into literals and `$n` references. In a format, all digits after a `$` belong
-/// to the number. A replacement follows Java's `Matcher.appendReplacement`: `\` escapes the next character, and `$n`
-/// consumes further digits only while they form a valid group number.
+/// Parses a rule's format or replacement into literals and `$n` references. In a format, all digits
+/// after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`: `\`
+/// escapes the next character, and `$n` consumes further digits only while they form a valid group
+/// number.
 fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, RuleError> {
     let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);
@@ -314,7 +317,8 @@ mod tests {
             ("RULE:[1:$1]s/(a)(l)/$2$1$10\\$/", "alice@S", "laa0$ice"),
             ("RULE:[1:$1]s/i|x*$//g", "alixx@S", "al"),
             ("  DEFAULT  RULE:[2:of-$0]  ", "a/b@S", "of-S"),
-            // The first rule's result contains a realm, so the id is the full name and later rules are not tried.
+            // The first rule's result contains a realm, so the id is the full name and later rules
+            // are not tried.
             ("RULE:[1:$1@$0] RULE:[1:later]", "alice@S", "alice@S"),
             ("", "alice@R", "alice@R"),
         ] {

@@ -1,12 +1,13 @@
-//! Kerberos, by MIT's GSSAPI library. The library is loaded on first use, so a process without Kerberos does not need
-//! the library.
+//! Kerberos, by MIT's GSSAPI library. The library is loaded on first use, so a process without
+//! Kerberos does not need the library.
 //!
-//! An [`Acceptor`] verifies tickets with the keys in a keytab, and never contacts the key distribution center (KDC). An
-//! [`Initiator`] gets tickets from the KDC. Both acquire their credentials anew for each exchange, so a changed keytab
-//! or ticket cache takes effect at once, and no thread has to renew tickets.
+//! An [`Acceptor`] verifies tickets with the keys in a keytab, and never contacts the key
+//! distribution center (KDC). An [`Initiator`] gets tickets from the KDC. Both acquire their
+//! credentials anew for each exchange, so a changed keytab or ticket cache takes effect at once,
+//! and no thread has to renew tickets.
 //!
-//! **Every call may block** on files, DNS or the KDC, and must stay off the I/O threads. Corresponds to the JDK's
-//! `Krb5LoginModule` and to ZooKeeper's `Login` and `KerberosName`.
+//! **Every call may block** on files, DNS or the KDC, and must stay off the I/O threads.
+//! Corresponds to the JDK's `Krb5LoginModule` and to ZooKeeper's `Login` and `KerberosName`.
 
 mod ffi;
 pub mod local_name;
@@ -47,8 +48,9 @@ impl Error {
     }
 }
 
-/// Makes the library read `path` in place of `/etc/krb5.conf`. That changes the environment, so the first call must
-/// precede the second thread of the process. Later calls repeat the checks. Does not load the library.
+/// Makes the library read `path` in place of `/etc/krb5.conf`. That changes the environment, so the
+/// first call must precede the second thread of the process. Later calls repeat the checks. Does
+/// not load the library.
 pub fn select_config(path: &Path) -> Result<(), Error> {
     ffi::set_config_variable(path);
     check_selected(path)
@@ -79,7 +81,8 @@ pub fn default_realm() -> Result<Option<String>, Error> {
 pub struct Acceptor {
     keytab: CString,
     principal: String,
-    /// A file in memory. The library's default is in `/var/tmp`, which a container may lack or mount read-only.
+    /// A file in memory. The library's default is in `/var/tmp`, which a container may lack or
+    /// mount read-only.
     replay_cache: OwnedFd,
 }
 
@@ -98,8 +101,8 @@ impl Acceptor {
         Ok(acceptor)
     }
 
-    /// Verifies an initiator's first token. Returns the established context, the initiator's name, and the token for
-    /// mutual authentication, which is empty unless the initiator asked for one.
+    /// Verifies an initiator's first token. Returns the established context, the initiator's name,
+    /// and the token for mutual authentication, which is empty unless the initiator asked for one.
     pub(crate) fn accept(&self, token: &[u8]) -> Result<(Context, Principal, Vec<u8>), Error> {
         let (context, name, reply) = Context::accept(self.credentials()?, token)?;
         let client = match String::from_utf8(name) {
@@ -123,8 +126,8 @@ impl Acceptor {
 pub enum Source {
     /// Logs in whenever an exchange finds no valid ticket in memory.
     Keytab { path: PathBuf, principal: String },
-    /// A cache that `kinit` fills. Without a path, the user's default cache. With a principal, the cache must be that
-    /// principal's.
+    /// A cache that `kinit` fills. Without a path, the user's default cache. With a principal, the
+    /// cache must be that principal's.
     TicketCache {
         path: Option<PathBuf>,
         principal: Option<String>,
@@ -138,8 +141,8 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Fails if a keytab has no key of the principal. Does not contact the KDC, so that a server starts while the KDC
-    /// is down.
+    /// Fails if a keytab has no key of the principal. Does not contact the KDC, so that a server
+    /// starts while the KDC is down.
     pub fn new(source: Source) -> Result<Initiator, Error> {
         // Reports a missing library or a malformed `krb5.conf` now, not at the first exchange.
         Profile::read()?;
@@ -151,8 +154,8 @@ impl Initiator {
 
     /// Returns a context that awaits the acceptor's reply, and the first token.
     pub(crate) fn initiate(&self, service: &str, host: &str) -> Result<(Context, Vec<u8>), Error> {
-        // The library would canonicalize a host-based name by reverse DNS, which the JDK does not. An empty realm
-        // stands for the initiator's realm.
+        // The library would canonicalize a host-based name by reverse DNS, which the JDK does not.
+        // An empty realm stands for the initiator's realm.
         let host = host.to_ascii_lowercase();
         let profile = Profile::read()?;
         let realm = profile.realm_of(&c_string(host.as_str())?);
@@ -167,8 +170,8 @@ impl Initiator {
 
         match &self.source {
             Source::Keytab { path, principal } => {
-                /// Serialises logins. A login empties the ticket cache, so concurrent logins could remove each other's
-                /// tickets.
+                /// Serialises logins. A login empties the ticket cache, so concurrent logins could
+                /// remove each other's tickets.
                 static LOGIN: Mutex<()> = Mutex::new(());
                 let cache = memory_cache(principal, service, &host)?;
                 let with_keytab = |keytab: &CStr| {
@@ -176,7 +179,8 @@ impl Initiator {
                     initiate(Some(principal), &store)
                 };
 
-                // With the real keytab, the library would wait for the KDC after half of a ticket's lifetime.
+                // With the real keytab, the library would wait for the KDC after half of a ticket's
+                // lifetime.
                 let from_cache = || with_keytab(c"MEMORY:empty");
                 from_cache().or_else(|_| {
                     let _login = LOGIN.lock();
@@ -193,8 +197,8 @@ impl Initiator {
         }
     }
 
-    /// Makes the next exchange with `service/host` get a new ticket, because the service may have a new key. Leaves a
-    /// user's ticket cache alone.
+    /// Makes the next exchange with `service/host` get a new ticket, because the service may have a
+    /// new key. Leaves a user's ticket cache alone.
     pub fn discard_ticket(&self, service: &str, host: &str) -> Result<(), Error> {
         if let Source::Keytab { principal, .. } = &self.source {
             Profile::read()?.destroy_cache(&memory_cache(principal, service, host)?);
@@ -203,14 +207,15 @@ impl Initiator {
     }
 }
 
-/// The name of the in-memory ticket cache for one target. Each target has its own cache, so that a login or a rejection
-/// leaves the tickets for other targets alone.
+/// The name of the in-memory ticket cache for one target. Each target has its own cache, so that a
+/// login or a rejection leaves the tickets for other targets alone.
 fn memory_cache(principal: &str, service: &str, host: &str) -> Result<CString, Error> {
     let host = host.to_ascii_lowercase();
     c_string(format!("MEMORY:{principal} {service}/{host}"))
 }
 
-/// The library's name for a keytab or a ticket cache. Without the prefix, a colon in the path would end a type.
+/// The library's name for a keytab or a ticket cache. Without the prefix, a colon in the path would
+/// end a type.
 fn file_name(path: &Path) -> Result<CString, Error> {
     c_string([b"FILE:", path.as_os_str().as_bytes()].concat())
 }

@@ -17,7 +17,8 @@ pub enum PrincipalError {
 }
 
 impl Principal {
-    /// Parses a name from a configuration file or a ticket. A name without a realm gets `default_realm`.
+    /// Parses a name from a configuration file or a ticket. A name without a realm gets
+    /// `default_realm`.
     pub fn parse(text: &str, default_realm: Option<&str>) -> Result<Principal, PrincipalError> {
         let parts = text.split_once('@').or(Some(text).zip(default_realm));
         let (name, realm) = parts.ok_or_else(|| PrincipalError::NoRealm(text.to_owned()))?;
@@ -33,9 +34,10 @@ impl Principal {
         }
     }
 
-    /// Whether all parts are non-empty and free of special characters. The library escapes a `/` or `@` inside a
-    /// component with a backslash, and such a name could collide with another principal. Control characters could forge
-    /// log lines. Like Java's `KerberosName`, allows at most two components.
+    /// Whether all parts are non-empty and free of special characters. The library escapes a `/` or
+    /// `@` inside a component with a backslash, and such a name could collide with another
+    /// principal. Control characters could forge log lines. Like Java's `KerberosName`, allows at
+    /// most two components.
     fn is_well_formed(&self) -> bool {
         let is_plain = |part: &String| {
             !part.is_empty() && !part.contains(|c: char| "/@\\".contains(c) || c.is_control())

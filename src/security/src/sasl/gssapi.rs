@@ -9,17 +9,19 @@
 //! which layer, as whom to act              ->  step
 //! ```
 //!
-//! Every step calls the [`kerberos`] library, and may block. Corresponds to the JDK's `GssKrb5Server` and
-//! `GssKrb5Client`.
+//! Every step calls the [`kerberos`] library, and may block. Corresponds to the JDK's
+//! `GssKrb5Server` and `GssKrb5Client`.
 
 use crate::kerberos::principal::Principal;
 use crate::kerberos::{self, Acceptor, Context, Initiator};
 
-/// Maximum token size. Tickets from large directories list the user's groups, but stay below 64 KiB.
+/// Maximum token size. Tickets from large directories list the user's groups, but stay below
+/// 64 KiB.
 pub const TOKEN_BYTES_MAX: usize = 128 << 10;
 /// The bit for "no security layer", in the offer and in the choice.
 const NO_LAYER: u8 = 1;
-/// Offers no security layer. The other bytes are the buffer size that the JDK announces, meaningless without a layer.
+/// Offers no security layer. The other bytes are the buffer size that the JDK announces,
+/// meaningless without a layer.
 const OFFER: [u8; 4] = [NO_LAYER, 1, 0, 0];
 /// Chooses no security layer, and no authorization id.
 const CHOICE: [u8; 4] = [NO_LAYER, 0, 0, 0];

@@ -7,13 +7,13 @@
 //! };
 //! ```
 //!
-//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's modules for passwords, and those
-//! options of the JDK's `Krb5LoginModule` that select a keytab or a ticket cache. `${...}` is not expanded: a section
-//! that contains it is unusable.
+//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's modules
+//! for passwords, and those options of the JDK's `Krb5LoginModule` that select a keytab or a ticket
+//! cache. `${...}` is not expanded: a section that contains it is unusable.
 //!
-//! Other modules may stand beside those. ZooKeeper runs a module only to log itself in, never to check a client, and takes
-//! the accounts from the options of all modules. The exception is another module for Kerberos, with which ZooKeeper would
-//! accept no password.
+//! Other modules may stand beside those. ZooKeeper runs a module only to log itself in, never to
+//! check a client, and takes the accounts from the options of all modules. The exception is another
+//! module for Kerberos, with which ZooKeeper would accept no password.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +31,8 @@ use super::{Accounts, Login, Password};
 use crate::kerberos::Source;
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// Kafka's guides use its modules instead of ZooKeeper's. All are equivalent: the mechanism is still DIGEST-MD5.
+/// Kafka's guides use its modules instead of ZooKeeper's. All are equivalent: the mechanism is
+/// still DIGEST-MD5.
 const FOR_PASSWORDS: [&str; 3] = [
     DIGEST,
     "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -100,8 +101,8 @@ impl Module {
         self.file("keyTab").filter(|_| self.is_on("useKeyTab"))
     }
 
-    /// The option `principal`, unless it is `*`. In the JDK, `*` means any principal in the keytab, but with `*`
-    /// ZooKeeper expects DIGEST-MD5 in the section.
+    /// The option `principal`, unless it is `*`. In the JDK, `*` means any principal in the keytab,
+    /// but with `*` ZooKeeper expects DIGEST-MD5 in the section.
     fn principal(&self) -> Option<String> {
         self.option("principal").filter(|name| name != "*")
     }
@@ -187,12 +188,13 @@ pub enum Offer {
 pub struct KeytabLogin {
     pub keytab: PathBuf,
     pub principal: String,
-    /// Whether the section also defines password accounts. These are ignored, as on the JVM, because clients do not
-    /// announce their mechanism.
+    /// Whether the section also defines password accounts. These are ignored, as on the JVM,
+    /// because clients do not announce their mechanism.
     pub has_ignored_accounts: bool,
 }
 
-/// The credentials with which a client or a member authenticates to a server, as they are written in the section.
+/// The credentials with which a client or a member authenticates to a server, as they are written
+/// in the section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
     Password(Login),
@@ -213,8 +215,8 @@ impl Section {
         }))
     }
 
-    /// The section's credentials: a password, a keytab or a ticket cache. The keytab is preferred to the ticket cache,
-    /// because a keytab does not expire. The principal is the same.
+    /// The section's credentials: a password, a keytab or a ticket cache. The keytab is preferred
+    /// to the ticket cache, because a keytab does not expire. The principal is the same.
     pub fn credentials(&self) -> Result<Credentials, SectionError> {
         let Some(kerberos) = self.kerberos()? else {
             return self.login().map(Credentials::Password);
@@ -310,7 +312,8 @@ fn word(text: &str) -> IResult<&str, &str> {
         .parse(text)
 }
 
-/// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same line.
+/// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same
+/// line.
 fn string(text: &str) -> IResult<&str, String> {
     let escape = preceded(char('\\'), alt((octal, named, none_of("\r\n"))));
     let inside = many0(alt((none_of("\"\\\r\n"), escape)));
@@ -330,7 +333,8 @@ fn named(text: &str) -> IResult<&str, char> {
     .parse(text)
 }
 
-/// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a byte.
+/// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a
+/// byte.
 fn octal(text: &str) -> IResult<&str, char> {
     let byte = |digits_max| {
         let digits = take_while_m_n(1, digits_max, |c: char| c.is_digit(8));

@@ -1,7 +1,8 @@
-//! SASL authentication, which sends no password: the mechanisms DIGEST-MD5 (user and password) and GSSAPI (Kerberos),
-//! and JAAS files, which select the mechanism and hold the accounts.
+//! SASL authentication, which sends no password: the mechanisms DIGEST-MD5 (user and password) and
+//! GSSAPI (Kerberos), and JAAS files, which select the mechanism and hold the accounts.
 //!
-//! Each mechanism has a server side and a client side. Members use both, and so authenticate as clients do.
+//! Each mechanism has a server side and a client side. Members use both, and so authenticate as
+//! clients do.
 //!
 //! Knows no sockets or packets: the caller passes in tokens and nonces. Corresponds to the JDK's
 //! `DigestMD5Server`, `DigestMD5Client` and `ConfigFile`, and to ZooKeeper's `DigestLoginModule`.

@@ -18,8 +18,8 @@ pub struct ServiceName {
 pub struct MalformedServiceName(String);
 
 impl ServiceName {
-    /// Parses `service/host`. As in Java, a realm is allowed and has no effect: the Kerberos configuration maps the
-    /// host to its realm.
+    /// Parses `service/host`. As in Java, a realm is allowed and has no effect: the Kerberos
+    /// configuration maps the host to its realm.
     pub fn parse(text: &str) -> Result<ServiceName, MalformedServiceName> {
         let name = text.split_once('@').map_or(text, |(name, _)| name);
         match name.split('/').collect::<Vec<_>>()[..] {
@@ -35,7 +35,8 @@ impl ServiceName {
         &self.service
     }
 
-    /// The principal's host, in lower case. `dialled` is called only for `_HOST`, because it may have to ask DNS.
+    /// The principal's host, in lower case. `dialled` is called only for `_HOST`, because it may
+    /// have to ask DNS.
     pub fn host(&self, dialled: impl FnOnce() -> String) -> String {
         self.host.clone().unwrap_or_else(dialled).to_lowercase()
     }

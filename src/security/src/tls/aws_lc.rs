@@ -1,7 +1,9 @@
-//! Verifies certificate chains and CRLs with AWS-LC's `X509_verify_cert`. All calls into AWS-LC's C API are here.
+//! Verifies certificate chains and CRLs with AWS-LC's `X509_verify_cert`. All calls into AWS-LC's C
+//! API are here.
 //!
-//! AWS-LC is stricter than Java about trust anchors, and more lenient about key sizes. Both follow Java here. Key usage
-//! is left to the caller, because Java checks it in the leaf only, and accepts anyExtendedKeyUsage.
+//! AWS-LC is stricter than Java about trust anchors, and more lenient about key sizes. Both follow
+//! Java here. Key usage is left to the caller, because Java checks it in the leaf only, and accepts
+//! anyExtendedKeyUsage.
 
 use std::ffi::{CStr, c_int, c_long, c_ulong};
 use std::ptr::{self, NonNull};
@@ -10,8 +12,8 @@ use std::sync::Arc;
 use aws_lc_sys as sys;
 use rustls::{CertificateError, OtherError};
 
-/// The smallest accepted key size, as in the JDK's default `jdk.certpath.disabledAlgorithms`. AWS-LC itself refuses MD5
-/// and small curves.
+/// The smallest accepted key size, as in the JDK's default `jdk.certpath.disabledAlgorithms`.
+/// AWS-LC itself refuses MD5 and small curves.
 const RSA_AND_DSA_BITS_MIN: c_int = 1024;
 
 /// A parsed certificate.
@@ -47,17 +49,19 @@ pub enum Error {
 const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 
 impl X509 {
-    /// Parses a certificate. Also returns `None` if an extension is invalid, because such a certificate cannot be part
-    /// of a chain.
+    /// Parses a certificate. Also returns `None` if an extension is invalid, because such a
+    /// certificate cannot be part of a chain.
     pub(crate) fn parse(der: &[u8]) -> Option<X509> {
         X509::new(decode(der, sys::d2i_X509, sys::X509_free)?, der)
     }
 
-    /// Parses a peer's own certificate. AWS-LC takes a certificate with its CA's name for self-signed, and looks for no
-    /// issuer. So the parsed subject gets another attribute. The signature is still verified over the original bytes.
+    /// Parses a peer's own certificate. AWS-LC takes a certificate with its CA's name for
+    /// self-signed, and looks for no issuer. So the parsed subject gets another attribute. The
+    /// signature is still verified over the original bytes.
     pub(crate) fn parse_leaf(der: &[u8]) -> Option<X509> {
         let raw = decode(der, sys::d2i_X509, sys::X509_free)?;
-        // SAFETY: the certificate is alive, owns both names, and is not shared yet. A length of -1 means a C string.
+        // SAFETY: the certificate is alive, owns both names, and is not shared yet. A length of -1
+        // means a C string.
         unsafe {
             let subject = sys::X509_get_subject_name(raw.get());
             if sys::X509_NAME_cmp(subject, sys::X509_get_issuer_name(raw.get())) == 0 {
@@ -88,7 +92,8 @@ impl X509 {
         &self.der
     }
 
-    /// Whether the certificate may issue others: its extensions say so, or it is self-signed and of version 1.
+    /// Whether the certificate may issue others: its extensions say so, or it is self-signed and of
+    /// version 1.
     pub(crate) fn is_ca(&self) -> bool {
         // SAFETY: the certificate is alive.
         unsafe { sys::X509_check_ca(self.raw.get()) == 1 }
@@ -99,8 +104,8 @@ impl X509 {
         unsafe { sys::X509_get_version(self.raw.get()) == 0 }
     }
 
-    /// Whether this certificate's issuer is the subject of `issuer`. Compares only the names, ignoring case and string
-    /// types.
+    /// Whether this certificate's issuer is the subject of `issuer`. Compares only the names,
+    /// ignoring case and string types.
     pub(crate) fn names_as_issuer(&self, issuer: &X509) -> bool {
         // SAFETY: both certificates are alive, and own their names.
         unsafe {
@@ -149,7 +154,8 @@ impl Crl {
         })
     }
 
-    /// Whether this CRL was issued before another from the same issuer. Within one second, the CRL numbers decide.
+    /// Whether this CRL was issued before another from the same issuer. Within one second, the CRL
+    /// numbers decide.
     pub(crate) fn is_before(&self, other: &Crl) -> bool {
         if self.this_update != other.this_update {
             return self.this_update < other.this_update;
@@ -175,7 +181,8 @@ impl Crl {
     }
 }
 
-/// Builds and verifies the chain from `leaf` to `anchor`, and returns it with both. `others` may be in any order.
+/// Builds and verifies the chain from `leaf` to `anchor`, and returns it with both. `others` may be
+/// in any order.
 pub(crate) fn verify(
     leaf: &X509,
     others: &[X509],
@@ -189,8 +196,8 @@ pub(crate) fn verify(
     Ok(chain)
 }
 
-/// Whether `crl` revokes the first certificate of `chain`, which is the result of [`verify`] or a tail of it. Fails if
-/// the CRL has the wrong issuer, signature or scope. Ignores the CRL's dates.
+/// Whether `crl` revokes the first certificate of `chain`, which is the result of [`verify`] or a
+/// tail of it. Fails if the CRL has the wrong issuer, signature or scope. Ignores the CRL's dates.
 pub(crate) fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, Error> {
     let [leaf, others @ .., anchor] = chain else {
         return Err(Error::UnknownIssuer);
@@ -216,8 +223,9 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
         Check::Revocation(crl) => Some(&crl.raw),
     })?;
 
-    // SAFETY: the context borrows the store, the stacks and their elements. It is declared last, so it is freed first.
-    // The anyPolicy object is static, so freeing it with the parameters does nothing. The chain belongs to the context.
+    // SAFETY: the context borrows the store, the stacks and their elements. It is declared last, so
+    // it is freed first. The anyPolicy object is static, so freeing it with the parameters does
+    // nothing. The chain belongs to the context.
     unsafe {
         let store = Owned::new(sys::X509_STORE_new(), sys::X509_STORE_free).ok_or(OUT_OF_MEMORY)?;
         let owner = Owned::new(sys::X509_STORE_CTX_new(), sys::X509_STORE_CTX_free);
@@ -286,7 +294,8 @@ unsafe extern "C" fn on_revocation_error(ok: c_int, context: *mut sys::X509_STOR
     match unsafe { current_error(context) } {
         // In Java a trust anchor may sign CRLs whatever its key usage.
         (sys::X509_V_ERR_KEYUSAGE_NO_CRL_SIGN, 1) => 1,
-        // The whole chain has met its name constraints. In a tail of it, a CA would be held to the rules for a leaf.
+        // The whole chain has met its name constraints. In a tail of it, a CA would be held to the
+        // rules for a leaf.
         (
             sys::X509_V_ERR_PERMITTED_VIOLATION
             | sys::X509_V_ERR_EXCLUDED_VIOLATION
@@ -298,7 +307,8 @@ unsafe extern "C" fn on_revocation_error(ok: c_int, context: *mut sys::X509_STOR
     }
 }
 
-/// The error code, and how far below the top of the chain the error is. The caller passes a running verification.
+/// The error code, and how far below the top of the chain the error is. The caller passes a running
+/// verification.
 unsafe fn current_error(context: *mut sys::X509_STORE_CTX) -> (c_int, c_int) {
     // SAFETY: a running verification has a chain.
     unsafe {
@@ -353,8 +363,8 @@ struct Owned<T>(NonNull<T>, Free<T>);
 type Free<T> = unsafe extern "C" fn(*mut T);
 type Decode<T> = unsafe extern "C" fn(*mut *mut T, *mut *const u8, c_long) -> *mut T;
 
-// SAFETY: certificates and CRLs are not changed after parsing, except for caches that AWS-LC fills under a lock. Their
-// reference counts are atomic.
+// SAFETY: certificates and CRLs are not changed after parsing, except for caches that AWS-LC fills
+// under a lock. Their reference counts are atomic.
 unsafe impl Send for Owned<sys::X509> {}
 // SAFETY: as above.
 unsafe impl Sync for Owned<sys::X509> {}
@@ -364,7 +374,8 @@ unsafe impl Send for Owned<sys::X509_CRL> {}
 unsafe impl Sync for Owned<sys::X509_CRL> {}
 
 impl<T> Owned<T> {
-    /// Takes ownership of `raw`. The caller passes null, or an object that it owns and that `free` frees.
+    /// Takes ownership of `raw`. The caller passes null, or an object that it owns and that `free`
+    /// frees.
     unsafe fn new(raw: *mut T, free: Free<T>) -> Option<Owned<T>> {
         NonNull::new(raw).map(|raw| Owned(raw, free))
     }
@@ -385,7 +396,8 @@ impl<T> Drop for Owned<T> {
 fn decode<T>(der: &[u8], d2i: Decode<T>, free: Free<T>) -> Option<Owned<T>> {
     let mut next = der.as_ptr();
     let length = c_long::try_from(der.len()).ok()?;
-    // SAFETY: `d2i` reads at most `length` bytes, and returns null or a new object that does not point into them.
+    // SAFETY: `d2i` reads at most `length` bytes, and returns null or a new object that does not
+    // point into them.
     let parsed = unsafe {
         let parsed = Owned::new(d2i(ptr::null_mut(), &raw mut next, length), free);
         sys::ERR_clear_error();

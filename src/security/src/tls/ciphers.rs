@@ -23,8 +23,9 @@ fn find(name: &str) -> Option<SupportedCipherSuite> {
     })
 }
 
-/// Removes the record limit from a TLS 1.2 suite, as in Java and OpenSSL. TLS 1.2 has no key update, so rustls would
-/// close a connection after 2^24 records, however small. A busy leader sends that many within hours.
+/// Removes the record limit from a TLS 1.2 suite, as in Java and OpenSSL. TLS 1.2 has no key
+/// update, so rustls would close a connection after 2^24 records, however small. A busy leader
+/// sends that many within hours.
 fn without_record_limit(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
     let SupportedCipherSuite::Tls12(suite) = *suite else {
         return *suite;

@@ -1,6 +1,8 @@
-//! Applies name constraints to the common names that AWS-LC exempts: an IP address, or a host name without a dot.
+//! Applies name constraints to the common names that AWS-LC exempts: an IP address, or a host name
+//! without a dot.
 //!
-//! Host name verification accepts both, and so do ACLs. Corresponds to a part of Java's `NameConstraintsExtension`.
+//! Host name verification accepts both, and so do ACLs. Corresponds to a part of Java's
+//! `NameConstraintsExtension`.
 
 use std::net::IpAddr;
 
@@ -8,8 +10,8 @@ use super::aws_lc::X509;
 use super::names;
 use super::x509::{ADDRESS, Certificate, DNS, GeneralName};
 
-/// Whether the intermediate CAs of a verified chain allow the leaf's common name. As in Java, the common name is exempt
-/// if the leaf has an alternative name of the same type.
+/// Whether the intermediate CAs of a verified chain allow the leaf's common name. As in Java, the
+/// common name is exempt if the leaf has an alternative name of the same type.
 pub(crate) fn allow_common_name(chain: &[X509]) -> bool {
     let [leaf, intermediates @ .., _anchor] = chain else {
         return true;

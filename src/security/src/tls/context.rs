@@ -1,5 +1,6 @@
-//! Builds the rustls configurations from the settings, and rebuilds them when a store changes. Open connections keep
-//! their old configuration. Corresponds to Java's `SSLContextAndOptions` and `FileChangeWatcher`.
+//! Builds the rustls configurations from the settings, and rebuilds them when a store changes. Open
+//! connections keep their old configuration. Corresponds to Java's `SSLContextAndOptions` and
+//! `FileChangeWatcher`.
 
 use std::net::{IpAddr, ToSocketAddrs};
 use std::ops::RangeInclusive;
@@ -56,7 +57,8 @@ pub struct Current {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dates {
     Valid,
-    /// A certificate is outside its dates, but a peer may have stored it as trusted, or may not need it.
+    /// A certificate is outside its dates, but a peer may have stored it as trusted, or may not
+    /// need it.
     Doubtful,
     /// The certificate of every key comes from a CA, and is outside its dates.
     Invalid,
@@ -73,8 +75,8 @@ impl Current {
         self.client_keys.dates(now)
     }
 
-    /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
-    /// certificate, which may have expired since.
+    /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first
+    /// handshake checked the certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
         let Some(trust) = &self.trust else {
             return Ok(());
@@ -89,16 +91,16 @@ impl Current {
 
         let checked = trust.check(own, others, Purpose::Client, now);
         checked.map_err(|why| {
-            // Otherwise the client would resume again. A full handshake reports the reason to the client, or gets a new
-            // certificate.
+            // Otherwise the client would resume again. A full handshake reports the reason to the
+            // client, or gets a new certificate.
             self.resumable.forget_all();
             why.into()
         })
     }
 }
 
-/// Identifies a file and its content, after following symlinks. The stamp changes when the file is replaced, and also
-/// when its owner or mode changes, which may make the file readable.
+/// Identifies a file and its content, after following symlinks. The stamp changes when the file is
+/// replaced, and also when its owner or mode changes, which may make the file readable.
 type Stamp = Option<(u64, u64, u64, (i64, i64))>;
 
 impl TlsContext {
@@ -107,7 +109,8 @@ impl TlsContext {
         Ok(TlsContext::of(settings, current, CrlCache::default()))
     }
 
-    /// Like [`TlsContext::new`], but shares with this context the stores and CRLs that have not changed.
+    /// Like [`TlsContext::new`], but shares with this context the stores and CRLs that have not
+    /// changed.
     pub fn reopen(&self, settings: Tls) -> Result<TlsContext, StoreError> {
         let mut current = self.current();
         if settings != self.settings || stamps(&settings) != current.stamps {
@@ -133,8 +136,8 @@ impl TlsContext {
         self.current.read().clone()
     }
 
-    /// Reloads the stores if one of them changed. On failure the old ones stay in use. Returns `None` if nothing
-    /// changed.
+    /// Reloads the stores if one of them changed. On failure the old ones stay in use. Returns
+    /// `None` if nothing changed.
     pub fn reload(&self) -> Option<Result<(), StoreError>> {
         let has_changed = stamps(&self.settings) != *self.stamps.lock();
         has_changed.then(|| self.force_reload())
@@ -148,8 +151,8 @@ impl TlsContext {
         load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded))
     }
 
-    /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host that this server
-    /// dialled, or `None` for an inbound connection.
+    /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host
+    /// that this server dialled, or `None` for an inbound connection.
     pub fn check_peer(
         &self,
         chain: &[CertificateDer<'static>],
@@ -190,7 +193,8 @@ impl TlsContext {
         }
     }
 
-    /// Checks this server's own certificates as a peer with the same settings would, apart from names and revocation.
+    /// Checks this server's own certificates as a peer with the same settings would, apart from
+    /// names and revocation.
     pub fn check_own_chains(&self) -> Result<(), PeerError> {
         let current = self.current();
         let check = |keys: &Keys, trust: Option<&Trust>, purpose| {
@@ -217,8 +221,9 @@ impl TlsContext {
         Ok(())
     }
 
-    /// Checks this server's own certificate as a peer would that dials `host`. Blocks on DNS, unless the certificate
-    /// names `host`. A host without an address passes, because the certificate may name that address.
+    /// Checks this server's own certificate as a peer would that dials `host`. Blocks on DNS,
+    /// unless the certificate names `host`. A host without an address passes, because the
+    /// certificate may name that address.
     pub fn check_own_host(&self, host: &str) -> Result<(), PeerError> {
         self.current().keys.check_any(|own, _| {
             if !self.settings.verify_server_host || names::check_host(own, host).is_ok() {
@@ -241,8 +246,8 @@ impl TlsContext {
         settings.crl || settings.verify_server_host || settings.verify_client_host
     }
 
-    /// Checks the IP address first, then the name: the host that was dialled, or else the reverse DNS name of the
-    /// address.
+    /// Checks the IP address first, then the name: the host that was dialled, or else the reverse
+    /// DNS name of the address.
     fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), PeerError> {
         let by_address = names::check_host(own, &address.to_string());
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
@@ -366,8 +371,9 @@ pub fn for_client(
     client_of(keys, trust, protocols, cipher_suites).map_err(|e| store::error(trust_store, e))
 }
 
-/// Builds a client configuration for connecting to the server that has these settings. Trusts only the key store's
-/// certificate, and presents that same certificate unless there is a client key store.
+/// Builds a client configuration for connecting to the server that has these settings. Trusts only
+/// the key store's certificate, and presents that same certificate unless there is a client key
+/// store.
 pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let store = &settings.key_store;
     let own = store::read_keys(store)?
@@ -422,7 +428,8 @@ fn new_trust(
     Ok(Arc::new(trust))
 }
 
-/// Warns about each certificate that AWS-LC cannot parse, although Java may. `refused` says what fails as a result.
+/// Warns about each certificate that AWS-LC cannot parse, although Java may. `refused` says what
+/// fails as a result.
 fn warn_if_malformed(
     store: &TlsStore,
     certificates: &[CertificateDer<'_>],

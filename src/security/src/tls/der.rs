@@ -1,5 +1,5 @@
-//! The subset of DER (X.690) that keys, certificates and stores need. Parsing is zero-copy, and every length is checked
-//! against the input.
+//! The subset of DER (X.690) that keys, certificates and stores need. Parsing is zero-copy, and
+//! every length is checked against the input.
 
 pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
@@ -53,7 +53,8 @@ impl<'a> Reader<'a> {
             0x81..=0x84 => {
                 let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
                 let length = digits.iter().fold(0, |sum, d| sum << 8 | usize::from(*d));
-                // Only the shortest encoding of a length is valid, so that signed data is unambiguous.
+                // Only the shortest encoding of a length is valid, so that signed data is
+                // unambiguous.
                 let is_shortest = digits[0] != 0 && length > 0x7f;
                 if !is_shortest {
                     return None;

@@ -1,5 +1,6 @@
-//! Reads JKS, Java's own key store format. The file is protected by a digest, and private keys by a key stream, both
-//! derived from the password with SHA-1. Corresponds to Java's `sun.security.provider.JavaKeyStore`.
+//! Reads JKS, Java's own key store format. The file is protected by a digest, and private keys by a
+//! key stream, both derived from the password with SHA-1. Corresponds to Java's
+//! `sun.security.provider.JavaKeyStore`.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest, Sha1};
@@ -20,8 +21,8 @@ const PROTECTOR: [u8; 12] = [
     0x06, 0x0a, 0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01,
 ];
 
-/// Reads the keys and certificates of a store. With an empty password the digest is not checked, and only certificates,
-/// which are not secret, can be read.
+/// Reads the keys and certificates of a store. With an empty password the digest is not checked,
+/// and only certificates, which are not secret, can be read.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     // Java hashes the two bytes of each UTF-16 unit.
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -106,7 +107,8 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Decrypts a private key: SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor stream, digest } }
+/// Decrypts a private key: SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor
+/// stream, digest } }
 fn reveal(hidden: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     let mut info = Reader::new(hidden).enter(SEQUENCE)?;
     if !info.take(SEQUENCE)?.contents.starts_with(&PROTECTOR) {
@@ -149,7 +151,8 @@ mod tests {
         ) {
             for store in STORES {
                 let mut store = store.to_vec();
-                // Mutate one byte anywhere, and one near the start, where the counts and lengths are.
+                // Mutate one byte anywhere, and one near the start, where the counts and lengths
+                // are.
                 for at in [at.index(store.len()), at.index(40)] {
                     store[at] = byte;
                 }

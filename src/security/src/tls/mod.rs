@@ -1,9 +1,10 @@
 //! TLS for client and server-to-server connections, built from stores and settings.
 //!
-//! The handshake checks that the peer has a trusted certificate. Host name verification and revocation checks follow
-//! before any data is read.
+//! The handshake checks that the peer has a trusted certificate. Host name verification and
+//! revocation checks follow before any data is read.
 //!
-//! Must not know what is sent over a connection. Corresponds to Java's `X509Util` and its subclasses.
+//! Must not know what is sent over a connection. Corresponds to Java's `X509Util` and its
+//! subclasses.
 
 mod aws_lc;
 mod ciphers;

@@ -1,7 +1,7 @@
 //! Names in certificates: the subject as text, and the hosts that a certificate is valid for.
 //!
-//! The text matches Java's `X500Principal.getName()` byte for byte, because ACLs contain subjects. Hosts are matched as
-//! in `ZKHostnameVerifier`.
+//! The text matches Java's `X500Principal.getName()` byte for byte, because ACLs contain subjects.
+//! Hosts are matched as in `ZKHostnameVerifier`.
 
 use std::net::IpAddr;
 
@@ -51,8 +51,9 @@ fn rfc2253(Attribute { kind, value }: &Attribute<'_>) -> String {
     }
 }
 
-/// The text of an attribute's value. `None` if Java does not read the value as a string. Java 17 decodes every string
-/// type as UTF-8, even BMPString and T61String, and existing ACLs contain the result.
+/// The text of an attribute's value. `None` if Java does not read the value as a string. Java 17
+/// decodes every string type as UTF-8, even BMPString and T61String, and existing ACLs contain the
+/// result.
 fn string_of(value: &Element<'_>) -> Option<String> {
     let is_string = matches!(value.tag, UTF8 | PRINTABLE | T61 | IA5 | GENERAL | BMP);
     is_string.then(|| String::from_utf8_lossy(value.contents).into_owned())
@@ -71,7 +72,8 @@ fn escaped(value: &str) -> String {
     value.char_indices().map(escape).collect()
 }
 
-/// Checks that a certificate is valid for a host: by the alternative names or, if there are none, by the common name.
+/// Checks that a certificate is valid for a host: by the alternative names or, if there are none,
+/// by the common name.
 pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
     let certificate = parse(certificate)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -129,7 +131,8 @@ fn printed(name: &GeneralName<'_>) -> String {
     }
 }
 
-/// Whether a host name matches a name in a certificate, ignoring case. A `*` matches only within one label.
+/// Whether a host name matches a name in a certificate, ignoring case. A `*` matches only within
+/// one label.
 fn matches(host: &str, pattern: &str) -> bool {
     let host = host.to_lowercase();
     let pattern = pattern.to_lowercase();

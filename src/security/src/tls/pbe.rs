@@ -1,8 +1,8 @@
-//! Decrypts keys and store contents that a password protects: by PBES2 (RFC 8018), or by one of the older schemes that
-//! Java reads.
+//! Decrypts keys and store contents that a password protects: by PBES2 (RFC 8018), or by one of the
+//! older schemes that Java reads.
 //!
-//! The file itself specifies the CPU and memory cost, and may be replaced while the server runs. So both costs are
-//! checked against limits before key derivation starts.
+//! The file itself specifies the CPU and memory cost, and may be replaced while the server runs. So
+//! both costs are checked against limits before key derivation starts.
 
 use cbc::Decryptor;
 use cbc::cipher::block_padding::Pkcs7;
@@ -19,7 +19,8 @@ use sha1::{Digest, Sha1};
 
 use super::der::{Element, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, only};
 
-/// Limit on key derivation iterations. As in Java, which applies the same limit to the legacy algorithms.
+/// Limit on key derivation iterations. As in Java, which applies the same limit to the legacy
+/// algorithms.
 const ROUNDS_MAX: u32 = 5_000_000;
 /// Memory limit for scrypt. OpenSSL uses 16 MiB.
 const SCRYPT_BYTES_MAX: u64 = 64 << 20;

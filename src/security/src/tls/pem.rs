@@ -1,4 +1,5 @@
-//! Reads PEM keys and certificates. Corresponds to Java's `PemReader`, and also reads legacy key formats.
+//! Reads PEM keys and certificates. Corresponds to Java's `PemReader`, and also reads legacy key
+//! formats.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +8,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::contents::{Contents, KeyEntry};
 use super::pbe::{self, Refused};
 
-/// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
+/// Reads the certificates and the first key. As in Java, one file can be both key store and trust
+/// store.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let text = std::str::from_utf8(file).map_err(|_| "not a PEM file: not valid UTF-8")?;
 
@@ -55,7 +57,8 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
-/// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are ignored.
+/// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are
+/// ignored.
 pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
     let mut found = Vec::new();
     let mut open: Option<(&str, String)> = None;

@@ -1,5 +1,5 @@
-//! Reads PKCS12 stores (RFC 7292), in the current and legacy formats of keytool and openssl. Corresponds to the JDK's
-//! `PKCS12KeyStore`.
+//! Reads PKCS12 stores (RFC 7292), in the current and legacy formats of keytool and openssl.
+//! Corresponds to the JDK's `PKCS12KeyStore`.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::Sha1;
@@ -83,7 +83,8 @@ fn content(info: Element<'_>) -> Option<(&[u8], Reader<'_>)> {
     Some((kind, info.enter(field(0))?))
 }
 
-/// Returns the algorithm and the ciphertext of SEQUENCE { version, SEQUENCE { type, algorithm, `[0]` bytes } }
+/// Returns the algorithm and the ciphertext of SEQUENCE { version, SEQUENCE { type, algorithm,
+/// `[0]` bytes } }
 fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
     let mut data = content.enter(SEQUENCE)?;
     data.number()?;
@@ -92,7 +93,8 @@ fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
     Some((info.take(SEQUENCE)?, info.take(plain_field(0))?.contents))
 }
 
-/// Verifies the password and the file's integrity. `mac` is: SEQUENCE { algorithm, expected }, salt, rounds
+/// Verifies the password and the file's integrity. `mac` is: SEQUENCE { algorithm, expected },
+/// salt, rounds
 fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), Reason> {
     let mut info = mac.enter(SEQUENCE).ok_or(DAMAGED)?;
     let mut algorithm = info.enter(SEQUENCE).ok_or(DAMAGED)?;
@@ -141,8 +143,8 @@ struct BagAttributes {
 }
 
 impl BagAttributes {
-    /// Reads a bag's attributes. A bag may end with a SET, which has a SEQUENCE { type, SET of values } for each
-    /// attribute.
+    /// Reads a bag's attributes. A bag may end with a SET, which has a SEQUENCE { type, SET of
+    /// values } for each attribute.
     fn parse(bag: Element<'_>) -> Option<BagAttributes> {
         let mut attrs = BagAttributes::default();
         let mut bag = list(bag.whole)?;
@@ -204,7 +206,8 @@ impl Found {
         let own = |attrs: &BagAttributes| {
             let is_pair = |other: &BagAttributes| other.pair.is_some() && other.pair == attrs.pair;
             let pair = certificates.iter().find(|(other, _)| is_pair(other));
-            // A key without a matching certificate uses the only certificate of the file, if there is just one.
+            // A key without a matching certificate uses the only certificate of the file, if there
+            // is just one.
             pair.or(certificates.first().filter(|_| certificates.len() == 1))
         };
         let entry = |(attrs, key): (BagAttributes, Vec<u8>)| KeyEntry {
@@ -214,7 +217,8 @@ impl Found {
         };
         let keys: Vec<KeyEntry> = keys.into_iter().map(entry).collect();
 
-        // OpenSSL does not mark trusted certificates. In a file that only has certificates, all of them are trusted.
+        // OpenSSL does not mark trusted certificates. In a file that only has certificates, all of
+        // them are trusted.
         let are_marked = !keys.is_empty() || certificates.iter().any(|(attrs, _)| attrs.is_trusted);
         let trusted = certificates.into_iter();
         let trusted = trusted.filter(|(attrs, _)| attrs.is_trusted || !are_marked);

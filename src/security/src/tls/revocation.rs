@@ -1,9 +1,11 @@
 //! Fetches and caches CRLs from the distribution points that certificates name.
 //!
-//! Only certificates that chain to the trust store are checked: others could name any host. Blocks, so callers need a
-//! dedicated thread. Corresponds to the revocation checker that Java's `X509Util` configures, without OCSP.
+//! Only certificates that chain to the trust store are checked: others could name any host. Blocks,
+//! so callers need a dedicated thread. Corresponds to the revocation checker that Java's `X509Util`
+//! configures, without OCSP.
 //!
-//! A fetch does not use `ureq` or `reqwest`: it is one blocking GET, with one deadline that includes DNS.
+//! A fetch does not use `ureq` or `reqwest`: it is one blocking GET, with one deadline that
+//! includes DNS.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -22,13 +24,17 @@ use super::x509::Certificate;
 
 /// A cached CRL is refetched after this time, to pick up changes.
 const FRESH: Duration = Duration::from_secs(30);
-/// Timeout for fetching one CRL, including all addresses and redirects. Two of these fit into the handshake timeout.
+/// Timeout for fetching one CRL, including all addresses and redirects. Two of these fit into the
+/// handshake timeout.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has timed out by then.
+/// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has
+/// timed out by then.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// A larger CRL counts as unavailable. This is about 100,000 entries, which take about 40 MiB once parsed.
+/// A larger CRL counts as unavailable. This is about 100,000 entries, which take about 40 MiB once
+/// parsed.
 const LIST_BYTES_MAX: u64 = 4 << 20;
-/// A CRL is valid this long before thisUpdate and after nextUpdate, as in the JDK, because clocks differ.
+/// A CRL is valid this long before thisUpdate and after nextUpdate, as in the JDK, because clocks
+/// differ.
 const GRACE_SECONDS: i64 = 15 * 60;
 /// Limit on the headers of an HTTP response.
 const HEADERS_MAX: usize = 100;
@@ -50,11 +56,13 @@ pub(crate) struct CrlCache {
     downloads: Downloads,
 }
 
-/// What each distribution point has last sent. A parsed CRL takes ten times its size, so an unchanged one is shared.
+/// What each distribution point has last sent. A parsed CRL takes ten times its size, so an
+/// unchanged one is shared.
 #[derive(Default)]
 struct Downloads {
     last: Arc<Mutex<HashMap<String, Download>>>,
-    /// Whether a host's word that a CRL is unchanged is enough. Only for self-checks: it could hide a revocation.
+    /// Whether a host's word that a CRL is unchanged is enough. Only for self-checks: it could hide
+    /// a revocation.
     is_conditional: bool,
 }
 
@@ -123,7 +131,8 @@ struct FetchState {
 }
 
 impl CrlCache {
-    /// An empty cache, as in a new process. It must reach each distribution point, but reuses the unchanged CRLs.
+    /// An empty cache, as in a new process. It must reach each distribution point, but reuses the
+    /// unchanged CRLs.
     pub(crate) fn reopen(&self) -> CrlCache {
         CrlCache {
             cached: Mutex::default(),
@@ -144,8 +153,8 @@ impl CrlCache {
         let began = Instant::now();
         let now = UnixTime::now().as_secs().cast_signed();
 
-        // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be any host or file.
-        // The trust anchor is not checked.
+        // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be
+        // any host or file. The trust anchor is not checked.
         for (depth, link) in chain.iter().enumerate().rev().skip(1) {
             let certificate = Certificate::parse(link.der()).ok_or(PeerError::Malformed)?;
             let places = &certificate.extensions.revocation_lists;
@@ -154,7 +163,8 @@ impl CrlCache {
         Ok(())
     }
 
-    /// Fails if a CRL from these distribution points lists the certificate, or if none gives a verdict.
+    /// Fails if a CRL from these distribution points lists the certificate, or if none gives a
+    /// verdict.
     fn judge(
         &self,
         places: &[&str],
@@ -188,10 +198,10 @@ impl CrlCache {
         Err(PeerError::RevocationUnknown(why.join("; ")))
     }
 
-    /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including an old one with a
-    /// valid signature. So an earlier CRL is used if the fetched one gives no verdict, and whatever the newest CRL
-    /// revokes stays revoked. The newest does not decide alone, because the issuer's clock may have been set back
-    /// since.
+    /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including
+    /// an old one with a valid signature. So an earlier CRL is used if the fetched one gives no
+    /// verdict, and whatever the newest CRL revokes stays revoked. The newest does not decide
+    /// alone, because the issuer's clock may have been set back since.
     fn ask(
         &self,
         place: &str,
@@ -225,7 +235,8 @@ impl CrlCache {
         Ok(told || told_later == Some(true))
     }
 
-    /// Fetches from all distribution points in parallel, so that a hung host does not use up the time for the mirrors.
+    /// Fetches from all distribution points in parallel, so that a hung host does not use up the
+    /// time for the mirrors.
     fn get_all(&self, places: &[&str], began: Instant, retries: bool) -> Vec<Loaded> {
         let Some((first, others)) = places.split_first() else {
             return Vec::new();
@@ -247,9 +258,9 @@ impl CrlCache {
         })
     }
 
-    /// The CRL of one distribution point, from the cache or newly fetched. `began` is when the chain check started.
-    /// Each fetch gets the full `TIMEOUT`, because other chains share the result: a fetch that was cut short would keep
-    /// an old CRL in use.
+    /// The CRL of one distribution point, from the cache or newly fetched. `began` is when the
+    /// chain check started. Each fetch gets the full `TIMEOUT`, because other chains share the
+    /// result: a fetch that was cut short would keep an old CRL in use.
     fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
         let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);
@@ -294,7 +305,8 @@ impl CrlCache {
     }
 }
 
-/// Whether the first certificate of `chain` is revoked. Fails if the CRL is invalid or does not cover the certificate.
+/// Whether the first certificate of `chain` is revoked. Fails if the CRL is invalid or does not
+/// cover the certificate.
 fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
     if now < list.this_update - GRACE_SECONDS {
         return Err("the CRL is dated in the future".to_owned());
@@ -344,7 +356,8 @@ fn parse(bytes: Vec<u8>) -> Loaded {
 }
 
 fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
-    // A growing buffer would leave each thread of the pool with an allocator page for every size on the way.
+    // A growing buffer would leave each thread of the pool with an allocator page for every size on
+    // the way.
     let mut bytes = Vec::with_capacity(LIST_BYTES_MAX as usize + 1);
     if from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > LIST_BYTES_MAX {
         let why = format!("the CRL is larger than {} MiB", LIST_BYTES_MAX >> 20);
@@ -596,7 +609,8 @@ mod tests {
         assert_eq!(cached.lock().asked, asked);
     }
 
-    /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror` and `below`.
+    /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror`
+    /// and `below`.
     fn judged(name: &str, files: &[&str]) -> Result<(), PeerError> {
         let trust = trusting(&["listing"]);
         let lists = CrlCache::default();
@@ -694,8 +708,8 @@ mod tests {
         assert_eq!(told(&[&old, &new, &old], &old), [true, false, true]);
     }
 
-    /// Fetches `/a/b` from a host that redirects to each of `places` in turn, and then sends a CRL. Returns the
-    /// requested paths.
+    /// Fetches `/a/b` from a host that redirects to each of `places` in turn, and then sends a CRL.
+    /// Returns the requested paths.
     fn redirected(places: &[&str]) -> Result<Vec<String>, String> {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = host.local_addr().unwrap().to_string();

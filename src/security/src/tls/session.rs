@@ -1,7 +1,8 @@
-//! One TLS connection: converts between plaintext and TLS records. The socket is an argument, so any socket type works,
-//! and any thread can write while another reads.
+//! One TLS connection: converts between plaintext and TLS records. The socket is an argument, so
+//! any socket type works, and any thread can write while another reads.
 //!
-//! Must not know about readiness, tasks or the content. Corresponds to Netty's `SslHandler` and Java's `SSLSocket`.
+//! Must not know about readiness, tasks or the content. Corresponds to Netty's `SslHandler` and
+//! Java's `SSLSocket`.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
@@ -17,11 +18,12 @@ use rustls::{
 const WRITE_BYTES: usize = 64 << 10;
 /// Maximum size of one socket read.
 const READ_BYTES: usize = 32 << 10;
-/// After this many received bytes that carry no plaintext, the reader yields to the thread's other connections. The
-/// peer may send endless key updates, padding and empty records.
+/// After this many received bytes that carry no plaintext, the reader yields to the thread's other
+/// connections. The peer may send endless key updates, padding and empty records.
 const OVERHEAD_BYTES_MAX: usize = 24 << 10;
-/// Limit on bytes received during a handshake: enough for a hello and the longest certificate chain. Otherwise the peer
-/// could send megabytes of empty records as early data, while other connections wait for the thread.
+/// Limit on bytes received during a handshake: enough for a hello and the longest certificate
+/// chain. Otherwise the peer could send megabytes of empty records as early data, while other
+/// connections wait for the thread.
 const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 thread_local! {
@@ -39,8 +41,9 @@ pub struct Session {
 
 struct TlsState {
     connection: Connection,
-    /// Plaintext bytes that were encrypted, but whose records are not all sent yet. They are reported as written only
-    /// once all are sent. Until then the caller must pass the same bytes again.
+    /// Plaintext bytes that were encrypted, but whose records are not all sent yet. They are
+    /// reported as written only once all are sent. Until then the caller must pass the same bytes
+    /// again.
     unreported: usize,
     /// Received records that did not fit into the reader's buffer.
     ahead: Vec<u8>,
@@ -95,8 +98,9 @@ impl Session {
         }
     }
 
-    /// Ends a record with each length-prefixed message, as Java does on the client port. Kazoo and the C client read one
-    /// message and then wait for the socket, so they would overlook a second message in the same record.
+    /// Ends a record with each length-prefixed message, as Java does on the client port. Kazoo and
+    /// the C client read one message and then wait for the socket, so they would overlook a second
+    /// message in the same record.
     pub fn with_record_per_message(self) -> Session {
         self.state.lock().framing = Some(Framing::default());
         self
@@ -131,8 +135,8 @@ impl Session {
         }
     }
 
-    /// Reads plaintext. Returns 0 at EOF, and `WouldBlock` if the socket is drained. After `Interrupted` the caller
-    /// must yield to its other connections before reading on.
+    /// Reads plaintext. Returns 0 at EOF, and `WouldBlock` if the socket is drained. After
+    /// `Interrupted` the caller must yield to its other connections before reading on.
     pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
         RECORDS.with_borrow_mut(|records| {
             records.resize(READ_BYTES, 0);
@@ -168,7 +172,8 @@ impl Session {
         self.state.lock().take_plain(raw, &[], out)
     }
 
-    /// Returns how many bytes were sent. After `WouldBlock` the caller has to pass the same bytes again first.
+    /// Returns how many bytes were sent. After `WouldBlock` the caller has to pass the same bytes
+    /// again first.
     pub fn try_write(&self, raw: &mut impl Write, plain: &[u8]) -> io::Result<usize> {
         self.try_write_vectored(raw, &[IoSlice::new(plain)])
     }
@@ -213,8 +218,8 @@ impl Session {
         Some(self.state.lock().connection.peer_certificates()?.to_vec())
     }
 
-    /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are those from the
-    /// session's first handshake.
+    /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are
+    /// those from the session's first handshake.
     pub(crate) fn is_resumed(&self) -> bool {
         self.state.lock().connection.handshake_kind() == Some(HandshakeKind::Resumed)
     }
@@ -231,7 +236,8 @@ impl Session {
 }
 
 impl TlsState {
-    /// Returns how many bytes were encrypted. The connection's buffer limit caps that at `WRITE_BYTES`.
+    /// Returns how many bytes were encrypted. The connection's buffer limit caps that at
+    /// `WRITE_BYTES`.
     fn encrypt(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut writer = self.connection.writer();
         let Some(framing) = &mut self.framing else {
@@ -253,7 +259,8 @@ impl TlsState {
         Ok(total)
     }
 
-    /// Decrypts these records and returns how many bytes are in `out`; `None` if more records are needed.
+    /// Decrypts these records and returns how many bytes are in `out`; `None` if more records are
+    /// needed.
     fn take_plain(
         &mut self,
         raw: &mut impl Write,
@@ -301,7 +308,8 @@ impl TlsState {
 }
 
 impl Framing {
-    /// Passes over `bytes`, at most to the end of the current message. Returns how many bytes that took.
+    /// Passes over `bytes`, at most to the end of the current message. Returns how many bytes that
+    /// took.
     fn advance(&mut self, bytes: &[u8]) -> usize {
         const LENGTH_BYTES: usize = 4;
         for byte in bytes.iter().take(LENGTH_BYTES.saturating_sub(self.passed)) {
@@ -320,7 +328,8 @@ impl Framing {
 
 fn process(connection: &mut Connection, raw: &mut impl Write) -> io::Result<()> {
     let processed = connection.process_new_packets();
-    // Send the alert after an error, or a protocol response. Whatever does not fit goes out with the next write.
+    // Send the alert after an error, or a protocol response. Whatever does not fit goes out with
+    // the next write.
     let _ = send_records(connection, raw);
     processed
         .map(|_| ())

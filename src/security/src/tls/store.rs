@@ -1,8 +1,8 @@
-//! Key and trust stores in PEM, JKS and PKCS12 format. Every error names the file and the problem, and none contains a
-//! password. Corresponds to Java's `FileKeyStoreLoader` and its subclasses.
+//! Key and trust stores in PEM, JKS and PKCS12 format. Every error names the file and the problem,
+//! and none contains a password. Corresponds to Java's `FileKeyStoreLoader` and its subclasses.
 //!
-//! The readers do not use the crates `p12-keystore`, `jks` and `pem`: a store is reloaded while serving, so the work
-//! that a file can demand must be bounded, and an error must say what to do.
+//! The readers do not use the crates `p12-keystore`, `jks` and `pem`: a store is reloaded while
+//! serving, so the work that a file can demand must be bounded, and an error must say what to do.
 
 use std::path::{Path, PathBuf};
 
@@ -81,7 +81,8 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
 
     let contents = match store.format {
         StoreFormat::Pem => pem::read(&file, &password),
-        // As in Java, the format is detected from the content: Java's tools write PKCS12 into files named .jks.
+        // As in Java, the format is detected from the content: Java's tools write PKCS12 into files
+        // named .jks.
         _ if file.starts_with(&jks::MAGIC) => jks::read(&file, &password),
         _ if file.starts_with(&jks::JCEKS_MAGIC) => Err(
             "JCEKS is not supported; convert it with keytool -importkeystore -deststoretype PKCS12"

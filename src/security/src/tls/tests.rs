@@ -60,8 +60,8 @@ fn settings(key: &str, trust: &str) -> Tls {
         reverse_lookup: false,
         crl: false,
         detection_timeout: Duration::from_secs(5),
-        // With resumption, a server sends tickets after the handshake. These tests do not read them, and the pipes are
-        // small.
+        // With resumption, a server sends tickets after the handshake. These tests do not read
+        // them, and the pipes are small.
         resumes: false,
         reload: true,
     }
@@ -569,7 +569,8 @@ fn protocols_and_suites_are_those_that_are_set() {
 fn every_byte_arrives_once_through_a_socket_that_is_always_full() {
     for room in [1, 7, 100, 5000, 1 << 20] {
         let tls = settings("server.pem", "ca.pem");
-        // In a handshake both sides send before they read. So the pipes must buffer a few records, as sockets do.
+        // In a handshake both sides send before they read. So the pipes must buffer a few records,
+        // as sockets do.
         let (client, server, mut wire) = shake_hands(&tls, &tls, 1 << 20).unwrap();
         wire.down.room = room;
         let length = if room < 100 { 20_000 } else { 300_000 };

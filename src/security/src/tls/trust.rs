@@ -1,7 +1,8 @@
-//! Decides which certificates are trusted: those in the trust store, and those that chain to a CA in it.
+//! Decides which certificates are trusted: those in the trust store, and those that chain to a CA
+//! in it.
 //!
-//! Does not verify host names: the caller knows the address. Corresponds to the trust manager that Java's `X509Util`
-//! creates.
+//! Does not verify host names: the caller knows the address. Corresponds to the trust manager that
+//! Java's `X509Util` creates.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ use super::{constraints, names};
 
 /// Limit on the length of a peer's chain, as in Java.
 const CERTIFICATES_MAX: usize = 10;
-/// Size limit for the CA names sent to clients. Above the limit none are sent, and clients choose a certificate without
-/// them.
+/// Size limit for the CA names sent to clients. Above the limit none are sent, and clients choose a
+/// certificate without them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug)]
@@ -76,15 +77,15 @@ impl Trust {
         })
     }
 
-    /// The subjects of the self-signed version 1 certificates. They count as CAs, because old roots look like this, but
-    /// so does a client's own certificate from `openssl x509 -signkey`.
+    /// The subjects of the self-signed version 1 certificates. They count as CAs, because old roots
+    /// look like this, but so does a client's own certificate from `openssl x509 -signkey`.
     pub(crate) fn implicit_cas(&self) -> impl Iterator<Item = String> {
         let old = self.anchors.iter().filter(|anchor| anchor.is_version_1());
         old.filter_map(|anchor| names::subject_of(anchor.der()).ok())
     }
 
-    /// Verifies the certificates that a peer sent, and returns the chain from the leaf to the trust anchor. The chain
-    /// is empty if the leaf itself is in the store.
+    /// Verifies the certificates that a peer sent, and returns the chain from the leaf to the trust
+    /// anchor. The chain is empty if the leaf itself is in the store.
     pub(crate) fn chain(&self, shown: &[CertificateDer<'_>]) -> Result<Vec<X509>, Error> {
         let (own, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
         if self.is_in_store(&parse(own)?) {
@@ -110,8 +111,8 @@ impl Trust {
         Ok(())
     }
 
-    /// Whether the store is meant to accept `own`, the certificate of its owner. Members that exchange their
-    /// certificates, and use no CA, may each store only those of the others.
+    /// Whether the store is meant to accept `own`, the certificate of its owner. Members that
+    /// exchange their certificates, and use no CA, may each store only those of the others.
     pub(super) fn should_accept(&self, own: &CertificateDer<'_>) -> bool {
         parse(own).is_ok_and(|own| {
             let is_self_issued = own.issuer == own.subject.der;
@@ -120,8 +121,8 @@ impl Trust {
         })
     }
 
-    /// Whether the store has a certificate with the same subject and key. Java trusts such a certificate for any
-    /// purpose, so servers can exchange self-signed certificates.
+    /// Whether the store has a certificate with the same subject and key. Java trusts such a
+    /// certificate for any purpose, so servers can exchange self-signed certificates.
     fn is_in_store(&self, certificate: &Certificate<'_>) -> bool {
         let mut stored = self.stored.iter();
         stored.any(|(subject, key)| subject == certificate.subject.der && key == certificate.key)
@@ -146,7 +147,8 @@ impl Trust {
             X509::parse_leaf(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
 
-        // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being replaced.
+        // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being
+        // replaced.
         let mut why = aws_lc::Error::UnknownIssuer;
         for anchor in &self.anchors {
             let issuers = issuers_below(anchor, &others);
@@ -166,8 +168,9 @@ impl Trust {
     }
 }
 
-/// `anchor`, then those of `others` whose issuer names lead to `anchor`, the nearest first. AWS-LC takes the first
-/// issuer that fits and never backtracks, so a CA's cross-certificate from another root would end the search.
+/// `anchor`, then those of `others` whose issuer names lead to `anchor`, the nearest first. AWS-LC
+/// takes the first issuer that fits and never backtracks, so a CA's cross-certificate from another
+/// root would end the search.
 fn issuers_below(anchor: &X509, others: &[X509]) -> Vec<X509> {
     let mut found = vec![anchor.clone()];
     let mut rest = others.to_vec();
@@ -179,7 +182,8 @@ fn issuers_below(anchor: &X509, others: &[X509]) -> Vec<X509> {
     found
 }
 
-/// Checks that the key usage extensions allow this purpose. As in Java's `EndEntityChecker`, only the leaf counts.
+/// Checks that the key usage extensions allow this purpose. As in Java's `EndEntityChecker`, only
+/// the leaf counts.
 fn check_purpose(certificate: &Certificate<'_>, purpose: Purpose) -> Result<(), CertificateError> {
     const ANY: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
     const SERVER: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
@@ -206,7 +210,8 @@ fn check_purpose(certificate: &Certificate<'_>, purpose: Purpose) -> Result<(), 
 fn split_key(info: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut info = Reader::new(info).enter(SEQUENCE)?;
     let algorithm = info.take(SEQUENCE)?.contents;
-    // The first byte is the number of unused trailing bits, which must be 0, because keys are whole bytes.
+    // The first byte is the number of unused trailing bits, which must be 0, because keys are whole
+    // bytes.
     let key = info.take(BIT_STRING)?.contents.strip_prefix(&[0])?;
     Some((algorithm, key))
 }
@@ -279,7 +284,8 @@ impl ServerCertVerifier for Trust {
         Ok(ServerCertVerified::assertion())
     }
 
-    /// Checks that the peer holds the private key. rustls's own function for this accepts only version 3 certificates.
+    /// Checks that the peer holds the private key. rustls's own function for this accepts only
+    /// version 3 certificates.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -327,7 +333,8 @@ mod tests {
         certificates(&format!("chains/{name}.pem"))
     }
 
-    /// Builds a chain, trusting the first certificate of each file in `store`. Returns its length without the anchor.
+    /// Builds a chain, trusting the first certificate of each file in `store`. Returns its length
+    /// without the anchor.
     fn judge_all(
         store: &[&str],
         shown: &[CertificateDer<'static>],

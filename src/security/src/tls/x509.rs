@@ -1,6 +1,6 @@
-//! Reads the names, dates, key and purposes of a certificate (RFC 5280). Validates nothing: that is done in `aws_lc`.
-//! Corresponds to Java's `X509CertImpl`, and is as lenient: the crates `x509-cert` and `x509-parser` each reject
-//! certificates that Java accepts. A test has examples.
+//! Reads the names, dates, key and purposes of a certificate (RFC 5280). Validates nothing: that is
+//! done in `aws_lc`. Corresponds to Java's `X509CertImpl`, and is as lenient: the crates
+//! `x509-cert` and `x509-parser` each reject certificates that Java accepts. A test has examples.
 
 use std::ops::RangeInclusive;
 
@@ -123,8 +123,8 @@ impl<'a> Extensions<'a> {
     fn add(&mut self, kind: &[u8], mut value: Reader<'a>) -> Option<()> {
         match kind {
             [0x55, 0x1d, 15] => {
-                // The first byte is the number of unused trailing bits. Bit 0 is the most significant bit of the next
-                // byte.
+                // The first byte is the number of unused trailing bits. Bit 0 is the most
+                // significant bit of the next byte.
                 let bits = value.take(BIT_STRING)?.contents;
                 self.forbids_signing = bits.get(1).is_none_or(|bits| bits & 0x80 == 0);
             }
@@ -275,8 +275,9 @@ mod tests {
         written(SEQUENCE, &[&written(SEQUENCE, &[&fields.concat()])])
     }
 
-    /// Java 17 accepts each of these oddities, and prints these subjects. `x509-cert` 0.3 rejects the date, the serial
-    /// number, the UniversalString and the BOOLEAN, and sorts the RDN. `x509-parser` 0.18 rejects the key usage.
+    /// Java 17 accepts each of these oddities, and prints these subjects. `x509-cert` 0.3 rejects
+    /// the date, the serial number, the UniversalString and the BOOLEAN, and sorts the RDN.
+    /// `x509-parser` 0.18 rejects the key usage.
     #[test]
     fn oddities_that_java_accepts_are_parsed() {
         let attribute = |kind, tag, value: &[u8]| {

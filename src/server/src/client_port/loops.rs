@@ -1,5 +1,6 @@
-//! The I/O threads. Each polls only its own connections, and a connection never changes threads. With work stealing,
-//! threads would wake each other for work that one of them would have finished sooner.
+//! The I/O threads. Each polls only its own connections, and a connection never changes threads.
+//! With work stealing, threads would wake each other for work that one of them would have finished
+//! sooner.
 
 use std::future::poll_fn;
 use std::io;

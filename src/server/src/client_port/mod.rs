@@ -1,5 +1,6 @@
-//! The client ports. A reconfiguration can open, move or close them at runtime. Existing connections survive a move.
-//! Corresponds to Java's `QuorumPeer.processReconfig` and `ServerCnxnFactory.reconfigure`.
+//! The client ports. A reconfiguration can open, move or close them at runtime. Existing
+//! connections survive a move. Corresponds to Java's `QuorumPeer.processReconfig` and
+//! `ServerCnxnFactory.reconfigure`.
 
 mod accept;
 mod connection;
@@ -57,8 +58,8 @@ pub(crate) struct ClientPort {
 struct PortState {
     /// `None` while the port is closed.
     address: Option<ListenAddress>,
-    /// Whether the address comes from this server's `server.N` line. A port set in zoo.cfg stays open if the line has
-    /// none.
+    /// Whether the address comes from this server's `server.N` line. A port set in zoo.cfg stays
+    /// open if the line has none.
     is_of_line: bool,
     accepting: Option<AbortHandle>,
 }
@@ -76,8 +77,8 @@ impl Listeners for ClientPorts {
         [Some(&self.plain), self.secure.as_ref()].map(|port| port?.state.lock().address.clone())
     }
 
-    /// Moves both ports to the addresses of this server's line. A line without client ports changes nothing, as in
-    /// ZooKeeper 3.9.
+    /// Moves both ports to the addresses of this server's line. A line without client ports changes
+    /// nothing, as in ZooKeeper 3.9.
     fn follow(&self, own: &ServerLine) {
         if !own.has_client_ports() {
             return;
@@ -147,8 +148,8 @@ impl ClientPort {
         Ok(())
     }
 
-    /// Moves to the address from the `server.N` line as soon as that address is free. Closes the port if the line no
-    /// longer has an address.
+    /// Moves to the address from the `server.N` line as soon as that address is free. Closes the
+    /// port if the line no longer has an address.
     fn follow(self: &Arc<Self>, address: Option<&ListenAddress>) {
         let mut state = self.state.lock();
         state.is_of_line |= address.is_some();
@@ -221,8 +222,9 @@ impl ClientPort {
         Ok((listener, address))
     }
 
-    /// Formats a host like Java's `InetSocketAddress`: the name if there is one, a slash, and the IP address.
-    /// Java omits the wildcard's name if the port comes from a `server.N` line. Set-ups wait for the longer form.
+    /// Formats a host like Java's `InetSocketAddress`: the name if there is one, a slash, and the
+    /// IP address. Java omits the wildcard's name if the port comes from a `server.N` line. Set-ups
+    /// wait for the longer form.
     fn java_host(&self, name: &ListenAddress, bound: SocketAddr) -> String {
         let is_literal = |host: &str| host.parse::<Ipv4Addr>().is_ok() || with_zone(host).is_some();
         match name.host.as_deref() {

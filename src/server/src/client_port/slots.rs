@@ -1,12 +1,12 @@
 //! Counts the connections of a client port, and enforces `maxCnxns` and `maxClientCnxns`.
 //!
-//! A connection is **open** until the server ends its output, as after a four-letter command, and **closing** from then
-//! until its task ends, usually because the client has closed too. Only open connections count towards the limits. Java
-//! has no closing connections: it closes at once, which resets the connection if input is unread, and can lose the last
-//! response.
+//! A connection is **open** until the server ends its output, as after a four-letter command, and
+//! **closing** from then until its task ends, usually because the client has closed too. Only open
+//! connections count towards the limits. Java has no closing connections: it closes at once, which
+//! resets the connection if input is unread, and can lose the last response.
 //!
-//! Closing connections need a bound of their own, or one address could take all file descriptors with them. A connection
-//! that exceeds this bound goes on counting as open.
+//! Closing connections need a bound of their own, or one address could take all file descriptors
+//! with them. A connection that exceeds this bound goes on counting as open.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use base::hashing::RandomState;
 use base::locks::Mutex;
 use hashbrown::HashMap;
 
-/// Maximum number of closing connections per port. A well-behaved client closes within one round trip.
+/// Maximum number of closing connections per port. A well-behaved client closes within one round
+/// trip.
 const CLOSING_MAX: usize = 64;
 
 /// The connection slots of one port.
@@ -39,7 +40,8 @@ pub(crate) struct Slot {
 }
 
 impl Slots {
-    /// Counts a new connection, or returns Java's message for the limit that it would exceed. A limit of 0 means none.
+    /// Counts a new connection, or returns Java's message for the limit that it would exceed. A
+    /// limit of 0 means none.
     pub(crate) fn take(
         self: &Arc<Self>,
         ip: IpAddr,
@@ -74,7 +76,8 @@ impl Slots {
 }
 
 impl Slot {
-    /// Stops counting this connection towards the limits, unless too many are closing already. Idempotent.
+    /// Stops counting this connection towards the limits, unless too many are closing already.
+    /// Idempotent.
     pub(crate) fn begin_closing(&self) {
         let mut counts = self.slots.0.lock();
         if counts.closing < CLOSING_MAX && !self.is_closing.swap(true, Ordering::Relaxed) {

@@ -1,5 +1,5 @@
-//! A connected socket, with or without TLS. Its I/O thread reads, and any thread may write. Tracks readiness to save
-//! system calls. Knows nothing about the data.
+//! A connected socket, with or without TLS. Its I/O thread reads, and any thread may write. Tracks
+//! readiness to save system calls. Knows nothing about the data.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
@@ -30,8 +30,8 @@ const SEND_RETRY: Duration = Duration::from_millis(100);
 /// The half that a connection's task holds.
 pub(crate) struct Socket {
     fd: AsyncFd<Arc<Raw>>,
-    /// The wait for the socket to become writable. Set only while the send buffer is full. Most connections never need
-    /// this.
+    /// The wait for the socket to become writable. Set only while the send buffer is full. Most
+    /// connections never need this.
     room: Option<Writable>,
     tls: Option<Arc<Session>>,
     slot: Weak<Slot>,
@@ -41,8 +41,8 @@ pub(crate) struct Socket {
 enum Writable {
     /// By watching a duplicate of the socket's descriptor.
     Watched(AsyncFd<Arc<Raw>>),
-    /// By a retry timer, because no descriptor was left. If the connection were closed instead, the client could not
-    /// reconnect.
+    /// By a retry timer, because no descriptor was left. If the connection were closed instead, the
+    /// client could not reconnect.
     Tried(Pin<Box<Sleep>>),
 }
 
@@ -67,13 +67,14 @@ struct Output {
 
 /// Registers the socket with this thread's reactor.
 pub(crate) fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
-    // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the `AsyncFd` earlier.
+    // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the
+    // `AsyncFd` earlier.
     Ok(unsafe { AsyncFd::register_with_interest(Arc::new(raw), interest) }?)
 }
 
 impl Socket {
-    /// Registers the socket with this thread's reactor. `raw` must be non-blocking. Call this on the thread that will
-    /// serve the socket.
+    /// Registers the socket with this thread's reactor. `raw` must be non-blocking. Call this on
+    /// the thread that will serve the socket.
     pub(crate) fn new(raw: Raw) -> io::Result<Socket> {
         Ok(Socket {
             fd: watch(raw, Interest::READABLE)?,
@@ -243,8 +244,8 @@ impl Socket {
         }
     }
 
-    /// Waits until the bytes that [`Output::try_send`] left over are sent. `send` retries them, and returns whether all
-    /// were sent.
+    /// Waits until the bytes that [`Output::try_send`] left over are sent. `send` retries them, and
+    /// returns whether all were sent.
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -303,7 +304,8 @@ impl Write for Metered<'_> {
     }
 }
 
-/// The flags for `send`. On the `last` write, `MSG_MORE` puts the FIN into the same segment as the last bytes.
+/// The flags for `send`. On the `last` write, `MSG_MORE` puts the FIN into the same segment as the
+/// last bytes.
 fn send_flags(last: bool) -> libc::c_int {
     libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
 }
@@ -422,7 +424,8 @@ mod tests {
         assert_eq!(received.len(), bytes.len());
     }
 
-    /// Regression test: this input used to spin the I/O thread forever, which stalled all its connections.
+    /// Regression test: this input used to spin the I/O thread forever, which stalled all its
+    /// connections.
     #[test]
     fn tls_detection_ends_at_eof_after_one_byte() {
         let (raw, mut other) = pair();

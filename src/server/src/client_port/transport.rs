@@ -1,6 +1,6 @@
-//! Client connection setup: TLS detection, the handshake, and the identities from the client's certificate. Corresponds
-//! to the handlers of Java's `NettyServerCnxnFactory`, and to the connection-related part of
-//! `X509AuthenticationProvider`.
+//! Client connection setup: TLS detection, the handshake, and the identities from the client's
+//! certificate. Corresponds to the handlers of Java's `NettyServerCnxnFactory`, and to the
+//! connection-related part of `X509AuthenticationProvider`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,10 +18,11 @@ use security::tls::names;
 
 use super::socket::Socket;
 
-/// Timeout for TLS detection, the handshake and the certificate checks together. The value is Netty's.
+/// Timeout for TLS detection, the handshake and the certificate checks together. The value is
+/// Netty's.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Limit on concurrent certificate checks. The same number of sources get one spare permit each. Together they leave
-/// some of tokio's 512 blocking threads free.
+/// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
+/// Together they leave some of tokio's 512 blocking threads free.
 pub(crate) const CHECKS_MAX: usize = 192;
 
 /// What a listener accepts.
@@ -35,8 +36,8 @@ pub(crate) enum Security {
 
 pub(crate) struct ClientSecurity {
     pub context: Arc<TlsContext>,
-    /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
-    /// few that never finish lock out all other clients.
+    /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the
+    /// limit, so there a few that never finish lock out all other clients.
     pub handshakes: Option<Arc<ConnectionSlots>>,
     /// Limits concurrent certificate checks, which keep running after their connection closes.
     pub checks: FairSemaphore,
@@ -61,7 +62,8 @@ enum Refused {
 }
 
 impl Security {
-    /// Returns the socket and the identities from the client's certificate, or `None` if the connection must be closed.
+    /// Returns the socket and the identities from the client's certificate, or `None` if the
+    /// connection must be closed.
     pub(crate) async fn begin(
         &self,
         socket: Socket,

@@ -1,5 +1,6 @@
-//! Examines a running member's machine for `admin::checks::self_check`: rereads the files as the next start would,
-//! compares them with what is in force, and tries what can decay without a change.
+//! Examines a running member's machine for `admin::checks::self_check`: rereads the files as the
+//! next start would, compares them with what is in force, and tries what can decay without a
+//! change.
 
 mod ports;
 

@@ -33,7 +33,8 @@ impl<'a> OwnPorts<'a> {
         }
     }
 
-    /// Fails if `next` needs a port that it could not open. Returns the keys of the ports that stay in doubt.
+    /// Fails if `next` needs a port that it could not open. Returns the keys of the ports that stay
+    /// in doubt.
     pub(super) fn try_next(&self, next: &Config) -> Result<Vec<&'static str>, Finding> {
         let mut held = service_ports(self.running, self.line);
         let mut wanted = service_ports(next, next.own_line());
@@ -110,7 +111,8 @@ impl<'a> OwnPorts<'a> {
         is_same_port && (has_wildcard || resolved(one) == resolved(other))
     }
 
-    /// As in a start, the other address family is enough if this machine lacks the preferred address.
+    /// As in a start, the other address family is enough if this machine lacks the preferred
+    /// address.
     fn bind(&self, address: &ListenAddress) -> io::Result<()> {
         let both = resolve(address, self.running.preferred_family).map_err(io::Error::other)?;
         match (bind_briefly(both.preferred), both.other) {
@@ -120,7 +122,8 @@ impl<'a> OwnPorts<'a> {
     }
 }
 
-/// Binds without listening, so the socket accepts no connection, and keeps no server from opening the port.
+/// Binds without listening, so the socket accepts no connection, and keeps no server from opening
+/// the port.
 fn bind_briefly(address: SocketAddr) -> io::Result<()> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -130,7 +133,8 @@ fn bind_briefly(address: SocketAddr) -> io::Result<()> {
     socket.bind(&address.into())
 }
 
-/// The ports for clients and operators. Those in `line` take precedence, because a reconfiguration moves them.
+/// The ports for clients and operators. Those in `line` take precedence, because a reconfiguration
+/// moves them.
 fn service_ports(config: &Config, line: Option<&ServerLine>) -> Vec<Port> {
     let plain = line.and_then(|line| line.client.as_ref());
     let secure = line.and_then(|line| line.secure_client.as_ref());

@@ -1,6 +1,6 @@
-//! Configuration safety: a version has the same members on every server, and a server acknowledges a reconfiguration
-//! only after persisting the new configuration. After a reconfiguration, the old members cannot elect a leader that
-//! lacks a committed transaction.
+//! Configuration safety: a version has the same members on every server, and a server acknowledges
+//! a reconfiguration only after persisting the new configuration. After a reconfiguration, the old
+//! members cannot elect a leader that lacks a committed transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ const NAME: &str = "configs";
 pub struct Configs {
     /// Configurations that were active on any server, by version.
     in_force: BTreeMap<Zxid, Membership>,
-    /// Observers that the operator added to a server's local configuration file, with the version of that file.
+    /// Observers that the operator added to a server's local configuration file, with the version
+    /// of that file.
     listed: BTreeSet<(Zxid, ServerId)>,
 }
 
@@ -33,8 +34,8 @@ impl Configs {
         }
     }
 
-    /// Records that the operator added a non-voting server to that server's local file of this version. Other servers
-    /// may adopt the file.
+    /// Records that the operator added a non-voting server to that server's local file of this
+    /// version. Other servers may adopt the file.
     pub fn listed(&mut self, version: Zxid, id: ServerId) {
         self.listed.insert((version, id));
     }
@@ -48,8 +49,8 @@ impl Configs {
         config
     }
 
-    /// Checks a configuration that became active on `node`. Version 0 is written by operators and may differ between
-    /// servers.
+    /// Checks a configuration that became active on `node`. Version 0 is written by operators and
+    /// may differ between servers.
     pub fn configured(&mut self, node: NodeIx, config: &Membership) -> Verdict {
         if config.version == Zxid::ZERO {
             return Ok(());
@@ -76,8 +77,8 @@ impl Configs {
         newest.expect("there is a first one").1
     }
 
-    /// The quorums that must have a committed transaction: a quorum of the configuration at that zxid or, for a
-    /// reconfiguration, quorums of both the old and the new configuration.
+    /// The quorums that must have a committed transaction: a quorum of the configuration at that
+    /// zxid or, for a reconfiguration, quorums of both the old and the new configuration.
     pub fn of(&self, zxid: Zxid) -> impl Iterator<Item = Quorum> {
         let up_to = self.in_force.range(..=zxid).next_back();
         let before = self.in_force.range(..zxid).next_back();
@@ -107,10 +108,11 @@ impl Configs {
         self.outlasts_old_members(zxid, has, version)
     }
 
-    /// Servers that do not know that the last reconfiguration before `zxid` is committed elect one of the old members,
-    /// with quorums of both configurations. So either a quorum of the new members must know of the commit, or each
-    /// server in a quorum of the old members must know of the commit or have the transaction. `version` returns the
-    /// version of the committed configuration on a server's disk.
+    /// Servers that do not know that the last reconfiguration before `zxid` is committed elect one
+    /// of the old members, with quorums of both configurations. So either a quorum of the new
+    /// members must know of the commit, or each server in a quorum of the old members must know of
+    /// the commit or have the transaction. `version` returns the version of the committed
+    /// configuration on a server's disk.
     fn outlasts_old_members(
         &self,
         zxid: Zxid,

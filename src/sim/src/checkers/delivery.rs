@@ -1,5 +1,6 @@
-//! Integrity, agreement and order. Every server delivers a prefix of the same history. Each delivered transaction was
-//! proposed with the same bytes, zxids increase, and the leader of an epoch has delivered all earlier epochs.
+//! Integrity, agreement and order. Every server delivers a prefix of the same history. Each
+//! delivered transaction was proposed with the same bytes, zxids increase, and the leader of an
+//! epoch has delivered all earlier epochs.
 
 use base::ids::{Epoch, Zxid};
 use bytes::Bytes;
@@ -37,7 +38,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// Checks a transaction that a server delivered. Returns true if no server delivered the transaction before.
+    /// Checks a transaction that a server delivered. Returns true if no server delivered the
+    /// transaction before.
     pub fn delivered(
         &mut self,
         truth: &mut Truth,
@@ -96,8 +98,8 @@ impl Delivery {
         Ok(true)
     }
 
-    /// Checks a leader that starts serving. The leader must already have delivered every transaction of earlier epochs
-    /// that any server will ever deliver.
+    /// Checks a leader that starts serving. The leader must already have delivered every
+    /// transaction of earlier epochs that any server will ever deliver.
     pub fn leader_serves(&mut self, truth: &Truth, node: NodeIx, epoch: Epoch) -> Verdict {
         self.established = self.established.max(epoch);
 

@@ -1,5 +1,5 @@
-//! Durability before acknowledgement: the epochs and log entries that a server reports are on that server's disk, and
-//! committed transactions are on the disks of a quorum.
+//! Durability before acknowledgement: the epochs and log entries that a server reports are on that
+//! server's disk, and committed transactions are on the disks of a quorum.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ const NAME: &str = "durability";
 
 #[derive(Default)]
 pub struct Durability {
-    /// The end of the leader's log at the start of each epoch. Followers must have everything up to that zxid.
+    /// The end of the leader's log at the start of each epoch. Followers must have everything up to
+    /// that zxid.
     initial: BTreeMap<Epoch, Zxid>,
 }
 
@@ -73,7 +74,8 @@ impl Durability {
         self.has_initial_history(truth, node, stable, epoch)
     }
 
-    /// Must hold as soon as the current epoch is durable, because votes are compared by epoch first.
+    /// Must hold as soon as the current epoch is durable, because votes are compared by epoch
+    /// first.
     pub fn has_initial_history(
         &self,
         truth: &Truth,

@@ -1,10 +1,13 @@
-//! The effects of client writes, whichever members forwarded or resent them. Each write stores a value that no other
-//! write stores, so these checks do not rely on the numbers that servers assign.
+//! The effects of client writes, whichever members forwarded or resent them. Each write stores a
+//! value that no other write stores, so these checks do not rely on the numbers that servers
+//! assign.
 //!
-//! - **Exactly once**: a write takes effect once if the client is told so, never if the client gets an error, and at
-//!   most once if the connection is lost first.
-//! - **Order**: a session's writes take effect in the order sent, and a connection loses only its last writes.
-//! - **Moved sessions**: a client that has resumed its session and synced has seen all effects of earlier connections.
+//! - **Exactly once**: a write takes effect once if the client is told so, never if the client gets
+//!   an error, and at most once if the connection is lost first.
+//! - **Order**: a session's writes take effect in the order sent, and a connection loses only its
+//!   last writes.
+//! - **Moved sessions**: a client that has resumed its session and synced has seen all effects of
+//!   earlier connections.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +26,8 @@ pub struct Effects {
     /// By value. A client's values count up.
     writes: BTreeMap<u64, Write>,
     sessions: BTreeMap<SessionId, Session>,
-    /// Servers may reject a write without a transaction, which looks like a lost write if the response is lost too.
+    /// Servers may reject a write without a transaction, which looks like a lost write if the
+    /// response is lost too.
     pub has_local_refusals: bool,
 }
 

@@ -1,5 +1,6 @@
-//! Ephemeral znodes live exactly as long as their session: every ephemeral has a live session, closing a session
-//! deletes all of its ephemerals, and no session expires while the client is in contact.
+//! Ephemeral znodes live exactly as long as their session: every ephemeral has a live session,
+//! closing a session deletes all of its ephemerals, and no session expires while the client is in
+//! contact.
 
 use base::ids::SessionId;
 use proto::OpCode;
@@ -53,7 +54,8 @@ pub fn closed(truth: &Truth, session: SessionId) -> Verdict {
     Ok(())
 }
 
-/// Checks a session that the leader expires. `slack_ms` allows for touches that were still in flight to the leader.
+/// Checks a session that the leader expires. `slack_ms` allows for touches that were still in
+/// flight to the leader.
 pub fn expires(
     session: SessionId,
     now_ms: u64,

@@ -1,5 +1,5 @@
-//! A server with the data of another ensemble, or from before a recovery, stays out: the server never serves and keeps
-//! its history, and no other server takes its epochs or its configuration.
+//! A server with the data of another ensemble, or from before a recovery, stays out: the server
+//! never serves and keeps its history, and no other server takes its epochs or its configuration.
 
 use base::ids::Epoch;
 use zab::{Output, Write};

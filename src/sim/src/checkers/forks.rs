@@ -1,6 +1,7 @@
-//! A member takes another for one on a different branch of the history only if a leader has begun such a branch. That
-//! needs a restore: no crash, partition or survivable accident does it. This checker sees epochs, and no timelines.
-//! So once a branch exists it accepts any pair as foreign, and only judges who still stays out at the end.
+//! A member takes another for one on a different branch of the history only if a leader has begun
+//! such a branch. That needs a restore: no crash, partition or survivable accident does it. This
+//! checker sees epochs, and no timelines. So once a branch exists it accepts any pair as foreign,
+//! and only judges who still stays out at the end.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use zab::identity::Foreign;
@@ -24,8 +25,8 @@ impl Forks {
         self.is_restored = true;
     }
 
-    /// Records that a leader whose history ends in the epoch `base` enters `epoch`. `served` is the newest epoch in which
-    /// any leader has served.
+    /// Records that a leader whose history ends in the epoch `base` enters `epoch`. `served` is the
+    /// newest epoch in which any leader has served.
     pub fn leader_enters(&mut self, epoch: Epoch, base: Epoch, served: Option<Epoch>) {
         let is_fork = epoch <= self.highest || Some(base) < served;
         if self.is_restored && is_fork {
@@ -39,7 +40,8 @@ impl Forks {
         self.oldest_base.is_some_and(|base| history.epoch() > base)
     }
 
-    /// Checks a server that takes `other` for foreign. Another ensemble's data is the business of [`super::foreign`].
+    /// Checks a server that takes `other` for foreign. Another ensemble's data is the business of
+    /// [`super::foreign`].
     pub fn check_foreign(&self, node: NodeIx, other: ServerId, why: Foreign) -> Verdict {
         match why {
             Foreign::Branch(fork) if self.oldest_base.is_none() => violated(

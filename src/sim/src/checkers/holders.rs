@@ -1,6 +1,6 @@
-//! Never two holders: a client has given up its session's locks by the time that the session expires, because another
-//! client may take the locks from then on. A client gives up when its connection closes, or when nothing has arrived
-//! for two thirds of the session timeout.
+//! Never two holders: a client has given up its session's locks by the time that the session
+//! expires, because another client may take the locks from then on. A client gives up when its
+//! connection closes, or when nothing has arrived for two thirds of the session timeout.
 
 use super::{Verdict, violated};
 use crate::truth::Truth;

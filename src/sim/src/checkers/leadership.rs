@@ -1,4 +1,5 @@
-//! At most one server leads an epoch, no epoch is used twice, and no server promises an epoch twice.
+//! At most one server leads an epoch, no epoch is used twice, and no server promises an epoch
+//! twice.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,15 @@ const NAME: &str = "leadership";
 
 #[derive(Default)]
 pub struct Leadership {
-    /// The leader of each epoch, with that server's term. A restart or a role change starts a new term.
+    /// The leader of each epoch, with that server's term. A restart or a role change starts a new
+    /// term.
     established: BTreeMap<Epoch, (NodeIx, u64)>,
     promised: BTreeMap<(NodeIx, Epoch), LinkId>,
 }
 
 impl Leadership {
-    /// Checks an ACKEPOCH that counts towards a quorum. Two leaders may propose the same epoch, but only one can get a
-    /// quorum.
+    /// Checks an ACKEPOCH that counts towards a quorum. Two leaders may propose the same epoch, but
+    /// only one can get a quorum.
     pub fn promised(&mut self, epoch: Epoch, node: NodeIx, link: LinkId) -> Verdict {
         match self.promised.insert((node, epoch), link) {
             Some(first) if first != link => violated(

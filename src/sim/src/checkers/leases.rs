@@ -1,5 +1,6 @@
-//! A member's last contact with the quorum is never later than the start of a newer leader, which restarts the timers
-//! of all sessions. Otherwise the member would respond to clients whose sessions may have expired.
+//! A member's last contact with the quorum is never later than the start of a newer leader, which
+//! restarts the timers of all sessions. Otherwise the member would respond to clients whose
+//! sessions may have expired.
 
 use std::time::Duration;
 

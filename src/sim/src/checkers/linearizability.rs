@@ -1,7 +1,8 @@
-//! Writes, and reads after a sync, are linearizable per key: some order of the operations that respects real time
-//! explains every response. Uses the Wing and Gong search with Lowe's memoization. An operation without a response may
-//! have taken effect at any time after it was sent, or never. Zxids only hint at which order to try first, so the check
-//! also catches servers that are all wrong in the same way.
+//! Writes, and reads after a sync, are linearizable per key: some order of the operations that
+//! respects real time explains every response. Uses the Wing and Gong search with Lowe's
+//! memoization. An operation without a response may have taken effect at any time after it was
+//! sent, or never. Zxids only hint at which order to try first, so the check also catches servers
+//! that are all wrong in the same way.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -146,7 +147,8 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
             let (register, response) = apply(frame.register, o.call);
             match o.response {
                 Some((_, seen)) if seen != response => continue,
-                // An operation without a response may be left out, so it is only tried where it has an effect.
+                // An operation without a response may be left out, so it is only tried where it has
+                // an effect.
                 None if register == frame.register => continue,
                 _ => {}
             }

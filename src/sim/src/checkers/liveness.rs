@@ -1,4 +1,5 @@
-//! After the faults end, a connected quorum recovers: a new write is committed within a limit of simulated time.
+//! After the faults end, a connected quorum recovers: a new write is committed within a limit of
+//! simulated time.
 
 use super::{Verdict, violated};
 use crate::workload::{MS, Time};

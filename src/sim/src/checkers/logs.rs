@@ -1,5 +1,5 @@
-//! Checks a server's disk writes: the log has no gaps, every logged transaction was proposed, and epochs never
-//! decrease. A committed transaction may be truncated only if a quorum still has it.
+//! Checks a server's disk writes: the log has no gaps, every logged transaction was proposed, and
+//! epochs never decrease. A committed transaction may be truncated only if a quorum still has it.
 
 use base::ids::Zxid;
 use zab::Txn;
@@ -11,8 +11,8 @@ use crate::truth::Truth;
 
 const NAME: &str = "logs";
 
-/// Call before `write` takes effect, when `stable` reflects all earlier writes. Committed transactions that the write
-/// removes are added to `lost`.
+/// Call before `write` takes effect, when `stable` reflects all earlier writes. Committed
+/// transactions that the write removes are added to `lost`.
 pub fn about_to_write(
     truth: &Truth,
     node: NodeIx,

@@ -1,5 +1,5 @@
-//! The invariants of every run, one file per property. Checkers observe what the simulated servers and clients did, and
-//! know nothing of their internals. Each returns the first violation.
+//! The invariants of every run, one file per property. Checkers observe what the simulated servers
+//! and clients did, and know nothing of their internals. Each returns the first violation.
 
 pub mod configs;
 pub mod delivery;

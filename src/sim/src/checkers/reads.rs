@@ -1,5 +1,5 @@
-//! Every read returns the committed state at the zxid of the response. A read after a sync sees everything that was
-//! committed at the leader before the sync.
+//! Every read returns the committed state at the zxid of the response. A read after a sync sees
+//! everything that was committed at the leader before the sync.
 
 use base::ids::Zxid;
 

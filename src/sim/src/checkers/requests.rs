@@ -1,5 +1,5 @@
-//! Client writes: an acknowledged write was committed exactly once, with the reported result, and at the zxid of the
-//! response.
+//! Client writes: an acknowledged write was committed exactly once, with the reported result, and
+//! at the zxid of the response.
 
 use base::ids::{SessionId, Zxid};
 use proto::ErrorCode;

@@ -1,5 +1,5 @@
-//! Ordering within a session, across reconnects: response zxids never decrease, so the client reads its own
-//! writes and never goes back in time. Responses arrive in request order.
+//! Ordering within a session, across reconnects: response zxids never decrease, so the client reads
+//! its own writes and never goes back in time. Responses arrive in request order.
 
 use base::ids::{SessionId, Zxid};
 

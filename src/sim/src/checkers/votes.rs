@@ -1,5 +1,5 @@
-//! Votes reflect durable state: a server in leader election votes for itself with exactly the last zxid of its durable
-//! log and its durable epoch.
+//! Votes reflect durable state: a server in leader election votes for itself with exactly the last
+//! zxid of its durable log and its durable epoch.
 
 use base::ids::{Epoch, Zxid};
 

@@ -1,5 +1,6 @@
-//! A one-shot watch fires for the first change after it was set, before the client sees any state with that change, and
-//! for nothing else. A client that restores its watches on another server loses none and gets no event twice.
+//! A one-shot watch fires for the first change after it was set, before the client sees any state
+//! with that change, and for nothing else. A client that restores its watches on another server
+//! loses none and gets no event twice.
 
 use std::collections::BTreeMap;
 
@@ -70,8 +71,8 @@ impl ClientWatches {
         self.set.clear();
     }
 
-    /// Checks a watch event. `zxid` is -1 if the server only knows that something changed while the client was
-    /// disconnected.
+    /// Checks a watch event. `zxid` is -1 if the server only knows that something changed while the
+    /// client was disconnected.
     pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: Zxid) -> Verdict {
         let mut heard = false;
         for kind in [Kind::Data, Kind::Exist, Kind::Child] {
@@ -86,8 +87,8 @@ impl ClientWatches {
                 continue;
             };
 
-            // A transaction is atomic. Also, a server that learns of several changes late may report only their net
-            // result.
+            // A transaction is atomic. Also, a server that learns of several changes late may
+            // report only their net result.
             let is_first_change =
                 || at == zxid && (first == event || same_txn(truth, path, at, event));
             if zxid > Zxid::ZERO && !is_first_change() {
@@ -113,7 +114,8 @@ impl ClientWatches {
         )
     }
 
-    /// Checks that a client that sees the state at `zxid` has received the events for all changes up to `zxid`.
+    /// Checks that a client that sees the state at `zxid` has received the events for all changes
+    /// up to `zxid`.
     pub fn seen(&self, truth: &Truth, zxid: Zxid) -> Verdict {
         for ((path, kind), since) in &self.set {
             if let Some((at, event)) = truth.first_event(path, kind.events(), *since)
@@ -131,8 +133,8 @@ impl ClientWatches {
     }
 }
 
-/// A persistent recursive watch: while the connection lasts, the watch fires for every change below its znode, in
-/// order.
+/// A persistent recursive watch: while the connection lasts, the watch fires for every change below
+/// its znode, in order.
 pub struct RecursiveWatch {
     top: &'static str,
     /// Index of the next entry of [`Truth::changes`]. All earlier events were received.

@@ -1,4 +1,5 @@
-//! Election notifications. At most one is queued per pair of servers, and a newer one replaces the queued one.
+//! Election notifications. At most one is queued per pair of servers, and a newer one replaces the
+//! queued one.
 
 use base::ids::ServerId;
 use bytes::BytesMut;
@@ -53,7 +54,8 @@ impl World {
         lane.broken = false;
         lane.last = Some(bytes.clone());
 
-        // The connection works again in both directions, so the last message in the opposite direction is resent.
+        // The connection works again in both directions, so the last message in the opposite
+        // direction is resent.
         let delay = self.link_delay();
         let back = self.network.lane(to, from);
         if back.broken && from != to {

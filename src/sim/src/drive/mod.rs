@@ -1,5 +1,5 @@
-//! The simulated counterpart of the driver in `quorum`. Feeds inputs to the core and executes the core's outputs in
-//! order, on the simulated disk and network. Makes no protocol decisions.
+//! The simulated counterpart of the driver in `quorum`. Feeds inputs to the core and executes the
+//! core's outputs in order, on the simulated disk and network. Makes no protocol decisions.
 
 mod election_port;
 mod outputs;
@@ -33,8 +33,8 @@ impl World {
         let is_foreign = self.servers[node].data.is_foreign();
         let (committed, last_seen) = self.configs_at_start(node);
         self.trace(|| configured(node, &committed, last_seen.as_ref()));
-        // If the server crashed after writing a configuration but before reporting it, the configuration becomes active
-        // only now.
+        // If the server crashed after writing a configuration but before reporting it, the
+        // configuration becomes active only now.
         if !is_foreign {
             let verdict = self.oracle.configs.configured(node, &committed);
             self.oracle.note(verdict);
@@ -148,7 +148,8 @@ impl World {
         });
         self.check_disks();
 
-        // A machine that goes down sends no FIN. Its peers notice by a timeout, or by a reset when they send.
+        // A machine that goes down sends no FIN. Its peers notice by a timeout, or by a reset when
+        // they send.
         for (wire, side) in self.network.ends_of(node) {
             if is_machine {
                 if let Some(wire) = self.network.wires.get_mut(&wire) {

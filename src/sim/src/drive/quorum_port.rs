@@ -253,8 +253,8 @@ impl World {
         }
     }
 
-    /// From a SNAP until the packet after the snapshot stream, only incoming bytes show that the leader is alive, so
-    /// the driver enforces the timeout.
+    /// From a SNAP until the packet after the snapshot stream, only incoming bytes show that the
+    /// leader is alive, so the driver enforces the timeout.
     fn expect_more(&mut self, node: NodeIx, link: LinkId) {
         let now = self.now;
         if let Some(process) = &mut self.servers[node].process {

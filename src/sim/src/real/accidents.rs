@@ -1,9 +1,11 @@
-//! Accidents that cost a server its data: a wiped disk, an old copy, flipped bytes, deleted files, the data of another
-//! ensemble or of a recovered clone, and a lost quorum that an operator recovers. The ordinary checkers stay in force, so
-//! no acknowledged write may be lost and no two trees may differ.
+//! Accidents that cost a server its data: a wiped disk, an old copy, flipped bytes, deleted files,
+//! the data of another ensemble or of a recovered clone, and a lost quorum that an operator
+//! recovers. The ordinary checkers stay in force, so no acknowledged write may be lost and no two
+//! trees may differ.
 //!
-//! An accident happens only while all other servers have their data. The protocol simulator combines accidents. The
-//! exception is a torn log without its ack mark, which can hit any number of servers.
+//! An accident happens only while all other servers have their data. The protocol simulator
+//! combines accidents. The exception is a torn log without its ack mark, which can hit any number
+//! of servers.
 
 use std::path::{Path, PathBuf};
 
@@ -29,12 +31,14 @@ pub(crate) enum Data {
     Lost(Zxid),
     /// Bytes were flipped, or files are missing. The server may notice at any later time.
     Damaged,
-    /// Files were deleted under the running process. The operator stops the process at this time, which must leave intact
-    /// files.
+    /// Files were deleted under the running process. The operator stops the process at this time,
+    /// which must leave intact files.
     Deleted(Time),
-    /// A script makes the data foreign, by a write or a recovery. The path is that of a copy of the server's data.
+    /// A script makes the data foreign, by a write or a recovery. The path is that of a copy of the
+    /// server's data.
     Away(SideWorkload, PathBuf),
-    /// The data is not the ensemble's. At this time the operator brings the copy back, or empties the directory.
+    /// The data is not the ensemble's. At this time the operator brings the copy back, or empties
+    /// the directory.
     Foreign(Time, Option<PathBuf>),
     /// The operator's command runs on this survivor.
     Recovering(SideWorkload),
@@ -95,10 +99,12 @@ impl World {
         Ok(())
     }
 
-    /// Follows the handbook's procedure for a lost quorum, if torn logs have left no majority that votes.
+    /// Follows the handbook's procedure for a lost quorum, if torn logs have left no majority that
+    /// votes.
     ///
-    /// Without the ack mark a tear may be damage. Such a member records that it has lost data, and its files may still
-    /// be the newest, so the operator has to decide unless the voters can rank those files as a copy.
+    /// Without the ack mark a tear may be damage. Such a member records that it has lost data, and
+    /// its files may still be the newest, so the operator has to decide unless the voters can rank
+    /// those files as a copy.
     fn recover_from_torn_logs(&mut self) {
         for node in self.nodes.iter_mut().filter(|node| node.serves()) {
             node.has_lost_power = false;
@@ -149,8 +155,9 @@ impl World {
         Ok(())
     }
 
-    /// Whether clients may connect to this server. During a recovery the operator keeps clients away, because empty
-    /// members may form an ensemble, which yields to the recovered member only while it is unused.
+    /// Whether clients may connect to this server. During a recovery the operator keeps clients
+    /// away, because empty members may form an ensemble, which yields to the recovered member only
+    /// while it is unused.
     pub(super) fn admits_clients(&self, at: usize) -> bool {
         let is_recovery = |data: &Data| matches!(data, Data::Recovering(_) | Data::Recovered);
         !matches!(self.nodes[at].data, Data::Away(..))
@@ -174,8 +181,8 @@ impl World {
             })
     }
 
-    /// A voter that has never heard of the victim's data cannot tell the victim from a new member, unless the operator
-    /// marks new members.
+    /// A voter that has never heard of the victim's data cannot tell the victim from a new member,
+    /// unless the operator marks new members.
     fn is_missed_if_empty(&self, victim: usize) -> bool {
         let id = ServerId(victim as i64 + 1);
         let mut others = (0..self.scenario.voters).filter(|at| *at != victim);
@@ -222,7 +229,8 @@ impl World {
         }
     }
 
-    /// A voter that has not seen the victim go beyond the copy cannot tell the copy from a disk that merely lags.
+    /// A voter that has not seen the victim go beyond the copy cannot tell the copy from a disk
+    /// that merely lags.
     fn take_copy_known_as_stale(&mut self, victim: usize) -> Option<PathBuf> {
         let of_copy = directories::history(self.nodes[victim].copy.as_ref()?);
         let id = ServerId(victim as i64 + 1);
@@ -327,7 +335,8 @@ impl World {
         self.nodes[victim].data = Data::Away(script, own);
     }
 
-    /// Data in which no znode was ever changed is not worth keeping, and yields to a recovered or standalone server.
+    /// Data in which no znode was ever changed is not worth keeping, and yields to a recovered or
+    /// standalone server.
     fn has_a_write(&self, at: usize) -> bool {
         let first_change = self.truth.changes.first();
         first_change.is_some_and(|(zxid, ..)| *zxid <= self.nodes[at].applied)
@@ -363,8 +372,9 @@ impl World {
         Data::Own
     }
 
-    /// All servers end, and only one voter keeps its place. That survivor has applied every acknowledged write, though
-    /// its disk may not say that the last writes are committed. One other server may return with its old data.
+    /// All servers end, and only one voter keeps its place. That survivor has applied every
+    /// acknowledged write, though its disk may not say that the last writes are committed. One
+    /// other server may return with its old data.
     pub(super) fn lose_quorum(&mut self) {
         let last = self.truth.last();
         let survivor = (0..self.scenario.voters).find(|at| self.nodes[*at].applied >= last);
@@ -380,7 +390,8 @@ impl World {
         self.recover_on(survivor, &[]);
     }
 
-    /// Runs `ensemble recover` on the survivor. The `untouched` servers must rejoin with the files that they have.
+    /// Runs `ensemble recover` on the survivor. The `untouched` servers must rejoin with the files
+    /// that they have.
     fn recover_on(&mut self, survivor: usize, untouched: &[usize]) {
         // A recovery ends all sessions at once.
         self.keeps_one_holder = false;

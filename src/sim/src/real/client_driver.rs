@@ -12,15 +12,16 @@ pub(crate) struct ClientDriver {
     pub wakes_at: Option<Time>,
     /// A connection that the client has given up, and until when the server does not learn of that.
     half_open: Option<(Connection, Time)>,
-    /// The client can reach only this server, and does not learn that the server closes the connection.
+    /// The client can reach only this server, and does not learn that the server closes the
+    /// connection.
     pub confined_to: Option<usize>,
     /// The server of the next connection, instead of the one that the client picks.
     moves_to: Option<usize>,
     last_server: usize,
     /// The connection must survive the current failover or disturbance.
     pub is_protected: bool,
-    /// In the last failover, the client sent a handshake to a frozen member. That member moves the session when it
-    /// wakes up, which costs the client one more reconnect, as with Java.
+    /// In the last failover, the client sent a handshake to a frozen member. That member moves the
+    /// session when it wakes up, which costs the client one more reconnect, as with Java.
     pub has_stale_handshake: bool,
 }
 
@@ -55,19 +56,22 @@ impl World {
         });
     }
 
-    /// Puts some clients of this server on the server's side of a partition, until the network heals.
+    /// Puts some clients of this server on the server's side of a partition, until the network
+    /// heals.
     pub(super) fn confine_clients(&mut self, server: usize) {
         for driver in &mut self.drivers {
             if driver.server() == Some(server) && self.rng.chance(600) {
                 driver.confined_to = Some(server);
-                // The worst time for a response is just before the failure timeout or the lease ends.
+                // The worst time for a response is just before the failure timeout or the lease
+                // ends.
                 driver.client.pings_at = self.now + self.rng.pick(&[400, 750, 850]) * MS;
                 driver.wakes_at = Some(self.now);
             }
         }
     }
 
-    /// Moves the clients of servers whose packets are blocked to the server `to`. The old connections stay half open.
+    /// Moves the clients of servers whose packets are blocked to the server `to`. The old
+    /// connections stay half open.
     pub(super) fn move_clients(&mut self, to: usize) {
         for at in 0..self.drivers.len() {
             let server = self.drivers[at].server();

@@ -1,5 +1,6 @@
-//! The directories of simulated servers, in shared memory if available. Each new process of a server gets a copy of the
-//! previous process's directory, because the files of a killed process stay open and locked.
+//! The directories of simulated servers, in shared memory if available. Each new process of a
+//! server gets a copy of the previous process's directory, because the files of a killed process
+//! stay open and locked.
 
 use std::fs::{self, File};
 use std::io;
@@ -24,7 +25,8 @@ pub(crate) const VERSION_2: &[&str] = &["data/version-2", "log/version-2"];
 pub(crate) const FERROKEEPER: &[&str] = &["data/ferrokeeper", "log/ferrokeeper"];
 pub(crate) const ROCKSDB: &[&str] = &["data/ferrokeeper/state/db"];
 
-/// The directory of the world that runs in this process. The first call must come from outside a world.
+/// The directory of the world that runs in this process. The first call must come from outside a
+/// world.
 pub(crate) fn of_world(process: u32) -> PathBuf {
     static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
         let memory = Path::new("/dev/shm");
@@ -202,7 +204,8 @@ pub(crate) fn copy_to(dir: &Path, next: &Path) {
     move_paths(dir, next);
 }
 
-/// Hands a dead process's files to the next process. After a power failure, unsynced writes may be lost.
+/// Hands a dead process's files to the next process. After a power failure, unsynced writes may be
+/// lost.
 pub(crate) fn hand_over(dir: &Path, power_failure: Option<&mut Rng>) -> PathBuf {
     let next = next(dir);
     let copied = match power_failure {

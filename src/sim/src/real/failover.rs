@@ -1,6 +1,6 @@
-//! Failovers that clients must not notice. One member at a time fails in a healthy ensemble, and returns. Clients of
-//! the other members keep their connections and get no error, a leader is replaced in time, and no further election
-//! follows.
+//! Failovers that clients must not notice. One member at a time fails in a healthy ensemble, and
+//! returns. Clients of the other members keep their connections and get no error, a leader is
+//! replaced in time, and no further election follows.
 
 use std::collections::BTreeSet;
 
@@ -53,8 +53,8 @@ const FAILURES: &[Failure] = &[
 const HAND_OVERS: &[Failure] = &[Failure::LeadershipRequested, Failure::LeadershipYielded];
 
 impl Failure {
-    /// The time limit until a new leader serves. `None` if nothing is promised: the followers of a leader that cannot
-    /// receive still hear that leader.
+    /// The time limit until a new leader serves. `None` if nothing is promised: the followers of a
+    /// leader that cannot receive still hear that leader.
     fn replaced_within(self) -> Option<Time> {
         use Failure as F;
         match self {
@@ -93,7 +93,8 @@ impl World {
         let voters = self.scenario.voters;
         let follower = (leader + 1 + self.rng.index(voters - 1)) % voters;
         let is_planned = self.rng.chance(250);
-        // With a long failure timeout, only the lease keeps a follower that is cut off from responding.
+        // With a long failure timeout, only the lease keeps a follower that is cut off from
+        // responding.
         let tests_lease = !is_planned && self.scenario.detects_slowly && self.rng.chance(800);
         let failure = if tests_lease {
             Failure::CutOff
@@ -126,7 +127,8 @@ impl World {
         self.detects_slowly |= (voters..self.nodes.len()).any(loses_master);
         for driver in &mut self.drivers {
             let survives = |server| is_planned || server != victim;
-            // An observer that changes its master within an epoch cannot know what became of a write.
+            // An observer that changes its master within an epoch cannot know what became of a
+            // write.
             let needs_master = cuts_off_observers || driver.client.role == Role::Worker;
             driver.is_protected = driver
                 .server()
@@ -159,7 +161,8 @@ impl World {
         });
     }
 
-    /// Freezes the leader as a CPU limit would. That must cause no election, and close no connection.
+    /// Freezes the leader as a CPU limit would. That must cause no election, and close no
+    /// connection.
     fn begin_short_pause(&mut self, leader: usize) {
         trace!("server {} pauses", leader + 1);
         reached("failover: short pause");
@@ -267,7 +270,8 @@ fn command(server: usize, name: &[u8]) -> Option<Stream> {
     stream.write(name).ok().map(|_| stream)
 }
 
-/// Checks a response to a client of a survivor. The only errors are those that the tree's contents explain.
+/// Checks a response to a client of a survivor. The only errors are those that the tree's contents
+/// explain.
 pub(super) fn check_response(client: usize, response: &Response) -> Verdict {
     match response {
         Response::Reply {

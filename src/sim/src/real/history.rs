@@ -1,5 +1,5 @@
-//! The committed history, as applied by the servers. All servers must apply the same transactions, skip none, and reach
-//! the same tree.
+//! The committed history, as applied by the servers. All servers must apply the same transactions,
+//! skip none, and reach the same tree.
 
 use base::ids::{SessionId, Zxid};
 use bytes::Bytes;
@@ -16,7 +16,8 @@ const EXPIRY_SLACK_MS: u64 = 1500;
 const COMPARES_EVERY: Time = 100 * MS;
 
 impl World {
-    /// Checks a transaction that a server applies. The first server to apply a transaction extends the history.
+    /// Checks a transaction that a server applies. The first server to apply a transaction extends
+    /// the history.
     pub(super) fn applies(&mut self, at: usize, after: Zxid, txn: &Bytes) -> Verdict {
         if self.nodes[at].data.is_foreign() {
             return Ok(());
@@ -48,7 +49,8 @@ impl World {
         }
     }
 
-    /// Records each server's progress. Periodically compares the trees of up-to-date servers with the committed tree.
+    /// Records each server's progress. Periodically compares the trees of up-to-date servers with
+    /// the committed tree.
     pub(super) fn compare_trees(&mut self) -> Verdict {
         let is_large = self.scenario.kind == Kind::SmallDisk && self.phase == Phase::Faults;
         let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
@@ -84,8 +86,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks an expired session. The client must have been silent for long enough, unless faults kept its touches from
-    /// the leader.
+    /// Checks an expired session. The client must have been silent for long enough, unless faults
+    /// kept its touches from the leader.
     fn expired(&self, session: SessionId) -> Verdict {
         if !self.must_serve {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The simulator's side of `base::hooks`, and the queue through which other threads report to the world.
+//! The simulator's side of `base::hooks`, and the queue through which other threads report to the
+//! world.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -40,8 +41,9 @@ pub(super) enum End {
     Failed(String),
 }
 
-/// The longest that one request takes: several time slices. Estimates for bulk requests are upper bounds, and on a slow
-/// CPU one of them would otherwise hold the tree's lock for longer than `syncLimit`.
+/// The longest that one request takes: several time slices. Estimates for bulk requests are upper
+/// bounds, and on a slow CPU one of them would otherwise hold the tree's lock for longer than
+/// `syncLimit`.
 const CHARGE_MAX: Duration = Duration::from_millis(20);
 
 static EVENTS: Mutex<Vec<(usize, Event)>> = Mutex::new(Vec::new());
@@ -60,7 +62,8 @@ fn report(event: impl FnOnce() -> Event) {
     }
 }
 
-/// Ends the process of the calling thread's server. Returns only if the caller is not a server thread.
+/// Ends the process of the calling thread's server. Returns only if the caller is not a server
+/// thread.
 pub(super) fn end_process(end: End) {
     if let Some(server) = threads::server() {
         report(|| Event::Ended(end));
@@ -134,7 +137,8 @@ impl base::hooks::Simulator for Hooks {
     /// The thread sleeps, as if computing on a separate core while the other threads run.
     fn charge(&self, time: Duration) {
         thread_local! {
-            /// The simulated clock counts microseconds, so the remainder is carried to the next charge.
+            /// The simulated clock counts microseconds, so the remainder is carried to the next
+            /// charge.
             static REMAINDER_NS: Cell<u64> = const { Cell::new(0) };
         }
 

@@ -1,8 +1,9 @@
 //! The kinds of scenario.
 //!
 //! In most worlds anything may fail, so servers may stop serving and clients may lose their
-//! sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any server its role or any
-//! client its session. In a failover, only the survivors' clients have that promise.
+//! sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any
+//! server its role or any client its session. In a failover, only the survivors' clients have that
+//! promise.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -25,7 +26,7 @@ pub(crate) enum Kind {
     Backups,
     /// The operator restores an earlier snapshot on a standalone server, through the AdminServer.
     Restore,
-    /// A client fills the disk of a standalone server. Then another program takes the remaining space, and the server
-    /// restarts.
+    /// A client fills the disk of a standalone server. Then another program takes the remaining
+    /// space, and the server restarts.
     SmallDisk,
 }

@@ -1,15 +1,17 @@
-//! Whole ensembles of the production server, in one process and in simulated time. Each server is a call of
-//! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system is simulated (`system`), so
-//! the server has no second code path. One thread runs at a time, and may be preempted before every lock.
+//! Whole ensembles of the production server, in one process and in simulated time. Each server is a
+//! call of `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system
+//! is simulated (`system`), so the server has no second code path. One thread runs at a time, and
+//! may be preempted before every lock.
 //!
-//! The simulator kills and freezes servers, cuts their power (`system::media`), partitions the network, skews clocks,
-//! and makes disks hang, fail or fill up. Links become slow, narrow or cut in one direction (`sessions`). The clients
-//! check that each response matches the committed state at its zxid, that watches fire once and on time, that writes
-//! persist, once and in order, and that no client outlives its session.
+//! The simulator kills and freezes servers, cuts their power (`system::media`), partitions the
+//! network, skews clocks, and makes disks hang, fail or fill up. Links become slow, narrow or cut
+//! in one direction (`sessions`). The clients check that each response matches the committed state
+//! at its zxid, that watches fire once and on time, that writes persist, once and in order, and
+//! that no client outlives its session.
 //!
-//! The world is one more thread. At each `STEP` the world injects faults, moves bytes between the servers, compares
-//! what they have applied, and runs the clients. Each world needs its own process (`seeds`), because killed servers
-//! leak their threads and memory.
+//! The world is one more thread. At each `STEP` the world injects faults, moves bytes between the
+//! servers, compares what they have applied, and runs the clients. Each world needs its own process
+//! (`seeds`), because killed servers leak their threads and memory.
 //!
 //! `procedures` is a second kind of world, in which an operator follows the handbook's recoveries.
 
@@ -58,8 +60,8 @@ use crate::truth::Truth;
 use crate::workload::{History, Leave, MS, Role, Time};
 
 const STEP: Time = 2 * MS;
-/// Time limits: from the last fault until a write succeeds through every server, and from then until all clients and
-/// sessions are gone.
+/// Time limits: from the last fault until a write succeeds through every server, and from then
+/// until all clients and sessions are gone.
 const RECOVERY_MAX: Time = 60_000 * MS;
 const LEAVING_MAX: Time = 30_000 * MS;
 
@@ -100,7 +102,8 @@ struct World {
     /// The next fault, if the previous fault chose one as its follow-up.
     planned: Option<Fault>,
     heal_at: Option<Time>,
-    /// Set in a calm scenario once all servers are serving. From then on no server may stop serving.
+    /// Set in a calm scenario once all servers are serving. From then on no server may stop
+    /// serving.
     must_serve: bool,
     /// Whether all servers of a calm scenario have served, and so the disturbance has begun.
     has_begun: bool,

@@ -1,5 +1,5 @@
-//! The simulated operator: an authorized client that reconfigures the ensemble concurrently with the workload and the
-//! faults.
+//! The simulated operator: an authorized client that reconfigures the ensemble concurrently with
+//! the workload and the faults.
 
 use std::collections::BTreeMap;
 
@@ -96,8 +96,8 @@ impl Operator {
         (0..self.servers).all(|at| members.contains(&self.line(at)))
     }
 
-    /// Sends the next request when due. `restores` holds the current membership if the initial membership should be
-    /// restored.
+    /// Sends the next request when due. `restores` holds the current membership if the initial
+    /// membership should be restored.
     fn act(&mut self, now: Time, restores: Option<&str>) {
         if let Some(connection) = &mut self.connection {
             let passed = connection.pass(now, 0, Epoch(0), &mut self.passwords);
@@ -154,10 +154,11 @@ impl Operator {
         trace!("the operator asks server {} for {change:?}", server + 1);
     }
 
-    /// One step back towards the initial membership. A single reconfiguration would be rejected if too many of the
-    /// initial members are not voters now.
+    /// One step back towards the initial membership. A single reconfiguration would be rejected if
+    /// too many of the initial members are not voters now.
     fn beginning(&mut self, members: &str) -> Change {
-        // An observer counts towards no quorum, so a lone voter cannot promote one. The observer has to leave first.
+        // An observer counts towards no quorum, so a lone voter cannot promote one. The observer
+        // has to leave first.
         let observer = members.lines().find(|line| line.contains("observer"));
         let has_lone_voter = members.matches("participant").count() == 1;
         if has_lone_voter && let Some(line) = observer {
@@ -182,8 +183,8 @@ impl Operator {
         }
     }
 
-    /// A random reconfiguration: one server joins, leaves, or changes its role or port, or the whole membership is
-    /// replaced.
+    /// A random reconfiguration: one server joins, leaves, or changes its role or port, or the
+    /// whole membership is replaced.
     fn change(&mut self) -> Change {
         if self.rng.chance(150) {
             let mut lines = Vec::new();

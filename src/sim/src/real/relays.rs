@@ -1,5 +1,6 @@
-//! Faults between an observer, its master and the leader, while a client of the observer holds a lock. Each script needs
-//! several faults in order, which chance does not bring together. The steps wait for states, not for a schedule.
+//! Faults between an observer, its master and the leader, while a client of the observer holds a
+//! lock. Each script needs several faults in order, which chance does not bring together. The steps
+//! wait for states, not for a schedule.
 
 use base::hooks::reached;
 
@@ -8,7 +9,8 @@ use super::{MS, Node, STEP, Time, World};
 use crate::checkers::{Verdict, violated};
 use crate::workload::{Leave, Role};
 
-/// Long enough for the master to turn read-only and to rejoin while the client still holds its lock.
+/// Long enough for the master to turn read-only and to rejoin while the client still holds its
+/// lock.
 const LONG_TIMEOUT: Time = 16_000 * MS;
 /// Less than `syncLimit`.
 const STALL: Time = 9000 * MS;
@@ -18,7 +20,8 @@ const STEP_LIMIT: Time = 30_000 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelayFault {
-    /// The observer repeats an old touch to a new master, and the touch is lost with that master's link.
+    /// The observer repeats an old touch to a new master, and the touch is lost with that master's
+    /// link.
     LostTouch,
     /// The same, and the master is read-only before it rejoins.
     ReadOnlyMaster,

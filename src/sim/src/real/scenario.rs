@@ -1,4 +1,5 @@
-//! Derives a world's scenario from the seed: the number of servers and clients, their settings, and the faults.
+//! Derives a world's scenario from the seed: the number of servers and clients, their settings, and
+//! the faults.
 
 use base::ids::Zxid;
 use base::injected_bug::InjectedBug;
@@ -11,9 +12,11 @@ use super::{MS, OBSERVER_MASTER_PORT, Time, directories};
 use crate::checkers::holders;
 use crate::workload::Behaviour;
 
-/// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
+/// A request limit that fits any single request, but not the paths of all of a session's
+/// ephemerals.
 const SMALL_REQUEST_BYTES: u32 = 4000;
-/// A memory limit that fits the tree, but not the buffers of a flooding client or of a frozen learner.
+/// A memory limit that fits the tree, but not the buffers of a flooding client or of a frozen
+/// learner.
 const SMALL_MEMORY_BYTES: u64 = 1 << 20;
 
 const KINDS: &[(u64, Kind)] = &[
@@ -47,8 +50,8 @@ pub(crate) enum Fault {
     /// A learner is killed, and rejoins over a low-bandwidth link.
     Rejoin,
     Partition,
-    /// A learner's requests stop reaching the leader. The learner's clients move with undecided writes, and then the
-    /// leader is killed.
+    /// A learner's requests stop reaching the leader. The learner's clients move with undecided
+    /// writes, and then the leader is killed.
     CutThenKill,
     /// The second step of `CutThenKill`.
     MoveClients,
@@ -67,7 +70,8 @@ pub(crate) enum Fault {
     FullDisk,
     /// The disk is lost, and the server starts with an empty one, or with an earlier copy.
     Wipe,
-    /// A learner is killed. Once the learner lags behind, all servers are killed, and the leader loses its disk.
+    /// A learner is killed. Once the learner lags behind, all servers are killed, and the leader
+    /// loses its disk.
     LagThenWipe,
     /// The second half of `LagThenWipe`.
     KillAllAndWipe,
@@ -84,7 +88,8 @@ pub(crate) enum Fault {
     /// The wall clock is set off by up to an hour.
     Clock,
     HostileClient,
-    /// Silent connections occupy all connection slots of every election port, until the end of the run.
+    /// Silent connections occupy all connection slots of every election port, until the end of the
+    /// run.
     ElectionPortFlood,
 }
 
@@ -175,30 +180,35 @@ pub(crate) struct Scenario {
     pub disk_delay: (Time, Time),
     /// See `hooks::scaled`.
     pub shrinks_by: usize,
-    /// The probability per step, per mille, that a server is asked for a checkpoint, and likewise for a snapshot.
+    /// The probability per step, per mille, that a server is asked for a checkpoint, and likewise
+    /// for a snapshot.
     pub checkpoints: u64,
     /// `snapCount`. After each snapshot a server purges its files.
     snapshot_txns: Option<u64>,
-    /// With one snapshot, as on a tight disk, purges follow the writes closely and overtake learners.
+    /// With one snapshot, as on a tight disk, purges follow the writes closely and overtake
+    /// learners.
     pub retained_snapshots: usize,
-    /// The probability, per mille, that a stopped server loses its RocksDB, and so starts from a fuzzy snapshot.
+    /// The probability, per mille, that a stopped server loses its RocksDB, and so starts from a
+    /// fuzzy snapshot.
     pub state_losses: u64,
     has_log_dir: bool,
     early_commits: bool,
     /// See `threads::may_preempt`.
     pub preemptions: u64,
-    /// How many times longer than its estimated cost a request takes. On a slow CPU the small simulated workloads fill
-    /// time slices and queue at the scheduler.
+    /// How many times longer than its estimated cost a request takes. On a slow CPU the small
+    /// simulated workloads fill time slices and queue at the scheduler.
     pub cpu_slowdown: u32,
     /// Each server's memory limit. The default would depend on the machine.
     pub memory_limit_bytes: u64,
-    /// A server without data votes only if the operator marks the server as new (`db.autocreate=false`).
+    /// A server without data votes only if the operator marks the server as new
+    /// (`db.autocreate=false`).
     pub marks_new_servers: bool,
     /// The first server starts long after the others, and so does not know who has had data.
     pub has_late_member: bool,
     /// The operator copies each disk early, and restores a lost disk from that copy.
     pub copies_disks: bool,
-    /// The failure timeout is as long as `syncLimit`, so only the lease silences a member that is cut off.
+    /// The failure timeout is as long as `syncLimit`, so only the lease silences a member that is
+    /// cut off.
     pub detects_slowly: bool,
     /// Otherwise the failure timeout is 500 ms, with which more faults cause an election.
     pub has_default_timeout: bool,
@@ -213,7 +223,8 @@ pub(crate) struct Scenario {
     request_bytes_max: u32,
     /// `syncLimit`: how long a follower may take to acknowledge, in ticks.
     sync_limit: u64,
-    /// The number of client I/O threads per server. A world sees one core, so the default would be one thread.
+    /// The number of client I/O threads per server. A world sees one core, so the default would be
+    /// one thread.
     client_threads: usize,
     /// Additional lines of `zoo.cfg`.
     options: Vec<&'static str>,
@@ -371,16 +382,19 @@ impl Scenario {
         scenario
     }
 
-    /// Chooses the machines and settings for which the server promises unnoticed elections, and no needless ones.
+    /// Chooses the machines and settings for which the server promises unnoticed elections, and no
+    /// needless ones.
     fn make_ordinary(&mut self, rng: &mut Rng) {
-        // A short tick expires sessions more punctually, which leaves less margin against two holders.
+        // A short tick expires sessions more punctually, which leaves less margin against two
+        // holders.
         (self.tick_ms, self.sync_limit) = if self.detects_slowly || rng.chance(400) {
             (200, 50)
         } else {
             (2000, 5)
         };
 
-        // The shortest sessions for which the handbook promises that the replacement of a frozen leader is only a pause.
+        // The shortest sessions for which the handbook promises that the replacement of a frozen
+        // leader is only a pause.
         let timeout_ms = if self.kind == Kind::Failover && self.has_default_timeout {
             6000
         } else {

@@ -1,4 +1,5 @@
-//! Runs each seed in its own process, by re-executing this program with the seed in the environment.
+//! Runs each seed in its own process, by re-executing this program with the seed in the
+//! environment.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +21,8 @@ const PROCEDURES: &str = "SIM_WORLD_PROCEDURES";
 const TRACE: &str = "SIM_WORLD_TRACE";
 /// The prefix of the lines in which a world lists the rare branches that it reached.
 pub(super) const REACHED: &str = "reached: ";
-/// A watchdog timeout, because a world whose threads block in a call that is not simulated would never end.
+/// A watchdog timeout, because a world whose threads block in a call that is not simulated would
+/// never end.
 const HANGS_AFTER_S: u32 = 300;
 
 /// Options for running seeds.
@@ -178,8 +180,8 @@ impl Search<'_> {
             command.stdout(Stdio::piped());
         }
 
-        // SAFETY: a plain system call. parking_lot and RocksDB derive some choices from addresses, so those must not be
-        // random.
+        // SAFETY: a plain system call. parking_lot and RocksDB derive some choices from addresses,
+        // so those must not be random.
         unsafe {
             command.pre_exec(|| {
                 libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);

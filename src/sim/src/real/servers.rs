@@ -209,7 +209,8 @@ impl World {
         Ok(())
     }
 
-    /// A server may exit on a failed disk. A running server that finds damage restarts to repair itself.
+    /// A server may exit on a failed disk. A running server that finds damage restarts to repair
+    /// itself.
     fn may_fail(&self, at: usize, why: &str) -> bool {
         let is_damaged = self.nodes[at].data.is_harmed();
         disks::of(at).has_failed || (is_damaged && why.contains("is damaged"))

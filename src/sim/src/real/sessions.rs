@@ -1,9 +1,10 @@
-//! Checks which sessions and connections end while links and disks misbehave, and no process dies. One disturbance
-//! follows another.
+//! Checks which sessions and connections end while links and disks misbehave, and no process dies.
+//! One disturbance follows another.
 //!
 //! - A dead session ends within twice its timeout of service, through rejoins and elections.
 //! - No living client loses its session.
-//! - An idle client keeps its connection wherever Java would keep the client, unless the lease is too short for that.
+//! - An idle client keeps its connection wherever Java would keep the client, unless the lease is
+//!   too short for that.
 
 use base::hooks::reached;
 use base::ids::SessionId;
@@ -19,29 +20,33 @@ use crate::workload::{Leave, Role};
 
 /// Less than `syncLimit`, so a Java ensemble would keep its leader and its clients.
 const LENGTH_MS: (u64, u64) = (3000, 8000);
-/// A client may get its last response T/3 before the lease of T/4 ends, and gives up 2T/3 later. With this timeout,
-/// those 7T/12 cover the longest disturbance and an election.
+/// A client may get its last response T/3 before the lease of T/4 ends, and gives up 2T/3 later.
+/// With this timeout, those 7T/12 cover the longest disturbance and an election.
 pub(crate) const LONG_TIMEOUT_MS: i32 = 20_000;
-/// All members serve for this long before a disturbance, so that a quorum knows when each client was last heard.
+/// All members serve for this long before a disturbance, so that a quorum knows when each client
+/// was last heard.
 const REST: Time = 600 * MS;
 /// The delay towards a learner whose link flaps.
 const FLAPPING_DELAY: Time = 150 * STEP;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disturbance {
-    /// A follower's connections break. A distant follower's may break again and again, each time before a lease arrives.
+    /// A follower's connections break. A distant follower's may break again and again, each time
+    /// before a lease arrives.
     Rejoin,
     /// The leader pauses, loses its connections, or hands over.
     Election,
     /// No packet passes between any two members.
     Outage,
-    /// This and the next two affect one direction between a learner and its leader or observer master.
+    /// This and the next two affect one direction between a learner and its leader or observer
+    /// master.
     OneWayCut,
     OneWayDelay,
     GrowingDelay,
     /// A burst of writes needs seconds to reach a learner.
     NarrowLink,
-    /// The leader's disk hangs for less than `syncLimit`, and the leader's clients know no other member.
+    /// The leader's disk hangs for less than `syncLimit`, and the leader's clients know no other
+    /// member.
     LeaderStall,
     /// The leader's disk hangs for longer.
     LongLeaderStall,
@@ -73,7 +78,8 @@ pub(crate) struct SessionChecker {
 }
 
 impl SessionChecker {
-    /// The shortest session timeout with which an idle client must stay connected during a disturbance that begins now.
+    /// The shortest session timeout with which an idle client must stay connected during a
+    /// disturbance that begins now.
     fn protected_from_ms(
         &self,
         disturbance: Disturbance,
@@ -217,7 +223,8 @@ impl World {
         until
     }
 
-    /// Breaks a flapping link. At the first break one of the learner's clients dies, whose last touch may be unconfirmed.
+    /// Breaks a flapping link. At the first break one of the learner's clients dies, whose last
+    /// touch may be unconfirmed.
     fn flap(&mut self) {
         let Some(mut link) = self.sessions.flapping.take() else {
             return;
@@ -263,8 +270,9 @@ impl World {
         }
     }
 
-    /// The member that a client tries next: all in turn, like Java's client. Random choices could miss the serving members
-    /// for a whole timeout. So could a client that tries a failed master and each of its observers, also with Java.
+    /// The member that a client tries next: all in turn, like Java's client. Random choices could
+    /// miss the serving members for a whole timeout. So could a client that tries a failed master
+    /// and each of its observers, also with Java.
     pub(super) fn server_after(&self, last: usize) -> usize {
         let next = (last + 1) % self.nodes.len();
         let is_disturbed =

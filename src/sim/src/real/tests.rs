@@ -1,5 +1,5 @@
-//! A few seeds of real servers, and scripts for the simulated disk. `tests/seeds.rs` runs many seeds, and
-//! injects bugs.
+//! A few seeds of real servers, and scripts for the simulated disk. `tests/seeds.rs` runs many
+//! seeds, and injects bugs.
 
 #![allow(clippy::unwrap_used)]
 
@@ -63,7 +63,8 @@ fn ballast_survives_a_power_failure() {
     });
 }
 
-/// Without the mark, read-only mode would apply the whole log, including proposals that never commit.
+/// Without the mark, read-only mode would apply the whole log, including proposals that never
+/// commit.
 #[test]
 fn commit_mark_survives_a_power_failure() {
     in_simulated_system(|config| {
@@ -80,7 +81,8 @@ fn commit_mark_survives_a_power_failure() {
 #[test]
 fn start_replays_only_what_is_durable() {
     in_simulated_system(|config| {
-        // A server is killed between a write and its sync. The first group of a file is always synced.
+        // A server is killed between a write and its sync. The first group of a file is always
+        // synced.
         let (mut storage, _) = storage::open(&config).unwrap();
         storage.log.set_sync_on_append(false).unwrap();
         for zxid in [Zxid(1), Zxid(2)] {

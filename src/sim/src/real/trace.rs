@@ -1,5 +1,5 @@
-//! The trace of a world: faults, client activity and server logs. Printing must not change the run, so printing
-//! allocates nothing, and servers format their logs even if nothing is printed.
+//! The trace of a world: faults, client activity and server logs. Printing must not change the run,
+//! so printing allocates nothing, and servers format their logs even if nothing is printed.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};

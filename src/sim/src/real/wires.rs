@@ -1,4 +1,5 @@
-//! The network between simulated servers. Delays data, blocks directions, limits bandwidth, and breaks connections.
+//! The network between simulated servers. Delays data, blocks directions, limits bandwidth, and
+//! breaks connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -38,8 +39,8 @@ impl Pipe {
         }
     }
 
-    /// Writes up to `bytes_max` of the due data to `to`, and finally forwards EOF. Returns false if the connection
-    /// broke.
+    /// Writes up to `bytes_max` of the due data to `to`, and finally forwards EOF. Returns false if
+    /// the connection broke.
     pub(crate) fn empty(&mut self, to: &Stream, now: Time, mut bytes_max: usize) -> bool {
         while let Some((due, bytes)) = self.waiting.front_mut() {
             if *due > now || bytes_max == 0 {

@@ -1,6 +1,6 @@
-//! The large-node workload, and the operations that keys and locks do not exercise. Most operations use `/large`: a
-//! subtree with large znodes, containers and TTL znodes, which inflates logs and snapshots. Each client also has a
-//! znode that only that client may access.
+//! The large-node workload, and the operations that keys and locks do not exercise. Most operations
+//! use `/large`: a subtree with large znodes, containers and TTL znodes, which inflates logs and
+//! snapshots. Each client also has a znode that only that client may access.
 
 use proto::{ErrorCode, OpCode};
 
@@ -236,7 +236,8 @@ impl Client {
     }
 }
 
-/// A multi with dependent operations: creates a znode, deletes the znode, and recreates it with a child.
+/// A multi with dependent operations: creates a znode, deletes the znode, and recreates it with a
+/// child.
 fn rebuild(path: &str) -> Vec<u8> {
     let create = |path: &str| (OpCode::CREATE, requests::create(path, b"", PERSISTENT));
     requests::multi_of([

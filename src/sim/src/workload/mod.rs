@@ -1,7 +1,8 @@
-//! The simulated clients. They read, write, create ephemerals, take locks, watch, sync and move between servers. After
-//! a connection loss they reconnect with their session and watches, as real client libraries do. They either close
-//! their session or just vanish. Each client checks responses as they arrive. Clients do no I/O: they know servers only
-//! by number, and return each action as an [`Action`].
+//! The simulated clients. They read, write, create ephemerals, take locks, watch, sync and move
+//! between servers. After a connection loss they reconnect with their session and watches, as real
+//! client libraries do. They either close their session or just vanish. Each client checks
+//! responses as they arrive. Clients do no I/O: they know servers only by number, and return each
+//! action as an [`Action`].
 
 mod generate;
 mod large_nodes;
@@ -384,7 +385,8 @@ impl Client {
                 .any(|o| matches!(o.what, RequestKind::Close));
             if !is_closing {
                 if self.rng.chance(400) {
-                    // This create may upgrade a local session, with the close pipelined right behind.
+                    // This create may upgrade a local session, with the close pipelined right
+                    // behind.
                     let path = self.ephemeral("last");
                     let body = requests::create(&path, b"", requests::EPHEMERAL);
                     self.send(RequestKind::Ephemeral, OpCode::CREATE, body, now, acts);

@@ -70,7 +70,8 @@ impl Client {
                 self.last_zxid = self.last_zxid.max(zxid);
 
                 let is_write = matches!(route(outstanding.op), Route::Write(_));
-                // A server that is out of disk space or has no leader rejects writes locally, without a transaction.
+                // A server that is out of disk space or has no leader rejects writes locally,
+                // without a transaction.
                 let is_judged =
                     !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
@@ -134,7 +135,8 @@ impl Client {
             self.send(RequestKind::Watches, OpCode::SET_WATCHES, body, now, acts);
         }
 
-        // Sent after setWatches, because any response may reflect a later state than the client last saw.
+        // Sent after setWatches, because any response may reflect a later state than the client
+        // last saw.
         let body = requests::get(Flag::PATH, false);
         self.send(RequestKind::Flags, OpCode::GET_DATA, body, now, acts);
 
@@ -174,8 +176,8 @@ impl Client {
                     self.watches.set(&path, Kind::Data, zxid);
                 }
 
-                // A deposed leader that does not know of its successor responds to a sync from stale state, as Java
-                // does.
+                // A deposed leader that does not know of its successor responds to a sync from
+                // stale state, as Java does.
                 if let Some(at) = counts
                     && !reply.stale
                 {
@@ -266,9 +268,9 @@ impl Client {
         Ok(true)
     }
 
-    /// A watch on a missing znode does not fire if the znode was created and deleted while the client was disconnected.
-    /// Java behaves the same way. The response to setWatches does not say when the watches were restored, so `zxid` is
-    /// from the next response or event.
+    /// A watch on a missing znode does not fire if the znode was created and deleted while the
+    /// client was disconnected. Java behaves the same way. The response to setWatches does not say
+    /// when the watches were restored, so `zxid` is from the next response or event.
     fn rewatched(&mut self, truth: &Truth, zxid: Zxid) {
         for path in self.watches.of(Kind::Exist) {
             if truth.node(&path, zxid).is_none() {

@@ -1,9 +1,10 @@
-//! Disk budget: how much may still be written to a store's disk, and a ballast file that is deleted if startup needs
-//! the space.
+//! Disk budget: how much may still be written to a store's disk, and a ballast file that is deleted
+//! if startup needs the space.
 //!
-//! A failed append stops the server, so writes are rejected long before the disk is full. `DiskBudget::left` reports how
-//! many more bytes of transactions fit, after subtracting the space that the next snapshot needs. The ballast file covers
-//! the case where something else fills the disk.
+//! A failed append stops the server, so writes are rejected long before the disk is full.
+//! `DiskBudget::left` reports how many more bytes of transactions fit, after subtracting the space
+//! that the next snapshot needs. The ballast file covers the case where something else fills the
+//! disk.
 //!
 //! All sizes are multiples of a unit, which shrinks on a small disk. Java has no such guard.
 
@@ -24,13 +25,14 @@ const DISK_PART: u64 = 64;
 const UNIT_BYTES_MAX: u64 = 16 * MIB;
 /// Space that transactions may never use: for the zeros ahead of the log, and for small files.
 const KEPT_UNITS: u64 = 1;
-/// Additional space that is reserved for requests that free space, and for the sessions that send them.
+/// Additional space that is reserved for requests that free space, and for the sessions that send
+/// them.
 const RESERVED_UNITS: u64 = 4;
 const BALLAST_UNITS: u64 = 4;
 /// An empty marker file that tells later startups that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
-/// The bytes of disk space that one byte of a transaction needs. A new znode takes space in the log, in the next
-/// snapshot and in the state.
+/// The bytes of disk space that one byte of a transaction needs. A new znode takes space in the
+/// log, in the next snapshot and in the state.
 const TIMES_WRITTEN: i64 = 3;
 
 /// The space budget of the disk that holds one directory.
@@ -107,7 +109,8 @@ impl DiskBudget {
         }
     }
 
-    /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can free space.
+    /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can
+    /// free space.
     pub(crate) fn ran_out_of_space(&self) -> bool {
         let was = self.own.join(OUTGROWN).exists();
         if was {
@@ -116,8 +119,8 @@ impl DiskBudget {
         was
     }
 
-    /// Clears the out-of-space marker if the log can grow again beside a new ballast. Otherwise the ballast's space stays
-    /// free for a snapshot, which fits once the tree has shrunk.
+    /// Clears the out-of-space marker if the log can grow again beside a new ballast. Otherwise the
+    /// ballast's space stays free for a snapshot, which fits once the tree has shrunk.
     pub(crate) fn fall_back_to_log(&self) {
         if self.covers_own() && self.own.join(OUTGROWN).exists() {
             if !self.has_space_for(self.ballast_bytes() + self.kept()) {
@@ -128,8 +131,8 @@ impl DiskBudget {
         self.clear_out_of_space();
     }
 
-    /// Clears the out-of-space marker. Call when a snapshot or the log has used the ballast's space, which merely opening
-    /// the stores does not.
+    /// Clears the out-of-space marker. Call when a snapshot or the log has used the ballast's
+    /// space, which merely opening the stores does not.
     pub(crate) fn clear_out_of_space(&self) {
         let _ = fs::remove_file(self.own.join(OUTGROWN));
     }
@@ -177,7 +180,8 @@ impl DiskBudget {
         }
     }
 
-    /// Computes the headroom, given the size of the next snapshot on this disk. Takes about a microsecond.
+    /// Computes the headroom, given the size of the next snapshot on this disk. Takes about a
+    /// microsecond.
     pub(crate) fn left(&self, snapshot_bytes: u64) -> Headroom {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
         let reserved = RESERVED_UNITS * self.unit_bytes() + snapshot_bytes;
@@ -227,7 +231,8 @@ pub(crate) fn is_same_disk(one: &Path, other: &Path) -> bool {
     matches!((disk(one), disk(other)), (Ok(one), Ok(other)) if one == other)
 }
 
-/// The free and total bytes of a directory's disk, or `None` if the file system does not report them.
+/// The free and total bytes of a directory's disk, or `None` if the file system does not report
+/// them.
 pub fn disk_space(dir: &Path) -> Option<(u64, u64)> {
     // Some network and FUSE file systems do not report a size. Others report an unlimited size.
     let stat = statvfs(dir).ok().filter(|stat| stat.blocks() > 0)?;

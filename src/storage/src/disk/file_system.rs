@@ -1,8 +1,8 @@
 //! Finds out at startup what the file systems of dataDir and dataLogDir cannot do.
 //!
-//! Java needs no hard links, no fsync of a directory and no locks, so it runs on shared folders, simple FUSE mounts and
-//! NFS without a lock service. Our own calls ignore "not supported" where it occurs. RocksDB's calls do not, and its
-//! errors carry no code, so the state must know in advance.
+//! Java needs no hard links, no fsync of a directory and no locks, so it runs on shared folders,
+//! simple FUSE mounts and NFS without a lock service. Our own calls ignore "not supported" where it
+//! occurs. RocksDB's calls do not, and its errors carry no code, so the state must know in advance.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -33,7 +33,8 @@ pub(crate) struct FileSystem {
 }
 
 impl FileSystem {
-    /// Probes both directories, which the caller has claimed, and logs one warning if anything is weaker there.
+    /// Probes both directories, which the caller has claimed, and logs one warning if anything is
+    /// weaker there.
     pub(crate) fn probe(layout: &Layout) -> Result<FileSystem, StorageError> {
         let probe =
             |dir| missing_in(dir).map_err(|e| StorageError::io("probing the file system", dir, e));
@@ -84,8 +85,8 @@ impl Feature {
     }
 }
 
-/// Tries each feature on `dir` or on its file `LOCK`. Other errors, such as a full disk or a lock that is taken, say
-/// nothing against a feature.
+/// Tries each feature on `dir` or on its file `LOCK`. Other errors, such as a full disk or a lock
+/// that is taken, say nothing against a feature.
 fn missing_in(dir: &Path) -> io::Result<BTreeSet<Feature>> {
     let mut missing = BTreeSet::new();
     match File::open(dir)?.sync_all() {

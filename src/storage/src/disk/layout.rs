@@ -8,8 +8,9 @@
 //! <dataLogDir>/ferrokeeper/interim/  the log during a self-repair
 //! <dataDir>/ferrokeeper/last-repair
 //! ```
-//! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be rebuilt. See
-//! `quarantine` and `stop_mark` for their files. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
+//! `version-2` has all data, and whatever must travel with a copy of the data. `ferrokeeper` can be
+//! rebuilt. See `quarantine` and `stop_mark` for their files. Corresponds to the checks in Java's
+//! `FileTxnSnapLog` constructor.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -93,7 +94,8 @@ impl Directory {
     pub(crate) fn create(&self) -> io::Result<()> {
         if !self.files.is_dir() {
             create_dir(&self.files)?;
-            // A deleted `version-2` must not come back more readable. Not every file system has permissions.
+            // A deleted `version-2` must not come back more readable. Not every file system has
+            // permissions.
             if let Ok(model) = self.own.with_file_name("").metadata() {
                 let _ = fs::set_permissions(&self.files, model.permissions());
             }
@@ -108,7 +110,8 @@ impl Directory {
             .all(|dir| access(dir, AccessFlags::W_OK).is_ok())
     }
 
-    /// Makes the directories and their entries durable. A killed server, or a script, may have created them without a sync.
+    /// Makes the directories and their entries durable. A killed server, or a script, may have
+    /// created them without a sync.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         let sync = atomic_file::sync_directory;
         sync(&self.files)?;
@@ -124,13 +127,13 @@ impl Directory {
         Ok(())
     }
 
-    /// Creates an empty file that can be renamed into `version-2`. If possible the file is outside, because `cp` and `tar`
-    /// fail when a file vanishes.
+    /// Creates an empty file that can be renamed into `version-2`. If possible the file is outside,
+    /// because `cp` and `tar` fail when a file vanishes.
     pub(crate) fn create_staged(&self, name: &str) -> io::Result<(PathBuf, File)> {
         self.create()?;
 
-        // Tests whether both directories are on one mount, by renaming a file that does not exist. Linux reports EXDEV
-        // before ENOENT.
+        // Tests whether both directories are on one mount, by renaming a file that does not exist.
+        // Linux reports EXDEV before ENOENT.
         let path = match fs::rename(self.own.join(".none"), self.files.join(".none")) {
             Err(e) if e.kind() == ErrorKind::CrossesDevices => self.files.join(name),
             _ => self.own.join(name),
@@ -147,8 +150,8 @@ impl Directory {
         let (staged, mut file) = self.create_staged(&format!("next-{name}.tmp"))?;
         let path = self.files.join(name);
 
-        // The content is durable before the rename, or a power failure could leave an empty file under the name. The
-        // sync of the directory then makes the rename durable.
+        // The content is durable before the rename, or a power failure could leave an empty file
+        // under the name. The sync of the directory then makes the rename durable.
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(staged, &path)?;
@@ -186,7 +189,8 @@ impl Directory {
 pub struct Locks(Mutex<Vec<DirectoryLock>>);
 
 impl Locks {
-    /// Locks those of the two directories that exist, and forgets the failed writes of the last holder.
+    /// Locks those of the two directories that exist, and forgets the failed writes of the last
+    /// holder.
     pub fn take(config: &StorageConfig) -> Result<Locks, StorageError> {
         let Layout { data, log } = Layout::of(config);
         let existing = [log.own, data.own].into_iter().filter(|dir| dir.is_dir());
@@ -206,8 +210,8 @@ impl Locks {
         lock::holder(&Directory::for_data(data_dir).own)
     }
 
-    /// Whether a process whose descriptors we may see has the locks. Does not try them, because that could make a
-    /// starting server fail.
+    /// Whether a process whose descriptors we may see has the locks. Does not try them, because
+    /// that could make a starting server fail.
     pub fn is_holder_running(data_dir: &Path) -> bool {
         lock::is_holder_running(&Directory::for_data(data_dir).own)
     }
@@ -220,13 +224,16 @@ impl Locks {
     }
 }
 
-/// Drops the newest log file from the page cache, so that the next reader sees what is on disk, as after a power failure.
+/// Drops the newest log file from the page cache, so that the next reader sees what is on disk, as
+/// after a power failure.
 ///
-/// Linux keeps the pages of a failed write, marks them as clean, and reports the error once. No later sync writes them,
-/// so the log would continue after a transaction that is on no disk. Dirty pages stay, and the start syncs them.
+/// Linux keeps the pages of a failed write, marks them as clean, and reports the error once. No
+/// later sync writes them, so the log would continue after a transaction that is on no disk. Dirty
+/// pages stay, and the start syncs them.
 ///
-/// No other file needs this. A log file is synced before the next one begins, and snapshots, epochs and tables before they
-/// get their names. The ack mark and RocksDB's manifest are written again when they are opened.
+/// No other file needs this. A log file is synced before the next one begins, and snapshots, epochs
+/// and tables before they get their names. The ack mark and RocksDB's manifest are written again
+/// when they are opened.
 fn forget_failed_writes(log_dir: &Path) {
     // The reader reports a directory or a file that cannot be opened.
     if let Some((_, newest)) = java::logs(log_dir).unwrap_or_default().pop()
@@ -236,7 +243,8 @@ fn forget_failed_writes(log_dir: &Path) {
     }
 }
 
-/// Checks the directories, and creates and locks ours. A missing `version-2` is evidence, and is not created yet.
+/// Checks the directories, and creates and locks ours. A missing `version-2` is evidence, and is
+/// not created yet.
 pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
     check(config)?;
     let Layout { data, log } = Layout::of(config);
@@ -270,8 +278,8 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
     Ok(locks)
 }
 
-/// Fails if a server with this process's user could not create, write to or accept its directories, or open the files
-/// that a start needs. Changes nothing.
+/// Fails if a server with this process's user could not create, write to or accept its directories,
+/// or open the files that a start needs. Changes nothing.
 pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
     for (kind, Directory { files, own }) in
@@ -299,12 +307,13 @@ pub fn check_access(config: &StorageConfig) -> Result<(), StorageError> {
     check(config)
 }
 
-/// Fails if permissions deny a file that a start opens, as after a copy by another user. Older snapshots and logs, and
-/// files that the server replaces by renaming, may belong to anybody.
+/// Fails if permissions deny a file that a start opens, as after a copy by another user. Older
+/// snapshots and logs, and files that the server replaces by renaming, may belong to anybody.
 fn check_file_access(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
 
-    // A start replaces an ack mark that it cannot read, and any of these files that has another link.
+    // A start replaces an ack mark that it cannot read, and any of these files that has another
+    // link.
     let mut written = vec![data.own.join("LOCK"), log.own.join("LOCK")];
     if AckMark::read(&log).is_some() {
         written.push(log.own.join(ACK_MARK));
@@ -332,8 +341,8 @@ fn check_file_access(config: &StorageConfig) -> Result<(), StorageError> {
     }
 }
 
-/// Creates and writes a file in each `version-2` that exists, as an election does for an epoch and for the log. Does not
-/// sync, because the running server watches its own syncs.
+/// Creates and writes a file in each `version-2` that exists, as an election does for an epoch and
+/// for the log. Does not sync, because the running server watches its own syncs.
 pub fn try_writes(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
     for (kind, dir) in [
@@ -349,7 +358,8 @@ pub fn try_writes(config: &StorageConfig) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Creates a file without a name, because a name that vanishes makes `cp` and `tar` fail. Not all file systems can.
+/// Creates a file without a name, because a name that vanishes makes `cp` and `tar` fail. Not all
+/// file systems can.
 fn create_unnamed(dir: &Path) -> io::Result<File> {
     let unnamed = File::options()
         .write(true)
@@ -362,7 +372,8 @@ fn create_unnamed(dir: &Path) -> io::Result<File> {
     })
 }
 
-/// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open file.
+/// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open
+/// file.
 fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
     // A header without a `link` shows that Java has written the file.
     if let Some((_, newest)) = java::logs(log_dir)?.pop()
@@ -378,7 +389,8 @@ fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Fails for another format, and for files that would be ignored because they are in the wrong directory.
+/// Fails for another format, and for files that would be ignored because they are in the wrong
+/// directory.
 pub(crate) fn check(config: &StorageConfig) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
     for dir in [data.own, log.own] {

@@ -1,9 +1,11 @@
 //! Restricts a directory to one process at a time.
 //!
-//! Uses an advisory lock (flock) on a `LOCK` file that also records the holder's PID. The lock is released when the
-//! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
+//! Uses an advisory lock (flock) on a `LOCK` file that also records the holder's PID. The lock is
+//! released when the process exits, so a stale file is harmless. Java takes no lock, and two
+//! servers on one directory destroy the data.
 //!
-//! On a file system without locks, the lock counts as taken while the recorded process has the file open.
+//! On a file system without locks, the lock counts as taken while the recorded process has the file
+//! open.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
@@ -17,7 +19,8 @@ use crate::StorageError;
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     file: File,
-    /// The directory itself is locked too, because an operator may delete the `LOCK` file, thinking it stale.
+    /// The directory itself is locked too, because an operator may delete the `LOCK` file, thinking
+    /// it stale.
     directory: File,
 }
 
@@ -55,8 +58,8 @@ impl DirectoryLock {
     }
 }
 
-/// Gives a directory that is not in use a `LOCK` file of its own, so that a server on a hard-linked copy does not lock the
-/// original. If that fails, as on a full disk, the shared file serves.
+/// Gives a directory that is not in use a `LOCK` file of its own, so that a server on a hard-linked
+/// copy does not lock the original. If that fails, as on a full disk, the shared file serves.
 pub(crate) fn unshare(dir: &Path) {
     let path = dir.join("LOCK");
     if atomic_file::is_linked(&path)
@@ -105,8 +108,8 @@ fn is_open_in_other_process(path: &Path, pid: i32) -> bool {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child process that another thread is spawning briefly holds a copy of the
-        // descriptor.
+        // Closing the file is not enough: a child process that another thread is spawning briefly
+        // holds a copy of the descriptor.
         let _ = self.file.unlock();
         let _ = self.directory.unlock();
     }

@@ -1,8 +1,8 @@
 //! Marks: small files with a number and a checksum.
 //!
-//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. An
-//! unreadable entry after the mark is a torn tail, and one before the mark is damage. A log that just ends before the mark
-//! was set back, as by a restore.
+//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced
+//! once a second. An unreadable entry after the mark is a torn tail, and one before the mark is
+//! damage. A log that just ends before the mark was set back, as by a restore.
 //!
 //! The **snapshot mark** names the snapshot that has the same history as the state.
 
@@ -76,8 +76,9 @@ impl AckMark {
     }
 }
 
-/// Sets the snapshot mark. If that fails, removes the outdated mark, so that [`restore_snapshot_mark`] tries again. A start
-/// without the right mark takes the snapshot for an operator's: it loads `version-2`, and forgets the commit mark.
+/// Sets the snapshot mark. If that fails, removes the outdated mark, so that
+/// [`restore_snapshot_mark`] tries again. A start without the right mark takes the snapshot for an
+/// operator's: it loads `version-2`, and forgets the commit mark.
 pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
     let path = dir.own.join(SNAPSHOT_MARK);
     if let Some(checksum) = java::snapshot_checksum(snapshot) {
@@ -93,7 +94,8 @@ pub(crate) fn note_snapshot(dir: &Directory, snapshot: &Path) {
     let _ = atomic_file::remove(&path);
 }
 
-/// Sets the snapshot mark if it is missing. A mark that differs stays, because somebody has replaced the snapshot.
+/// Sets the snapshot mark if it is missing. A mark that differs stays, because somebody has
+/// replaced the snapshot.
 pub(crate) fn restore_snapshot_mark(dir: &Directory, snapshot: &Path) {
     if os::is_gone(&dir.own.join(SNAPSHOT_MARK)) {
         note_snapshot(dir, snapshot);
@@ -110,7 +112,8 @@ pub(crate) fn read(path: &Path) -> Option<i64> {
     decode(&atomic_file::read(path).ok()??).map(|[number]| number)
 }
 
-/// Overwrites a mark in place, without a sync. A new mark is synced, so that a power failure leaves at least an old value.
+/// Overwrites a mark in place, without a sync. A new mark is synced, so that a power failure leaves
+/// at least an old value.
 pub(crate) fn write_hint(path: &Path, zxid: Zxid) -> io::Result<()> {
     let mark = encode([zxid.0]);
     match File::options().write(true).open(path) {

@@ -1,4 +1,5 @@
-//! A server's directories: what is where, who may write, how much space is left, and what is kept for the operator.
+//! A server's directories: what is where, who may write, how much space is left, and what is kept
+//! for the operator.
 
 pub(crate) mod budget;
 pub(crate) mod file_system;

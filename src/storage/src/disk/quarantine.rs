@@ -1,13 +1,14 @@
-//! Quarantine: keeps files that the server no longer uses, because they may hold evidence or the last copy of a write.
+//! Quarantine: keeps files that the server no longer uses, because they may hold evidence or the
+//! last copy of a write.
 //!
 //! ```text
 //! <dataDir>/ferrokeeper/quarantine/<reason>/       reason version-2/ ferrokeeper/state/db/
 //! <dataLogDir>/ferrokeeper/quarantine/<reason>/    version-2/
 //! <dataLogDir>/ferrokeeper/quarantine/logs/        version-2/ with single files that the server has given up or cut
 //! ```
-//! A copy has the layout of a data directory. It consists of hard links, and is durable before any original is removed.
-//! Earlier copies, except of a diverged tree or a dataDir without its log, are renamed to `<reason>-1` and so on, and
-//! only the operator deletes them. Java has no counterpart.
+//! A copy has the layout of a data directory. It consists of hard links, and is durable before any
+//! original is removed. Earlier copies, except of a diverged tree or a dataDir without its log, are
+//! renamed to `<reason>-1` and so on, and only the operator deletes them. Java has no counterpart.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -27,13 +28,15 @@ const REASON: &str = "reason";
 base::named_enum! {
     /// Why files are kept.
     pub enum Reason {
-        /// The operator has let the member join an ensemble, whose leader will send another history.
+        /// The operator has let the member join an ensemble, whose leader will send another
+        /// history.
         BeforeJoin = "before-join",
         /// The operator has replaced the tree through the AdminServer.
         BeforeRestore = "before-restore",
         /// A file was corrupt or missing.
         Damaged = "damaged",
-        /// The tree differed from that of the other members. Such a copy is only evidence, and replaces the previous one.
+        /// The tree differed from that of the other members. Such a copy is only evidence, and
+        /// replaces the previous one.
         Diverged = "diverged",
         /// The files held transactions that the replacement lacks.
         Replaced = "replaced",
@@ -41,8 +44,9 @@ base::named_enum! {
         Reset = "reset",
         /// The state has transactions that `version-2` no longer has. The copy is only the state.
         RolledBack = "rolled-back",
-        /// The log was missing as expected, and nothing proves that the leader has the rest. That happens on ordinary days,
-        /// so such a copy replaces the previous one, unless that has a higher zxid.
+        /// The log was missing as expected, and nothing proves that the leader has the rest. That
+        /// happens on ordinary days, so such a copy replaces the previous one, unless that has a
+        /// higher zxid.
         WithoutLog = "without-log",
     }
 }
@@ -59,7 +63,8 @@ pub fn dir(base: &Path) -> PathBuf {
     base.join(QUARANTINE)
 }
 
-/// The dataDir and the dataLogDir of the copy `name`, also if a crash has let only the first get its number.
+/// The dataDir and the dataLogDir of the copy `name`, also if a crash has let only the first get
+/// its number.
 pub fn find(data_dir: &Path, log_dir: &Path, name: &str) -> [PathBuf; 2] {
     let halves = |name| [data_dir, log_dir].map(|base| dir(base).join(name));
     let [data, log] = halves(name);
@@ -108,8 +113,8 @@ pub(crate) fn announce(reason: Reason, data_copy: &Path) {
     );
 }
 
-/// Makes a copy of the server's files, and returns the copy's dataDir. An error leaves no partial copy.
-/// The caller holds the locks.
+/// Makes a copy of the server's files, and returns the copy's dataDir. An error leaves no partial
+/// copy. The caller holds the locks.
 pub fn make_copy(
     config: &StorageConfig,
     reason: Reason,
@@ -126,7 +131,8 @@ pub fn make_copy(
     };
     make_way(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
 
-    // The disk budget cannot purge a copy, so intact files are kept without the history before the newest snapshot.
+    // The disk budget cannot purge a copy, so intact files are kept without the history before the
+    // newest snapshot.
     let skipped = match java::snapshots(&config.data_dir)?.pop() {
         Some((newest, _))
             if matches!(
@@ -153,7 +159,8 @@ pub fn make_copy(
             files.retain(|file| file.is_file() && !skipped.contains(file));
             link_all(&files, to)?;
         }
-        // The reason is written last, so that a copy which a crash has interrupted is known to be incomplete.
+        // The reason is written last, so that a copy which a crash has interrupted is known to be
+        // incomplete.
         atomic_file::replace(&data_copy.join(REASON), format!("{why}\n").as_bytes())
     };
     if let Err(e) = fill() {
@@ -164,15 +171,16 @@ pub fn make_copy(
     Ok(data_copy)
 }
 
-/// Whether dataDir is known to hold a tree that is at least as new as the copy's. An install that a crash has
-/// interrupted leaves less in dataDir than its copy has.
+/// Whether dataDir is known to hold a tree that is at least as new as the copy's. An install that a
+/// crash has interrupted leaves less in dataDir than its copy has.
 fn supersedes(config: &StorageConfig, data_copy: &Path) -> Result<bool, StorageError> {
     let copy = StorageConfig {
         data_dir: data_copy.to_path_buf(),
         ..config.clone()
     };
 
-    // A state that an I/O error hides, and that is neither missing nor damaged, may have later writes.
+    // A state that an I/O error hides, and that is neither missing nor damaged, may have later
+    // writes.
     let state = match StateView::open(&copy) {
         Ok(state) => Some(state),
         Err(e) if e.damage().is_none() => return Ok(false),
@@ -182,7 +190,8 @@ fn supersedes(config: &StorageConfig, data_copy: &Path) -> Result<bool, StorageE
     Ok(newest_of(&copy, state)? <= newest_tree(config)?)
 }
 
-/// The zxid of the newest tree that dataDir holds without a log: that of the state or of a snapshot.
+/// The zxid of the newest tree that dataDir holds without a log: that of the state or of a
+/// snapshot.
 pub(crate) fn newest_tree(config: &StorageConfig) -> Result<Option<Zxid>, StorageError> {
     newest_of(config, StateView::open(config).ok())
 }
@@ -196,7 +205,8 @@ fn newest_of(
     Ok(of_state.max(of_snapshot.map(|(zxid, _)| zxid)))
 }
 
-/// Moves all data of a stopped server into the quarantine, and returns the copy's dataDir. The caller holds the locks.
+/// Moves all data of a stopped server into the quarantine, and returns the copy's dataDir. The
+/// caller holds the locks.
 pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageError> {
     layout::check(config).or_else(|error| match error {
         StorageError::Swapped { .. } => Ok(()),
@@ -216,8 +226,8 @@ pub fn has_files_to_copy(config: &StorageConfig) -> bool {
     ![data.db(), data.files, log.files].iter().all(is_empty)
 }
 
-/// Replaces all files of a stopped server by a member record. The caller holds the locks, and has made a copy of any
-/// data.
+/// Replaces all files of a stopped server by a member record. The caller holds the locks, and has
+/// made a copy of any data.
 pub fn replace_by_record(
     config: &StorageConfig,
     record: &MemberRecord,
@@ -283,8 +293,8 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
     target
 }
 
-/// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash has left without
-/// its number gets the number of the other half.
+/// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash
+/// has left without its number gets the number of the other half.
 fn make_way(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;
@@ -318,7 +328,8 @@ fn link_all(files: &[PathBuf], dir: &Path) -> io::Result<()> {
     atomic_file::sync_directory(dir)
 }
 
-/// Copies and syncs a file. Runs of zeros take no space, because Java pads each log with a hole of up to 64 MiB.
+/// Copies and syncs a file. Runs of zeros take no space, because Java pads each log with a hole of
+/// up to 64 MiB.
 fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let source = File::open(from)?;
     let copy = File::create(to)?;

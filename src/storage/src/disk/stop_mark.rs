@@ -1,8 +1,10 @@
-//! The stop mark, which lets a server start with a new, empty dataLogDir, as in a container with one volume.
+//! The stop mark, which lets a server start with a new, empty dataLogDir, as in a container with
+//! one volume.
 //!
-//! With `snapshot.atStop`, a clean stop writes a **final snapshot**, which has every transaction of the log. The **stop
-//! mark** names that snapshot by its checksum. **A start needs no log if the mark names the newest snapshot, and Java has
-//! written no epoch since.** Every server makes the mark invalid before it acknowledges a write, even without knowing of it:
+//! With `snapshot.atStop`, a clean stop writes a **final snapshot**, which has every transaction of
+//! the log. The **stop mark** names that snapshot by its checksum. **A start needs no log if the
+//! mark names the newest snapshot, and Java has written no epoch since.** Every server makes the
+//! mark invalid before it acknowledges a write, even without knowing of it:
 //!
 //! | Server | What it does first |
 //! |---|---|
@@ -11,14 +13,15 @@
 //! | Java, standalone | writes a snapshot at its start |
 //! | Java, as a member | writes `currentEpoch` |
 //!
-//! Those snapshots may have the same name and tree as the final one, but their header differs, and so their checksum.
+//! Those snapshots may have the same name and tree as the final one, but their header differs, and
+//! so their checksum.
 //!
-//! A copy of the mark stays with the log. If a start finds only that copy, although dataDir has the final snapshot or a
-//! later one, then a server has run with another dataLogDir in between, and this log lacks that server's writes. So the
-//! copy is written last, and removed first.
+//! A copy of the mark stays with the log. If a start finds only that copy, although dataDir has the
+//! final snapshot or a later one, then a server has run with another dataLogDir in between, and
+//! this log lacks that server's writes. So the copy is written last, and removed first.
 //!
-//! The other marks cannot do this job: the ack mark is lost with the log, and those in dataDir lag behind the log.
-//! Java has no counterpart, and starts without the missing writes.
+//! The other marks cannot do this job: the ack mark is lost with the log, and those in dataDir lag
+//! behind the log. Java has no counterpart, and starts without the missing writes.
 
 use std::io;
 use std::path::Path;
@@ -40,7 +43,8 @@ pub(crate) struct LogEvidence {
     pub has_java_run: bool,
     /// dataLogDir is new or not mounted, although dataDir has data.
     pub is_log_gone: bool,
-    /// The log reaches beyond the newest snapshot. If it ended with a final snapshot, dataDir is an older copy.
+    /// The log reaches beyond the newest snapshot. If it ended with a final snapshot, dataDir is an
+    /// older copy.
     pub is_log_ahead: bool,
 }
 
@@ -56,7 +60,8 @@ pub(crate) enum StopMark {
 }
 
 impl LogEvidence {
-    /// Says what is wrong with the log in `dir`, if acknowledged writes may be in another dataLogDir. Does no I/O.
+    /// Says what is wrong with the log in `dir`, if acknowledged writes may be in another
+    /// dataLogDir. Does no I/O.
     pub(crate) fn objection(self, dir: &Path) -> Option<StorageError> {
         match self.mark {
             StopMark::NamesNewestSnapshot if !self.has_java_run => None,
@@ -91,7 +96,8 @@ impl StopMark {
         let checksum = java::snapshot_checksum(snapshot).ok_or(io::ErrorKind::NotFound)?;
         let content = mark::encode([checksum.cast_signed()]);
 
-        // The copy comes last. Alone, it would tell a start that the server has run with another dataLogDir.
+        // The copy comes last. Alone, it would tell a start that the server has run with another
+        // dataLogDir.
         layout.data.replace(STOP_MARK, &content)?;
         layout.log.replace(STOP_MARK, &content)
     }

@@ -1,8 +1,8 @@
 //! The last line of `currentEpoch`, which ties that file to the timeline in the member record.
 //!
-//! Operators copy ZooKeeper's files from a healthy member, and leave the member record in place. Epoch numbers cannot show
-//! that, because two branches may use the same. The line has only white space, because older releases trim the whole file
-//! and parse it as a number.
+//! Operators copy ZooKeeper's files from a healthy member, and leave the member record in place.
+//! Epoch numbers cannot show that, because two branches may use the same. The line has only white
+//! space, because older releases trim the whole file and parse it as a number.
 
 use base::ids::Epoch;
 use proto::additions::timeline::Timeline;

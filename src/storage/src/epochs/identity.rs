@@ -1,4 +1,5 @@
-//! The file `ferrokeeper.identity`: a [`MemberRecord`] as text, after a line with the checksum of that text.
+//! The file `ferrokeeper.identity`: a [`MemberRecord`] as text, after a line with the checksum of
+//! that text.
 //!
 //! The checksum matters because a flipped bit would otherwise make a healthy member foreign.
 

@@ -1,9 +1,12 @@
-//! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are promises, made durable
-//! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
+//! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are
+//! promises, made durable before they are sent. The commit mark is a hint for restarts: the last
+//! zxid recorded as committed.
 //!
-//! The epochs are Java's two files. Java reads only the first line, so a second line of tabs serves as a check digit, and
-//! shows which server wrote last. A third line of `currentEpoch` ties that file to the timeline ([`Fingerprint`]). The member record and the flags are beside the epochs in `version-2`, so that they are
-//! copied and deleted together with the data. Corresponds to the epoch files of Java's `QuorumPeer`.
+//! The epochs are Java's two files. Java reads only the first line, so a second line of tabs serves
+//! as a check digit, and shows which server wrote last. A third line of `currentEpoch` ties that
+//! file to the timeline ([`Fingerprint`]). The member record and the flags are beside the epochs in
+//! `version-2`, so that they are copied and deleted together with the data. Corresponds to the
+//! epoch files of Java's `QuorumPeer`.
 
 mod fingerprint;
 mod identity;
@@ -58,7 +61,8 @@ impl Epochs {
         let flag = |name| files.read(name, |_| Some(())).map(|found| found.is_some());
         let with_fingerprint =
             |content: &[u8]| Some((decode(content)?, Fingerprint::decode(content)));
-        // A running server writes `accepted` before `current`, and the exact mark before it removes the fuzzy flag.
+        // A running server writes `accepted` before `current`, and the exact mark before it removes
+        // the fuzzy flag.
         let (current, fingerprint) = files.read(CURRENT, with_fingerprint)?.unzip();
         let epochs = Self {
             current,
@@ -122,7 +126,8 @@ impl Epochs {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
 
-        // `currentEpoch` may be the only readable promise, so it is removed only after `acceptedEpoch` is written.
+        // `currentEpoch` may be the only readable promise, so it is removed only after
+        // `acceptedEpoch` is written.
         self.set_accepted(self.accepted.unwrap_or(Epoch::ZERO))?;
         self.set_fuzzy(self.is_fuzzy)?;
         self.set_flag(CURRENT, false)?;
@@ -134,10 +139,12 @@ impl Epochs {
         self.files.dir.files.join(RECORD).exists()
     }
 
-    /// Drops the timeline if it describes other files, as after an operator has copied another member's snapshots, logs and
-    /// epoch files, and left the member record. Call before anything else is written.
+    /// Drops the timeline if it describes other files, as after an operator has copied another
+    /// member's snapshots, logs and epoch files, and left the member record. Call before anything
+    /// else is written.
     pub(crate) fn drop_foreign_timeline(&mut self) -> Result<(), StorageError> {
-        // During a synchronisation the timeline is the leader's, and may lack a current epoch that never had a quorum.
+        // During a synchronisation the timeline is the leader's, and may lack a current epoch that
+        // never had a quorum.
         let settled = self.current.filter(|_| self.accepted == self.current);
         let timeline = &self.record.timeline;
         let is_foreign = settled
@@ -166,8 +173,9 @@ impl Epochs {
         matches!(content, Ok(Some(content)) if !content.contains(&b'\t'))
     }
 
-    /// Updates the record after Java has used the files. A member that Java has synchronised has its whole history, and
-    /// so keeps its vote. Its identity is tentative, as after any time under a Java leader.
+    /// Updates the record after Java has used the files. A member that Java has synchronised has
+    /// its whole history, and so keeps its vote. Its identity is tentative, as after any time under
+    /// a Java leader.
     pub(crate) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
         if self.committed() > Some(last) {
             self.forget_marks()?;
@@ -188,8 +196,9 @@ impl Epochs {
             })?;
             self.set_restored(false)?;
 
-            // Rewriting `currentEpoch` erases the sign that Java has run, so the record must be durable first. It also
-            // removes `currentEpoch.tmp`, which Java still needs if the history is in a later epoch.
+            // Rewriting `currentEpoch` erases the sign that Java has run, so the record must be
+            // durable first. It also removes `currentEpoch.tmp`, which Java still needs if the
+            // history is in a later epoch.
             self.set_current(current)?;
             let announced = announce(&self.files.dir, last.epoch());
             announced.map_err(|e| StorageError::io("writing", &self.files.dir.files, e))?;
@@ -241,13 +250,14 @@ impl Epochs {
         self.committed.max(self.exact_from)
     }
 
-    /// Whether a commit mark was recorded for these files. False if the files have come from Java or from a copy, and
-    /// this member has not caught up with them since.
+    /// Whether a commit mark was recorded for these files. False if the files have come from Java
+    /// or from a copy, and this member has not caught up with them since.
     pub fn has_commit_mark(&self) -> bool {
         self.committed.is_some()
     }
 
-    /// Records the commit mark. Only the first is synced: if a later one is lost, a restarted server sees an older mark.
+    /// Records the commit mark. Only the first is synced: if a later one is lost, a restarted
+    /// server sees an older mark.
     pub fn note_committed(&mut self, zxid: Zxid) {
         if self.committed.unwrap_or(Zxid::ZERO) >= zxid {
             return;
@@ -273,12 +283,14 @@ impl Epochs {
         Ok(())
     }
 
-    /// Whether the tree came from a leader's fuzzy snapshot and may lack the transactions that make it consistent.
+    /// Whether the tree came from a leader's fuzzy snapshot and may lack the transactions that make
+    /// it consistent.
     pub fn is_fuzzy(&self) -> bool {
         self.is_fuzzy
     }
 
-    /// Whether a tree that is loaded at this zxid is fuzzy, because the tree came from a leader's snapshot.
+    /// Whether a tree that is loaded at this zxid is fuzzy, because the tree came from a leader's
+    /// snapshot.
     pub fn is_fuzzy_at(&self, marker: Zxid) -> bool {
         self.is_fuzzy || self.exact_from > Some(marker)
     }
@@ -295,21 +307,23 @@ impl Epochs {
         Ok(())
     }
 
-    /// The zxid at which the last snapshot from a leader became consistent. A state with an earlier zxid is still
-    /// fuzzy.
+    /// The zxid at which the last snapshot from a leader became consistent. A state with an earlier
+    /// zxid is still fuzzy.
     pub fn exact_from(&self) -> Option<Zxid> {
         self.exact_from
     }
 
-    /// Records that the tree is consistent from `zxid` on. Durable on return, because the snapshot on disk stays fuzzy.
+    /// Records that the tree is consistent from `zxid` on. Durable on return, because the snapshot
+    /// on disk stays fuzzy.
     pub fn set_exact_from(&mut self, zxid: Zxid) -> Result<(), StorageError> {
-        // A later commit mark belongs to the history that the snapshot replaced. The leader may reuse that zxid for a
-        // proposal.
+        // A later commit mark belongs to the history that the snapshot replaced. The leader may
+        // reuse that zxid for a proposal.
         if self.committed > Some(zxid) {
             self.forget_committed()?;
         }
 
-        // The mark is durable before the flag is removed. With neither, a start would take the fuzzy tree for exact.
+        // The mark is durable before the flag is removed. With neither, a start would take the
+        // fuzzy tree for exact.
         self.files.set(EXACT, Some(mark::encode([zxid.0])))?;
         self.exact_from = Some(zxid);
         self.set_fuzzy(false)
@@ -336,7 +350,8 @@ impl Epochs {
             let fingerprint = Fingerprint::of(&self.record.timeline, epoch);
             content.extend(fingerprint.into_iter().flat_map(Fingerprint::encode));
             self.files.set(CURRENT, Some(content))?;
-            // The announcement is removed last: Java does not start with a history that is ahead of both files.
+            // The announcement is removed last: Java does not start with a history that is ahead of
+            // both files.
             self.files.set(ANNOUNCED, None)?;
         }
         self.current = Some(epoch);
@@ -359,10 +374,10 @@ pub(crate) fn was_member(dir: &Directory) -> bool {
     traces.iter().any(|path| path.exists())
 }
 
-/// Writes `currentEpoch.tmp` if `epoch` is later than the current epoch. Call before the history enters `epoch`. A
-/// learner stores the history before the current epoch, and Java refuses to start in between unless this file exists
-/// (ZOOKEEPER-4269). Java then adopts the epoch. That is safe, because a member with a transaction of an epoch has all
-/// earlier history of that epoch's leader.
+/// Writes `currentEpoch.tmp` if `epoch` is later than the current epoch. Call before the history
+/// enters `epoch`. A learner stores the history before the current epoch, and Java refuses to start
+/// in between unless this file exists (ZOOKEEPER-4269). Java then adopts the epoch. That is safe,
+/// because a member with a transaction of an epoch has all earlier history of that epoch's leader.
 pub(crate) fn announce(dir: &Directory, epoch: Epoch) -> io::Result<()> {
     match atomic_file::read(&dir.files.join(CURRENT))?.and_then(|content| decode(&content)) {
         Some(current) if current < epoch => dir.replace(ANNOUNCED, &encode(epoch)),
@@ -383,8 +398,9 @@ fn decode(content: &[u8]) -> Option<Epoch> {
     (epoch >= Epoch::ZERO && passes_check).then_some(epoch)
 }
 
-/// The number of tabs that serve as the check digit of an epoch. Any one changed digit changes the remainder modulo 11.
-/// Undetected, a higher current epoch would let an outdated history win an election.
+/// The number of tabs that serve as the check digit of an epoch. Any one changed digit changes the
+/// remainder modulo 11. Undetected, a higher current epoch would let an outdated history win an
+/// election.
 fn check_tabs(epoch: Epoch) -> usize {
     2 + epoch.0.rem_euclid(11) as usize
 }

@@ -1,4 +1,5 @@
-//! The small files in the `version-2` of dataDir. Their contents stay in memory, to be written again if they vanish.
+//! The small files in the `version-2` of dataDir. Their contents stay in memory, to be written
+//! again if they vanish.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +12,8 @@ use base::locks::Mutex;
 use crate::disk::layout::Directory;
 use crate::{StorageError, os};
 
-/// How much of a file is read. Enough for a record of tens of thousands of members. A longer file fails its checksum.
+/// How much of a file is read. Enough for a record of tens of thousands of members. A longer file
+/// fails its checksum.
 const BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +29,8 @@ impl SmallFiles {
         SmallFiles { dir, contents }
     }
 
-    /// Reads and decodes a file. `None` if the file is missing. A file that `decode` rejects is damaged.
+    /// Reads and decodes a file. `None` if the file is missing. A file that `decode` rejects is
+    /// damaged.
     pub(crate) fn read<T>(
         &self,
         name: &'static str,

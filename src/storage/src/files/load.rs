@@ -11,7 +11,8 @@ use crate::java::log_file::LogFile;
 use crate::java::{self, JavaError};
 use crate::{LogHandle, PROGRESS_INTERVAL, StorageConfig, StorageError};
 
-/// Applies the log after the tree, up to `up_to` or the log's end. Returns the number of transactions.
+/// Applies the log after the tree, up to `up_to` or the log's end. Returns the number of
+/// transactions.
 pub fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<u64, StorageError> {
     let first = tree.applied_zxid();
     let mut reader = log.read_after(first).ok_or_else(|| StorageError::Restore {
@@ -47,7 +48,8 @@ fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
     }
 }
 
-/// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be running.
+/// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be
+/// running.
 pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
     let epochs = crate::Epochs::salvage(&config.data_dir)?;
     let snapshots = java::snapshots(&config.data_dir)?;
@@ -130,8 +132,9 @@ fn from_files(
     Ok(Some(tree))
 }
 
-/// Whether the log begins with an empty tree. Servers before 3.5 write their first snapshot only after 100,000
-/// transactions. An ensemble that started as a standalone server has data in the snapshots that predates the first epoch.
+/// Whether the log begins with an empty tree. Servers before 3.5 write their first snapshot only
+/// after 100,000 transactions. An ensemble that started as a standalone server has data in the
+/// snapshots that predates the first epoch.
 pub(crate) fn begins_empty(config: &StorageConfig) -> Result<bool, StorageError> {
     let snapshots = java::all_snapshots(&config.data_dir)?;
     let Some((first, path)) = java::logs(&config.data_log_dir)?.into_iter().next() else {

@@ -1,7 +1,8 @@
 //! A running server's `version-2`: adds snapshots, purges old files, and notices files that vanish.
 //!
-//! A background thread calls these methods while the log writer may install a snapshot. So each step that changes files
-//! takes the [`LogHandle::generation`] in which the step was planned, and does nothing if that generation has ended.
+//! A background thread calls these methods while the log writer may install a snapshot. So each
+//! step that changes files takes the [`LogHandle::generation`] in which the step was planned, and
+//! does nothing if that generation has ended.
 
 pub(crate) mod load;
 mod repairs;
@@ -108,12 +109,14 @@ impl Files {
         self.0.damage.lock().as_ref()?.without_log.clone()
     }
 
-    /// The zxid of the newest snapshot. `None` if Java could not start from the files, so that a snapshot is urgent.
+    /// The zxid of the newest snapshot. `None` if Java could not start from the files, so that a
+    /// snapshot is urgent.
     pub fn newest_snapshot(&self) -> Option<Zxid> {
         *self.0.snapshot.lock()
     }
 
-    /// Whether `version-2` has all data, as far as is known. After a loss, a snapshot makes it complete again.
+    /// Whether `version-2` has all data, as far as is known. After a loss, a snapshot makes it
+    /// complete again.
     pub fn is_complete(&self) -> bool {
         self.newest_snapshot().is_some() && !self.0.log.has_lost_file()
     }
@@ -124,7 +127,8 @@ impl Files {
         Ok(found.into_iter().map(|(zxid, _)| zxid).collect())
     }
 
-    /// Begins a snapshot of the live tree, and a new file of the log. Further attempts after a failure share that file.
+    /// Begins a snapshot of the live tree, and a new file of the log. Further attempts after a
+    /// failure share that file.
     pub fn begin_snapshot(&self) -> Result<StagedSnapshot, StorageError> {
         if !self.data_disk().has_space_for(self.tree_bytes()) {
             return Err(StorageError::NoSpace {
@@ -134,22 +138,24 @@ impl Files {
         }
 
         let staged = StagedSnapshot::create(self, "next-snapshot.tmp")?;
-        // An append that cannot create its file stops the server, so the log stays in the open file while that is likely.
+        // An append that cannot create its file stops the server, so the log stays in the open file
+        // while that is likely.
         if self.0.layout.log.is_writable() && !self.0.has_rolled_log.swap(true, Ordering::Relaxed) {
             self.0.log.end_file()?;
         }
         Ok(staged)
     }
 
-    /// Gives a complete snapshot its name. The log must have all transactions that the snapshot reflects.
+    /// Gives a complete snapshot its name. The log must have all transactions that the snapshot
+    /// reflects.
     pub fn add_snapshot(
         &self,
         staged: StagedSnapshot,
         zxid: Zxid,
         generation: u64,
     ) -> Result<(), StorageError> {
-        // The log is durable before the snapshot has its name. Otherwise a power failure could take transactions that
-        // a start must replay to make the fuzzy snapshot consistent.
+        // The log is durable before the snapshot has its name. Otherwise a power failure could take
+        // transactions that a start must replay to make the fuzzy snapshot consistent.
         self.0.log.sync()?;
         self.change(generation, |newest| {
             staged.publish(zxid)?;
@@ -158,8 +164,8 @@ impl Files {
         })
     }
 
-    /// Deletes the snapshots before `oldest_kept`, and their logs. Their blocks are freed in steps, for as long as `pause`
-    /// returns `true`.
+    /// Deletes the snapshots before `oldest_kept`, and their logs. Their blocks are freed in steps,
+    /// for as long as `pause` returns `true`.
     pub fn purge(
         &self,
         oldest_kept: Zxid,
@@ -175,7 +181,8 @@ impl Files {
         let open = Vec::from_iter(large.take(reclaim::FILES_MAX));
 
         self.change(generation, |_| {
-            // The log forgets the files first, so that a reader does not report their deletion as damage.
+            // The log forgets the files first, so that a reader does not report their deletion as
+            // damage.
             log.forget(oldest_kept);
             java::purge(&config.data_dir, &config.data_log_dir, oldest_kept)?;
             Ok(())
@@ -188,7 +195,8 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the small files and the newest log again if they have vanished. Returns what had vanished.
+    /// Writes the small files and the newest log again if they have vanished. Returns what had
+    /// vanished.
     pub fn restore(&self) -> Result<Vec<&'static str>, StorageError> {
         let SharedFiles { config, layout, .. } = &*self.0;
         let failed = |e| StorageError::io("rewriting files", &config.data_dir, e);
@@ -215,8 +223,9 @@ impl Files {
         Ok(vanished)
     }
 
-    /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for as long as `goes_on`
-    /// agrees. Returns whether they are known to be intact. A finding makes a snapshot urgent. An error is no finding.
+    /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for
+    /// as long as `goes_on` agrees. Returns whether they are known to be intact. A finding makes a
+    /// snapshot urgent. An error is no finding.
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         let generation = log.generation();
@@ -258,8 +267,8 @@ impl Files {
         Ok(goes_on() && self.snapshots()?.last().copied() == self.newest_snapshot())
     }
 
-    /// Gives up a file of the log that no start needs any more. Java may still read that file, and fail, so the file
-    /// goes into the quarantine.
+    /// Gives up a file of the log that no start needs any more. Java may still read that file, and
+    /// fail, so the file goes into the quarantine.
     pub fn give_up(&self, lost: &LostFile, generation: u64) -> Result<(), StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         self.change(generation, |_| {
@@ -298,7 +307,8 @@ impl Files {
     /// Reserves space for a snapshot of a tree of about this size. Call a few times per second.
     pub fn set_tree_bytes(&self, bytes: u64) {
         self.0.tree_bytes.store(bytes, Ordering::Relaxed);
-        // The snapshot after the next must fit too. On the log's disk, the purged log makes up for the tree's growth.
+        // The snapshot after the next must fit too. On the log's disk, the purged log makes up for
+        // the tree's growth.
         if self.0.other_disk.is_some() {
             let newest = self.newest_snapshot().map(|zxid| self.snapshot_path(zxid));
             let grown = bytes.saturating_sub(budget::bytes_of(newest));
@@ -328,8 +338,8 @@ impl Files {
         })
     }
 
-    /// Whether a snapshot would free more space than is spare: the `log_bytes` since the snapshot `newest`, or what the
-    /// tree has shrunk by.
+    /// Whether a snapshot would free more space than is spare: the `log_bytes` since the snapshot
+    /// `newest`, or what the tree has shrunk by.
     pub fn needs_snapshot_for_space(&self, newest: Zxid, log_bytes: u64) -> bool {
         let snapshot_bytes = budget::bytes_of([self.snapshot_path(newest)]);
         let shrunk_bytes = snapshot_bytes.saturating_sub(self.tree_bytes());
@@ -400,7 +410,8 @@ impl StagedSnapshot {
         let dir = &self.files.0.layout.data;
         let path = self.files.snapshot_path(zxid);
 
-        // The content is durable before the rename, so a power failure leaves a complete snapshot or none.
+        // The content is durable before the rename, so a power failure leaves a complete snapshot
+        // or none.
         self.file
             .sync_all()
             .and_then(|()| dir.create())

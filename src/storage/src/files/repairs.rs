@@ -1,4 +1,5 @@
-//! The file `last-repair`: the number of a member's self-repairs, and the time and cause of the last one.
+//! The file `last-repair`: the number of a member's self-repairs, and the time and cause of the
+//! last one.
 //!
 //! A repair can hide a bug or a failing disk, so there is at most one an hour.
 
@@ -33,8 +34,8 @@ pub struct LastRepair {
 }
 
 impl LastRepair {
-    /// The time since the repair. A time in the future counts by its distance too, so that a wrong clock cannot forbid
-    /// repairs for long.
+    /// The time since the repair. A time in the future counts by its distance too, so that a wrong
+    /// clock cannot forbid repairs for long.
     pub fn age(&self) -> Duration {
         WallTime::now().abs_diff(self.time)
     }

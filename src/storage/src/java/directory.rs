@@ -48,8 +48,8 @@ fn last_bytes(path: &Path) -> std::io::Result<[u8; 64]> {
     Ok(bytes)
 }
 
-/// Lists the files whose names are the prefix, a zxid and one of the suffixes. Other suffixes are ignored: such files
-/// may be manual copies, possibly of a different history.
+/// Lists the files whose names are the prefix, a zxid and one of the suffixes. Other suffixes are
+/// ignored: such files may be manual copies, possibly of a different history.
 fn numbered(base: &Path, prefix: &str, suffixes: &[&str]) -> Result<Numbered, JavaError> {
     let zxid_of = |path: &Path| {
         let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
@@ -94,7 +94,8 @@ pub(crate) fn obsolete(
     Ok([snapshots, logs].map(|files| files.into_iter().map(|(_, path)| path).collect()))
 }
 
-/// Deletes and returns the files that precede the snapshot `oldest_kept`. Corresponds to Java's `PurgeTxnLog`.
+/// Deletes and returns the files that precede the snapshot `oldest_kept`. Corresponds to Java's
+/// `PurgeTxnLog`.
 pub fn purge(
     data_dir: &Path,
     log_dir: &Path,
@@ -107,7 +108,8 @@ pub fn purge(
     Ok(paths)
 }
 
-/// The PID of a process that has a file in `version-2` open for writing, among the processes this user can inspect.
+/// The PID of a process that has a file in `version-2` open for writing, among the processes this
+/// user can inspect.
 pub fn writer(dir: &Path) -> Option<String> {
     let dir = dir.join(VERSION_DIR).canonicalize().ok()?;
     let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();

@@ -1,5 +1,5 @@
-//! Reads all transactions from `log.*` files, in order, and fails at a gap. Java's reader silently skips the rest of a
-//! file after an incomplete entry.
+//! Reads all transactions from `log.*` files, in order, and fails at a gap. Java's reader silently
+//! skips the rest of a file after an incomplete entry.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,8 @@ pub struct LogFiles {
     snapshots: Vec<Zxid>,
 }
 
-/// Returns the zxid before the first logged transaction, and a reader over all logs in the directory.
+/// Returns the zxid before the first logged transaction, and a reader over all logs in the
+/// directory.
 pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(Zxid, LogFiles), JavaError> {
     let Some((first, path)) = logs(log_dir)?.into_iter().next() else {
         let dir = log_dir.join(super::VERSION_DIR);
@@ -58,15 +59,17 @@ impl LogFiles {
         }
     }
 
-    /// Makes a jump of Java's log over a snapshot count as a gap, for a reader that starts before the newest snapshot.
-    /// That snapshot may have come from a leader, in place of the end of an epoch.
+    /// Makes a jump of Java's log over a snapshot count as a gap, for a reader that starts before
+    /// the newest snapshot. That snapshot may have come from a leader, in place of the end of an
+    /// epoch.
     pub(crate) fn passing_snapshots(mut self, data_dir: &Path) -> Result<Self, JavaError> {
         let found = super::all_snapshots(data_dir)?;
         self.snapshots = found.into_iter().map(|(zxid, _)| zxid).collect();
         Ok(self)
     }
 
-    /// Returns the next zxid and its transaction as logged: header, record and digest. A server may be appending.
+    /// Returns the next zxid and its transaction as logged: header, record and digest. A server may
+    /// be appending.
     #[expect(clippy::should_implement_trait, reason = "an error ends it")]
     pub fn next(&mut self) -> Result<Option<(Zxid, Vec<u8>)>, JavaError> {
         if let Some((file, entry)) = self.next_entry()? {
@@ -88,7 +91,8 @@ impl LogFiles {
         Ok(entry.filter(|entry| entry.zxid == self.last.next()))
     }
 
-    /// Returns the next entry and its file. Leaves the end of the log to the caller: see [`LogFiles::into_ends`].
+    /// Returns the next entry and its file. Leaves the end of the log to the caller: see
+    /// [`LogFiles::into_ends`].
     pub(crate) fn next_entry(&mut self) -> Result<Option<(&LogFile, LogEntry)>, JavaError> {
         loop {
             let entry = self.opened.last_mut().map_or(Ok(None), LogFile::next)?;
@@ -110,7 +114,8 @@ impl LogFiles {
         }
     }
 
-    /// The file with the last entry and all later files, each positioned after its last valid entry.
+    /// The file with the last entry and all later files, each positioned after its last valid
+    /// entry.
     pub(crate) fn into_ends(self) -> Vec<LogFile> {
         self.opened
     }
@@ -126,7 +131,8 @@ impl LogFiles {
 
         check_tails(earlier, self.last)?;
         let is_skipped = |zxid: &Zxid| self.last < *zxid && *zxid < entry.zxid;
-        // Java's files have no link, so any jump to the start of an epoch passes, unless it skips a snapshot.
+        // Java's files have no link, so any jump to the start of an epoch passes, unless it skips a
+        // snapshot.
         let is_plausible_jump = follows && link.is_none() && !self.snapshots.iter().any(is_skipped);
         if is_plausible_jump {
             return Ok(());
@@ -140,7 +146,8 @@ impl LogFiles {
     }
 }
 
-/// Fails if one of the files ends in damage. Only the ack mark can tell whether a torn file of ours is damaged.
+/// Fails if one of the files ends in damage. Only the ack mark can tell whether a torn file of ours
+/// is damaged.
 fn check_tails(files: &mut [LogFile], last: Zxid) -> Result<(), JavaError> {
     files
         .iter_mut()

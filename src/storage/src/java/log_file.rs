@@ -5,8 +5,9 @@
 //! entry    i64 Adler-32 of the transaction, i32 length, transaction, "B"
 //! end      zeros, or the end of the file
 //! ```
-//! Java writes 0 as the dbid, and never interprets the field. Our server stores one more than the zxid that the file
-//! continues. Zxids jump between epochs, so without this **link** the lost end of an epoch would go unnoticed.
+//! Java writes 0 as the dbid, and never interprets the field. Our server stores one more than the
+//! zxid that the file continues. Zxids jump between epochs, so without this **link** the lost end
+//! of an epoch would go unnoticed.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -45,8 +46,8 @@ fn checksum(txn: &[u8]) -> u64 {
     simd_adler32::adler32(&txn).into()
 }
 
-/// Whether the file still begins with a header. False if the file is gone, or was emptied under its writer, as
-/// `logrotate` does.
+/// Whether the file still begins with a header. False if the file is gone, or was emptied under its
+/// writer, as `logrotate` does.
 pub(crate) fn has_header(path: &Path) -> bool {
     match LogFile::open(path, 0) {
         Ok(file) => file.offset > 0,
@@ -66,10 +67,12 @@ pub(crate) struct LogEntry {
 /// What follows the last valid entry of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tail {
-    /// Nothing. Both servers pad their files, so this is the work of Java's TRUNC or of `LogChopper`.
+    /// Nothing. Both servers pad their files, so this is the work of Java's TRUNC or of
+    /// `LogChopper`.
     Cut,
     Zeros,
-    /// The writer was killed in the middle of an entry, or has overtaken a program that was copying the file.
+    /// The writer was killed in the middle of an entry, or has overtaken a program that was copying
+    /// the file.
     Interrupted,
     /// Sectors of the next entry are zeros: a power failure before the sync, or damage.
     Torn,
@@ -191,7 +194,8 @@ impl LogFile {
         Ok(match (is_zero(sectors), is_alone) {
             _ if sectors.is_empty() => Tail::Cut,
             (true, true) => Tail::Zeros,
-            // Damage would begin with a sector, or seem to begin with the four zeros at the start of every entry.
+            // Damage would begin with a sector, or seem to begin with the four zeros at the start
+            // of every entry.
             (true, false) if skew > 0 && first.len() > 4 => Tail::Interrupted,
             _ if ends_earlier(sectors) => Tail::Corrupt,
             (false, true) if hides_an_entry(sectors, last) => Tail::Torn,
@@ -251,8 +255,8 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     sectors.all(|sector| zeros.starts_with(sector))
 }
 
-/// Whether a prefix of a seemingly torn entry matches the checksum. If so, the length field is corrupt and hides the
-/// following entries.
+/// Whether a prefix of a seemingly torn entry matches the checksum. If so, the length field is
+/// corrupt and hides the following entries.
 fn ends_earlier(torn: &[u8]) -> bool {
     let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
         return false;
@@ -266,9 +270,9 @@ fn ends_earlier(torn: &[u8]) -> bool {
     })
 }
 
-/// Whether a seemingly torn entry contains the framing of an entry with a zxid after `last`. If so, garbage has
-/// overwritten the torn entry's length and first bytes. Checksums are not verified, because crafted client data could
-/// make that very slow.
+/// Whether a seemingly torn entry contains the framing of an entry with a zxid after `last`. If so,
+/// garbage has overwritten the torn entry's length and first bytes. Checksums are not verified,
+/// because crafted client data could make that very slow.
 fn hides_an_entry(torn: &[u8], last: Zxid) -> bool {
     let zxid_at = |at: usize| {
         // The log stores a checksum in eight bytes, of which the first four are zero.

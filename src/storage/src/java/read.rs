@@ -44,7 +44,8 @@ pub fn read_snapshot(
     }
 }
 
-/// Whether a snapshot cannot be read, or differs from its last seal. Builds no tree. False if `goes_on` ends the check.
+/// Whether a snapshot cannot be read, or differs from its last seal. Builds no tree. False if
+/// `goes_on` ends the check.
 pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result<bool, JavaError> {
     const SEAL_BYTES: usize = 13;
     let differs = |file: File| {
@@ -73,7 +74,8 @@ pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result
     }
 }
 
-/// Reads a snapshot file in chunks, with the compression that its name shows. Corresponds to Java's `SnapStream`.
+/// Reads a snapshot file in chunks, with the compression that its name shows. Corresponds to Java's
+/// `SnapStream`.
 enum Decoder {
     Stream(Box<dyn Read>),
     /// The format of snappy-java: a header, then raw blocks with a length prefix.

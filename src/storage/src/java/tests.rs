@@ -279,7 +279,8 @@ fn ensemble_log_with_unreadable_snapshot_is_incomplete() {
     member.assert_damaged("no snapshot");
 }
 
-/// A snapshot that the log does not reach came from a leader. The log continues with that leader's first transaction.
+/// A snapshot that the log does not reach came from a leader. The log continues with that leader's
+/// first transaction.
 #[test]
 fn fallback_to_older_snapshot_requires_complete_log() {
     for damage in [flip, shorten] {

@@ -34,7 +34,8 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
     SnapshotWriter::whole_file(tree, |bytes| file.write_all(bytes))
         .map_err(io("writing", &beside))?;
 
-    // The content is durable before the rename, so a power failure leaves a complete snapshot or none.
+    // The content is durable before the rename, so a power failure leaves a complete snapshot or
+    // none.
     file.sync_all().map_err(io("syncing", &beside))?;
     fs::rename(&beside, &path)
         .and_then(|()| atomic_file::sync_parent(&path))

@@ -1,7 +1,8 @@
 //! The transaction log: the files `version-2/log.*`, in ZooKeeper's format (`java::log_file`).
 //!
-//! An append is one write and one sync. Once the append returns, the group survives a power failure. The first failed
-//! write poisons the log, because the contents of the disk are unknown. Corresponds to Java's `FileTxnLog`.
+//! An append is one write and one sync. Once the append returns, the group survives a power
+//! failure. The first failed write poisons the log, because the contents of the disk are unknown.
+//! Corresponds to Java's `FileTxnLog`.
 
 mod reader;
 mod space;
@@ -65,7 +66,8 @@ struct SharedLog {
     unreadable: AtomicZxid,
     /// The state includes everything up to this zxid, so the log must not be truncated below it.
     in_state: AtomicZxid,
-    /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends no acknowledgements.
+    /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends
+    /// no acknowledgements.
     sync_on_append: AtomicBool,
     appended_bytes: AtomicU64,
     slow_syncs: AtomicU64,
@@ -80,7 +82,8 @@ struct SharedLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purge {
     pub up_to: Zxid,
-    /// The purge cannot wait for a learner, because the disk is nearly full or the files are gone already.
+    /// The purge cannot wait for a learner, because the disk is nearly full or the files are gone
+    /// already.
     pub is_pressing: bool,
 }
 
@@ -93,8 +96,9 @@ impl Log {
     ) -> Result<Log, StorageError> {
         handle.open_writer(layout)?;
 
-        // A thread syncs the ack mark, so that appends never wait for that. Kernel writeback alone takes half a minute,
-        // and corruption from a power failure in that window would look like the end of the log.
+        // A thread syncs the ack mark, so that appends never wait for that. Kernel writeback alone
+        // takes half a minute, and corruption from a power failure in that window would look like
+        // the end of the log.
         let (stop, stopped) = mpsc::channel();
         let log = handle.clone();
         let thread = std::thread::Builder::new()
@@ -133,7 +137,8 @@ impl Log {
         let syncs = self.handle.sync_on_append();
         self.handle.write("appending to the log", |writer| {
             writer.append(group, syncs, &shared.table)?;
-            // The mark follows the sync. A mark beyond the durable end would make a torn tail look like damage.
+            // The mark follows the sync. A mark beyond the durable end would make a torn tail look
+            // like damage.
             if syncs {
                 writer.mark.set(last_zxid)?;
             }
@@ -156,8 +161,8 @@ impl Log {
         Ok(took)
     }
 
-    /// Sets whether [`Log::append`] syncs. An observer sends no acknowledgements, so it need not sync. Turning syncing
-    /// on also makes all earlier appends durable before returning.
+    /// Sets whether [`Log::append`] syncs. An observer sends no acknowledgements, so it need not
+    /// sync. Turning syncing on also makes all earlier appends durable before returning.
     pub fn set_sync_on_append(&mut self, sync_on_append: bool) -> Result<(), StorageError> {
         let shared = &*self.handle.shared;
         let sync_on_append = sync_on_append && shared.config.force_sync;
@@ -175,7 +180,8 @@ impl Log {
         Ok(())
     }
 
-    /// Logs a slow sync. Uses Java's exact message, including the missing space, because alert rules match on it.
+    /// Logs a slow sync. Uses Java's exact message, including the missing space, because alert
+    /// rules match on it.
     #[cold]
     fn warn_slow(&self, took: Duration) {
         let bytes = self
@@ -195,8 +201,8 @@ impl Log {
         );
     }
 
-    /// Removes all transactions after `zxid`, which is an entry or the base. Durable on return. Checkpointed
-    /// transactions are committed and must not be removed.
+    /// Removes all transactions after `zxid`, which is an entry or the base. Durable on return.
+    /// Checkpointed transactions are committed and must not be removed.
     pub fn truncate(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         let shared = &*self.handle.shared;
         let in_state = shared.in_state.load(Ordering::Acquire);
@@ -212,7 +218,8 @@ impl Log {
         self.handle.write("truncating the log", |writer| {
             writer.end_file()?;
 
-            // The new generation makes readers stop, instead of reporting the removed entries as damage.
+            // The new generation makes readers stop, instead of reporting the removed entries as
+            // damage.
             let mut table = shared.table.lock();
             shared.generation.fetch_add(1, Ordering::AcqRel);
             let affected = table.segments_from(removed.zxid).iter();
@@ -244,7 +251,8 @@ impl Log {
         })
     }
 
-    /// Makes all handles forget the files, lets `replace` remove them, and continues the log after `zxid`.
+    /// Makes all handles forget the files, lets `replace` remove them, and continues the log after
+    /// `zxid`.
     pub(super) fn restart_after(
         &mut self,
         zxid: Zxid,
@@ -337,7 +345,8 @@ impl LogHandle {
             .sum()
     }
 
-    /// A zxid up to which the log is older than `time`. The clocks of different leaders may be skewed.
+    /// A zxid up to which the log is older than `time`. The clocks of different leaders may be
+    /// skewed.
     pub fn last_before(&self, time: WallTime) -> Zxid {
         let table = self.shared.table.lock();
         let old = table
@@ -428,7 +437,8 @@ impl LogHandle {
 
             let last = self.last_zxid();
             let has_changed = synced.replace(last) != Some(last);
-            // The sync runs outside the writer's lock, so that no append waits. The second `write` poisons the log.
+            // The sync runs outside the writer's lock, so that no append waits. The second `write`
+            // poisons the log.
             if has_changed
                 && let Ok(Some(file)) = self.write(DOING, |writer| Ok(writer.mark.file.clone()))
                 && let Err(e) = file.sync_data()
@@ -452,8 +462,8 @@ pub struct LostFile {
 
 /// Files that are deleted or damaged under a running server.
 impl LogHandle {
-    /// Writes the newest file and the ack mark again if they are gone, and returns whether the file was. Other files that
-    /// are gone become [`LogHandle::lost_file`].
+    /// Writes the newest file and the ack mark again if they are gone, and returns whether the file
+    /// was. Other files that are gone become [`LogHandle::lost_file`].
     pub(super) fn restore_files(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         let restored = self.write("syncing the log", |writer| {

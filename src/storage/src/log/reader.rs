@@ -1,5 +1,5 @@
-//! Reads the log one transaction at a time, starting at any zxid. A reader does not see later appends, and ends early
-//! if the log is truncated or replaced.
+//! Reads the log one transaction at a time, starting at any zxid. A reader does not see later
+//! appends, and ends early if the log is truncated or replaced.
 
 use base::ids::Zxid;
 
@@ -26,7 +26,8 @@ impl LogHandle {
         }
     }
 
-    /// Iterates over all transactions after `zxid`, as of now. Returns `None` if some of them may have been purged.
+    /// Iterates over all transactions after `zxid`, as of now. Returns `None` if some of them may
+    /// have been purged.
     pub fn read_after(&self, zxid: Zxid) -> Option<LogReader<'_>> {
         let reader = self.read_from(zxid.next());
         (self.purged_zxid() <= zxid).then_some(reader)
@@ -85,7 +86,8 @@ impl LogReader<'_> {
         }
 
         let read = self.read().map_err(StorageError::from);
-        // After a truncation or an install, the bytes may belong to another history, and an error is no damage.
+        // After a truncation or an install, the bytes may belong to another history, and an error
+        // is no damage.
         if self.log.generation() != self.generation {
             return Ok(None);
         }

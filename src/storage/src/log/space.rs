@@ -13,8 +13,8 @@ impl LogHandle {
         self.shared.budget.left(snapshot_bytes)
     }
 
-    /// How much may still be appended before the disk of dataDir is full, if that is a different disk. Uses a cached
-    /// value, because that disk may hang.
+    /// How much may still be appended before the disk of dataDir is full, if that is a different
+    /// disk. Uses a cached value, because that disk may hang.
     pub fn state_disk_headroom(&self) -> Option<Headroom> {
         *self.shared.state_disk_headroom.lock()
     }
@@ -24,8 +24,9 @@ impl LogHandle {
         self.shared.budget.is_startable(bytes as u64)
     }
 
-    /// Fails if appending `bytes` would use the space needed to restart. An ensemble member cannot reject the leader's
-    /// transactions, so it stops before writing them and can then restart any number of times.
+    /// Fails if appending `bytes` would use the space needed to restart. An ensemble member cannot
+    /// reject the leader's transactions, so it stops before writing them and can then restart any
+    /// number of times.
     pub fn check_space(&self, bytes: usize) -> Result<(), StorageError> {
         if self.has_space(bytes) {
             return Ok(());

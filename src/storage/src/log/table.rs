@@ -13,7 +13,8 @@ use crate::StorageConfig;
 use crate::java::log_file::{HEADER_BYTES, LogFile};
 use crate::java::{self, JavaError, LogFiles};
 
-/// The distance between indexed entries. A reader skips about this much before the first transaction that it wants.
+/// The distance between indexed entries. A reader skips about this much before the first
+/// transaction that it wants.
 pub(super) const INDEX_BYTES: u64 = 64 << 10;
 
 /// The segments of the log, oldest first and without a gap.
@@ -119,9 +120,10 @@ impl SegmentTable {
         Ok(())
     }
 
-    /// Adds the files before those that were scanned, as far as their links reach. Only their first entries are read.
-    /// Java's files are left out, because a snapshot from a leader leaves a gap in them (ZOOKEEPER-2846).
-    /// Our log starts anew at such a snapshot, so the search stops at a zxid that `may_be_installed`.
+    /// Adds the files before those that were scanned, as far as their links reach. Only their first
+    /// entries are read. Java's files are left out, because a snapshot from a leader leaves a gap
+    /// in them (ZOOKEEPER-2846). Our log starts anew at such a snapshot, so the search stops at a
+    /// zxid that `may_be_installed`.
     pub(crate) fn add_earlier_files(
         &mut self,
         config: &StorageConfig,

@@ -1,8 +1,9 @@
 //! Writes the log's files: appends groups, begins new files, and cuts tails.
 //!
-//! A sync is slow if the file has grown, so small groups overwrite zeros that an earlier append has written. Large groups
-//! extend the file, and so reach the disk once. A file gets its name when its first group is durable, because Java does
-//! not start beside a file without a header. Files are never reused: a hard link may be somebody's backup.
+//! A sync is slow if the file has grown, so small groups overwrite zeros that an earlier append has
+//! written. Large groups extend the file, and so reach the disk once. A file gets its name when its
+//! first group is durable, because Java does not start beside a file without a header. Files are
+//! never reused: a hard link may be somebody's backup.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
@@ -25,11 +26,13 @@ use crate::{epochs, quarantine};
 
 const BLOCK_BYTES: usize = 4 << 10;
 const ZEROED_BYTES: usize = 256 << 10;
-/// From this size on, writing a group's blocks twice costs more than the sync of a file that has grown.
+/// From this size on, writing a group's blocks twice costs more than the sync of a file that has
+/// grown.
 const LARGE_GROUP_BYTES: usize = 32 << 10;
 /// The size of one write. A larger group is written in parts, which fit in the CPU's cache.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Large groups leave the page cache once this much follows them. Reusing their pages halves the cost of a write.
+/// Large groups leave the page cache once this much follows them. Reusing their pages halves the
+/// cost of a write.
 const CACHED_BYTES: u64 = 2 << 20;
 const NEXT_FILE: &str = "next-log.tmp";
 
@@ -102,7 +105,8 @@ impl LogAppender {
         txns: &mut Txns<'_>,
         table: &Mutex<SegmentTable>,
     ) -> io::Result<()> {
-        // The previous file is durable before this one has a name. Otherwise a power failure could leave a gap.
+        // The previous file is durable before this one has a name. Otherwise a power failure could
+        // leave a gap.
         self.end_file()?;
 
         let link = table.lock().last();
@@ -121,7 +125,8 @@ impl LogAppender {
             is_synced: false,
         };
 
-        // The first group is synced before the rename, even if appends are not, so no named file lacks its header.
+        // The first group is synced before the rename, even if appends are not, so no named file
+        // lacks its header.
         put_header(&mut self.buffer, Some(link));
         let last = active.write(txns, &mut self.buffer)?;
         active.sync()?;
@@ -137,7 +142,8 @@ impl LogAppender {
 
     fn publish(staged: &Path, path: &Path) -> io::Result<()> {
         fs::rename(staged, path)?;
-        // Until the directory is synced, a power failure can undo the rename, and so lose the writes in the file.
+        // Until the directory is synced, a power failure can undo the rename, and so lose the
+        // writes in the file.
         atomic_file::sync_parent(path)
     }
 
@@ -164,14 +170,16 @@ impl LogAppender {
         }
 
         Self::publish(&staged, path)?;
-        // The log is complete again, and the caller must learn that. The next check retries the mark, and reports an error.
+        // The log is complete again, and the caller must learn that. The next check retries the
+        // mark, and reports an error.
         let _ = self.mark.restore(&self.layout.log);
         Ok(file)
     }
 }
 
-/// Durably replaces everything from the offset `end` on with padding. Removes a file that has no entry left.
-/// A file with another link is replaced by a copy, because another server may be appending to that file.
+/// Durably replaces everything from the offset `end` on with padding. Removes a file that has no
+/// entry left. A file with another link is replaced by a copy, because another server may be
+/// appending to that file.
 pub(crate) fn cut(dir: &Directory, path: &Path, end: u64) -> io::Result<()> {
     if end <= HEADER_BYTES {
         return atomic_file::remove(path);
@@ -229,7 +237,8 @@ impl ActiveFile {
 
         let end = self.end + buffer.len() as u64;
         let is_large = end - start >= LARGE_GROUP_BYTES as u64;
-        // Zeros always follow the last entry. A file without them looks as if Java had truncated it: see `Tail::Cut`.
+        // Zeros always follow the last entry. A file without them looks as if Java had truncated
+        // it: see `Tail::Cut`.
         let padded = end + ENTRY_HEAD_BYTES as u64;
         let grows = padded > self.len;
         if grows {
@@ -252,8 +261,8 @@ impl ActiveFile {
 
     /// Extends the file with zeros, for more groups of about this size.
     ///
-    /// Linux caches one write in one folio, and accounts the whole folio as written whenever an append changes a part of
-    /// it. So each write of zeros is only as large as a group, or a block.
+    /// Linux caches one write in one folio, and accounts the whole folio as written whenever an
+    /// append changes a part of it. So each write of zeros is only as large as a group, or a block.
     fn zero_ahead(&mut self, group_bytes: u64) -> io::Result<()> {
         static ZEROS: [u8; LARGE_GROUP_BYTES] = [0; LARGE_GROUP_BYTES];
         let piece = group_bytes.next_power_of_two().max(BLOCK_BYTES as u64);

@@ -1,4 +1,5 @@
-//! Helpers for the operating system: files, memory and thread priorities. They know nothing about the data.
+//! Helpers for the operating system: files, memory and thread priorities. They know nothing about
+//! the data.
 
 pub(crate) mod memory;
 pub(crate) mod priority;
@@ -25,7 +26,8 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a file is known to be missing. Unlike `!path.exists()`, this is false if the file cannot be examined.
+/// Whether a file is known to be missing. Unlike `!path.exists()`, this is false if the file cannot
+/// be examined.
 pub(crate) fn is_gone(path: &Path) -> bool {
     path.metadata().is_err_and(|e| is_not_found(&e))
 }

@@ -2,8 +2,8 @@
 
 use base::hooks;
 
-/// The nice value of background threads. About a third of the scheduler weight of a request thread: enough to make
-/// progress under any load.
+/// The nice value of background threads. About a third of the scheduler weight of a request thread:
+/// enough to make progress under any load.
 const NICE: i32 = 5;
 
 /// Gives RocksDB `count` flush threads and `count` compaction threads.
@@ -15,9 +15,9 @@ pub fn set_background_threads(count: usize) {
     }
 }
 
-/// Lowers the priority of the calling thread and of RocksDB's compaction and flush threads. Otherwise they take the CPU
-/// for several milliseconds from the thread whose fsync all clients wait for. Call from the checkpoint thread once the
-/// stores are open.
+/// Lowers the priority of the calling thread and of RocksDB's compaction and flush threads.
+/// Otherwise they take the CPU for several milliseconds from the thread whose fsync all clients
+/// wait for. Call from the checkpoint thread once the stores are open.
 pub fn lower_background_priority() {
     if hooks::shares_process() {
         return;

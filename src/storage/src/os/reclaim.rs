@@ -1,8 +1,9 @@
 //! Frees the blocks of a deleted file in steps.
 //!
-//! A file system that is mounted with `discard` tells the disk of all blocks that it frees, and the log's syncs wait
-//! meanwhile: about 50 ms for a file of 64 MiB. So a purge keeps a file open when it deletes the file, and then truncates
-//! the file a little at a time. A backup must not notice that, so a file with another link or reader is only closed.
+//! A file system that is mounted with `discard` tells the disk of all blocks that it frees, and the
+//! log's syncs wait meanwhile: about 50 ms for a file of 64 MiB. So a purge keeps a file open when
+//! it deletes the file, and then truncates the file a little at a time. A backup must not notice
+//! that, so a file with another link or reader is only closed.
 
 use std::fs::File;
 use std::io;
@@ -20,8 +21,8 @@ const STEP_BYTES: u64 = 2 << 20;
 /// The crate `libc` lacks this command of `fcntl`.
 const F_SETSIG: libc::c_int = 10;
 
-/// Opens a file that is about to be deleted, if the file is large. Only ext4 and XFS qualify, because an overlay or a
-/// network file system may not know of all readers.
+/// Opens a file that is about to be deleted, if the file is large. Only ext4 and XFS qualify,
+/// because an overlay or a network file system may not know of all readers.
 pub(crate) fn open(path: &Path) -> Option<File> {
     let kind = statfs(path).ok()?.filesystem_type();
     let is_large = path.metadata().ok()?.len() > STEP_BYTES;
@@ -37,15 +38,16 @@ pub(crate) fn open(path: &Path) -> Option<File> {
         .ok()
 }
 
-/// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and returns `false` if the
-/// rest must be freed at once. An I/O error in the fsync stops the server.
+/// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and
+/// returns `false` if the rest must be freed at once. An I/O error in the fsync stops the server.
 pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !pause() {
         return Ok(());
     }
 
-    // A power failure must not bring back the name of a truncated file. Unlike a failed fsync, a failed open is harmless.
+    // A power failure must not bring back the name of a truncated file. Unlike a failed fsync, a
+    // failed open is harmless.
     let directory = path.with_file_name(".");
     if let Err(e) = File::open(&directory)?.sync_all() {
         warn_or_exit("sync a purge", &StorageError::io("syncing", &directory, e));
@@ -60,12 +62,12 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
     Ok(())
 }
 
-/// Asks for a write lease, which Linux grants only if no other descriptor or mapping refers to the file. The lease ends
-/// when the file is closed.
+/// Asks for a write lease, which Linux grants only if no other descriptor or mapping refers to the
+/// file. The lease ends when the file is closed.
 fn is_only_open_here(file: &File) -> bool {
     let fd = file.as_raw_fd();
-    // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the default ends the process.
-    // SAFETY: `fd` is open, and both commands take an integer.
+    // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the
+    // default ends the process. SAFETY: `fd` is open, and both commands take an integer.
     unsafe {
         libc::fcntl(fd, F_SETSIG, libc::SIGURG) == 0
             && libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) == 0
@@ -82,7 +84,8 @@ mod tests {
 
     const BYTES: u64 = 3 * STEP_BYTES;
 
-    /// Deletes a large file after `share` has had its path. Returns the file's different sizes at the pauses, in steps.
+    /// Deletes a large file after `share` has had its path. Returns the file's different sizes at
+    /// the pauses, in steps.
     fn sizes_while_deleted<T>(share: impl FnOnce(&Path) -> T, goes_on: bool) -> Vec<u64> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log.1");

@@ -1,10 +1,11 @@
 //! The ACL table of a snapshot: a copy of the tree's table, made in batches while the tree changes.
 //!
-//! A snapshot has its ACLs before its nodes, and a node names its ACL by a key, which is the ACL's id in the tree. The
-//! tree reuses the ids of ACLs that no node has. So a node gets its ACL's key only if the copy has that very ACL there.
+//! A snapshot has its ACLs before its nodes, and a node names its ACL by a key, which is the ACL's
+//! id in the tree. The tree reuses the ids of ACLs that no node has. So a node gets its ACL's key
+//! only if the copy has that very ACL there.
 //!
-//! That holds for every node whose ACL has not been set since the snapshot began. Other nodes may get an ACL that denies
-//! everything, which the replay of the later transactions replaces.
+//! That holds for every node whose ACL has not been set since the snapshot began. Other nodes may
+//! get an ACL that denies everything, which the replay of the later transactions replaces.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Java's snapshot format, used for snapshot files and for the stream that follows a SNAP packet to a learner.
+//! Java's snapshot format, used for snapshot files and for the stream that follows a SNAP packet to
+//! a learner.
 //!
 //! ```text
 //! file only   "ZKSN", i32 2, i64 -1
@@ -10,9 +11,10 @@
 //! file only   seal; then, both optional: i64 zxid, i32 version, i64 digest, seal; i64 zxid, seal
 //! ```
 //!
-//! A seal is the Adler-32 of all preceding bytes, as an i64, followed by the string "/". A snapshot is *fuzzy*: it is
-//! named after the zxid at which writing began, but may include later transactions. Those are replayed on top of the
-//! snapshot, which is idempotent. Corresponds to Java's `FileSnap`, `SerializeUtils` and `SnapStream`.
+//! A seal is the Adler-32 of all preceding bytes, as an i64, followed by the string "/". A snapshot
+//! is *fuzzy*: it is named after the zxid at which writing began, but may include later
+//! transactions. Those are replayed on top of the snapshot, which is idempotent. Corresponds to
+//! Java's `FileSnap`, `SerializeUtils` and `SnapStream`.
 //!
 //! This module does not open files or sockets.
 
@@ -54,8 +56,8 @@ const FILE_HEADER: FileHeader = FileHeader {
     db_id: -1,
 };
 
-/// The header of a final snapshot. No reader interprets the `db_id`, which only gives the file other checksums than an
-/// ordinary snapshot of the same tree has: see `disk/stop_mark.rs`.
+/// The header of a final snapshot. No reader interprets the `db_id`, which only gives the file
+/// other checksums than an ordinary snapshot of the same tree has: see `disk/stop_mark.rs`.
 const FINAL_FILE_HEADER: FileHeader = FileHeader {
     db_id: -2,
     ..FILE_HEADER

@@ -1,7 +1,8 @@
 //! Incrementally parses a snapshot into a new tree.
 //!
-//! The input is untrusted. Counts never drive preallocation, strings and buffers have a size limit, and malformed input
-//! yields an error with the offset and what was expected there. The live tree is not modified.
+//! The input is untrusted. Counts never drive preallocation, strings and buffers have a size limit,
+//! and malformed input yields an error with the offset and what was expected there. The live tree
+//! is not modified.
 
 use base::hashing::RandomState;
 use base::ids::Zxid;
@@ -112,7 +113,8 @@ impl SnapshotReader {
         }
     }
 
-    /// Feeds in more bytes and returns how many belong to the snapshot: all of them, until the snapshot is complete.
+    /// Feeds in more bytes and returns how many belong to the snapshot: all of them, until the
+    /// snapshot is complete.
     pub fn push(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
         if self.stage == Stage::Complete {
             return Ok(0);
@@ -129,7 +131,8 @@ impl SnapshotReader {
             let mut carry = std::mem::take(&mut self.carry);
             let used = self.take_items(&carry)?;
             if self.stage == Stage::Complete {
-                // The buffered bytes did not hold a complete item, so all leftover bytes came from this call.
+                // The buffered bytes did not hold a complete item, so all leftover bytes came from
+                // this call.
                 return Ok(bytes.len() - (carry.len() - used));
             }
             carry.drain(..used);
@@ -152,12 +155,14 @@ impl SnapshotReader {
         &self.tree
     }
 
-    /// Whether a SNAP stream has been read completely. Never true for a file: see [`SnapshotReader::finish`].
+    /// Whether a SNAP stream has been read completely. Never true for a file: see
+    /// [`SnapshotReader::finish`].
     pub fn is_complete(&self) -> bool {
         self.stage == Stage::Complete
     }
 
-    /// Like [`SnapshotReader::finish`], but takes the zxid from the trailer, for a file whose name does not contain it.
+    /// Like [`SnapshotReader::finish`], but takes the zxid from the trailer, for a file whose name
+    /// does not contain it.
     pub fn finish_file(mut self) -> Result<(Snapshot, Zxid), SnapshotError> {
         if self.stage == Stage::Tail {
             self.take_tail()?;
@@ -295,8 +300,8 @@ impl SnapshotReader {
         let acl = match self.keys.get(&node.acl) {
             _ if node.acl == OPEN_KEY => acl::OPEN,
             Some(number) => *number,
-            // A fuzzy snapshot may reference an ACL created after the ACL table was written. The transaction that set
-            // the ACL follows. Until then the node gets a deny-all ACL.
+            // A fuzzy snapshot may reference an ACL created after the ACL table was written. The
+            // transaction that set the ACL follows. Until then the node gets a deny-all ACL.
             None => self.number_of(AclList::from([AclEntry::world(0)])),
         };
 

@@ -1,5 +1,6 @@
-//! Writes the on-disk state as a snapshot file. Unlike a snapshot of the live tree, the result is not fuzzy, so a
-//! restore needs no later transactions. Only sessions and ACLs are buffered in memory.
+//! Writes the on-disk state as a snapshot file. Unlike a snapshot of the live tree, the result is
+//! not fuzzy, so a restore needs no later transactions. Only sessions and ACLs are buffered in
+//! memory.
 
 use std::io::{self, Write};
 

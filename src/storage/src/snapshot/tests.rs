@@ -1,4 +1,5 @@
-//! Tests for reading Java's snapshots and our own, and for writing snapshots while the tree changes.
+//! Tests for reading Java's snapshots and our own, and for writing snapshots while the tree
+//! changes.
 
 #![allow(clippy::unwrap_used)]
 
@@ -197,7 +198,8 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
     );
 }
 
-/// Transactions already included in a fuzzy snapshot are replayed. Their digests do not match the tree yet.
+/// Transactions already included in a fuzzy snapshot are replayed. Their digests do not match the
+/// tree yet.
 #[test]
 fn fuzzy_tree_checks_digests_once_consistent() {
     let txns = || crate::testing::golden_txns();
@@ -235,8 +237,8 @@ fn fuzzy_tree_records_digests_once_consistent() {
     assert_eq!(remembered.collect::<Vec<_>>(), [0x180, 0x200]);
 }
 
-/// Found by the fault simulation, seed 478065564: a node was still a child when its parent was sent, but was deleted
-/// before it was sent itself.
+/// Found by the fault simulation, seed 478065564: a node was still a child when its parent was
+/// sent, but was deleted before it was sent itself.
 #[test]
 fn digest_checks_start_after_first_match() {
     let mut tree = Tree::new(true);
@@ -279,7 +281,8 @@ fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
     (tree, Some(wrong))
 }
 
-/// The snapshot's nodes may be several epochs old, and any number of transactions may commit during the transfer.
+/// The snapshot's nodes may be several epochs old, and any number of transactions may commit during
+/// the transfer.
 #[test]
 fn digest_grace_period_starts_when_member_serves() {
     let (mut tree, wrong) = sent_and_wrong();
@@ -449,7 +452,8 @@ fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
     let _ = tree.create(node);
 }
 
-/// Ids of ACLs are freed and reused between the batches of the copy, both behind it and ahead of it.
+/// Ids of ACLs are freed and reused between the batches of the copy, both behind it and ahead of
+/// it.
 #[test]
 fn acls_are_copied_in_batches_and_no_node_gets_the_acl_of_another() {
     const NODES: i32 = 10_000;
@@ -487,8 +491,9 @@ fn acls_are_copied_in_batches_and_no_node_gets_the_acl_of_another() {
 }
 
 proptest! {
-    /// Writes continue between chunks. A node that existed throughout appears once, after its parent, with its own ACL
-    /// or the deny-all ACL. A node created after the start does not appear.
+    /// Writes continue between chunks. A node that existed throughout appears once, after its
+    /// parent, with its own ACL or the deny-all ACL. A node created after the start does not
+    /// appear.
     #[test]
     fn snapshot_tolerates_concurrent_writes(
         before in proptest::collection::vec((0..60usize, 1..31), 1..80),
@@ -559,9 +564,9 @@ proptest! {
         }
     }
 
-    /// The snapshot is written while the tree changes, by this server's writer or by a model of Java's. Replaying the
-    /// transactions after the snapshot's zxid must restore the exact tree: data, ACLs, counters, and the zxids that
-    /// watches use to detect missed events.
+    /// The snapshot is written while the tree changes, by this server's writer or by a model of
+    /// Java's. Replaying the transactions after the snapshot's zxid must restore the exact tree:
+    /// data, ACLs, counters, and the zxids that watches use to detect missed events.
     #[test]
     fn replay_makes_fuzzy_snapshot_consistent(
         before in proptest::collection::vec(any::<(u8, u8)>(), 0..60),
@@ -595,7 +600,8 @@ proptest! {
         let mut mended = content(&tree);
         let mut exact = content(&history.tree);
         if !lists_ephemerals {
-            // Without that list, no transaction records a node that was deleted before it was written.
+            // Without that list, no transaction records a node that was deleted before it was
+            // written.
             for (_, stat, ..) in mended.0.values_mut().chain(exact.0.values_mut()) {
                 stat.pzxid = Zxid::ZERO;
             }
@@ -708,8 +714,9 @@ impl History {
     }
 }
 
-/// Writes a snapshot as Java does: after each node, visits the children that the node had when it was written. The
-/// snapshot can therefore contain nodes that are newer than the recorded state of their parent.
+/// Writes a snapshot as Java does: after each node, visits the children that the node had when it
+/// was written. The snapshot can therefore contain nodes that are newer than the recorded state of
+/// their parent.
 fn java_writer(tree: &Tree) -> impl FnMut(&Tree, &mut Vec<u8>) -> bool + use<> {
     const LATER_LIST: i64 = 1 << 40;
     let lists = tree.acl_lists();

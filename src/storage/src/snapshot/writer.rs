@@ -1,7 +1,7 @@
 //! Serialises the live tree in chunks, while writes continue between chunks.
 //!
-//! Uses one bit of memory per node, a few bytes per session and one reference per distinct ACL. The caller holds the
-//! tree lock for only one chunk at a time.
+//! Uses one bit of memory per node, a few bytes per session and one reference per distinct ACL. The
+//! caller holds the tree lock for only one chunk at a time.
 
 use base::ids::Zxid;
 use base::time::AsMillis;
@@ -97,13 +97,15 @@ impl SnapshotWriter {
         }
     }
 
-    /// The tree's zxid when the writer was created. All later transactions must follow the snapshot.
+    /// The tree's zxid when the writer was created. All later transactions must follow the
+    /// snapshot.
     pub fn zxid(&self) -> Zxid {
         self.cursor.as_of()
     }
 
-    /// Appends a chunk of about `bytes_max` bytes (one node may exceed that), or nothing while many ACLs are being copied.
-    /// Returns false once everything is written. The tree may be modified between calls, but must be the same tree.
+    /// Appends a chunk of about `bytes_max` bytes (one node may exceed that), or nothing while many
+    /// ACLs are being copied. Returns false once everything is written. The tree may be modified
+    /// between calls, but must be the same tree.
     pub fn fill(&mut self, tree: &Tree, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let mut summed = start;
@@ -179,11 +181,12 @@ impl SnapshotWriter {
             Stage::End => {
                 self.seal(summed, out);
 
-                // Without a digest, omit the last zxid too: Java's reader would mistake it for the digest.
+                // Without a digest, omit the last zxid too: Java's reader would mistake it for the
+                // digest.
                 if let Some(sum) = tree.digest_sum() {
                     let zxid = tree.applied_zxid();
-                    // If the tree is not consistent at a single zxid, no reader could reproduce the digest, because
-                    // nodes newer than the snapshot's zxid were skipped above.
+                    // If the tree is not consistent at a single zxid, no reader could reproduce the
+                    // digest, because nodes newer than the snapshot's zxid were skipped above.
                     let is_exact = tree.exact_from() <= zxid;
                     let record = DigestRecord {
                         zxid: if is_exact { zxid } else { Zxid::ZERO },

@@ -1,7 +1,7 @@
 //! The start of a server: judges the files, loads the tree, and opens the stores for writing.
 //!
-//! [`view`] decides what the files hold, and changes nothing. [`open`] then cleans up after a crash. If the files are
-//! damaged, a member uses [`repair`], and the tools use `salvage`.
+//! [`view`] decides what the files hold, and changes nothing. [`open`] then cleans up after a
+//! crash. If the files are damaged, a member uses [`repair`], and the tools use `salvage`.
 
 pub mod repair;
 mod salvage;
@@ -28,7 +28,8 @@ use crate::{
     is_any_there, java, log, os, release_memory, replay, state,
 };
 
-/// The opened stores. The log and the state move to separate threads. The directories stay locked until all are dropped.
+/// The opened stores. The log and the state move to separate threads. The directories stay locked
+/// until all are dropped.
 pub struct Storage {
     pub log: Log,
     pub state: StateStore,
@@ -49,12 +50,14 @@ pub struct Opened {
     pub rolled_back_from: Option<Zxid>,
     /// The zxid of the state that the rollback has moved into the quarantine.
     pub newer_state: Option<Zxid>,
-    /// The log was cut at an unreadable entry that may have been acknowledged. The quarantine has the whole file.
+    /// The log was cut at an unreadable entry that may have been acknowledged. The quarantine has
+    /// the whole file.
     pub may_have_cut_writes: bool,
 }
 
-/// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be loaded.
-/// The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state goes into the quarantine.
+/// Opens or creates the stores, and loads the tree. No data is changed unless the tree can be
+/// loaded. The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state
+/// goes into the quarantine.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     let began = Instant::now();
     if !hooks::shares_process() {
@@ -112,7 +115,8 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     }
 
     install::resume(config, (!is_stored && marker == last).then_some(marker))?;
-    // The state is removed before the snapshot mark is set, or a later start would trust it for this snapshot.
+    // The state is removed before the snapshot mark is set, or a later start would trust it for
+    // this snapshot.
     if !is_stored {
         state::remove(&layout.data)?;
         if let Some((_, snapshot)) = java::snapshots(&config.data_dir)?.pop() {
@@ -144,14 +148,15 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         storage.files.stage(&tree)?.add()?;
     }
 
-    // This mark comes after the ack mark, because a used directory without an ack mark may count as a lost log.
+    // This mark comes after the ack mark, because a used directory without an ack mark may count as
+    // a lost log.
     layout.mark_used().map_err(failed)?;
     release_memory();
     Ok((storage, tree))
 }
 
-/// Judges the files as [`open`] does, but changes nothing and loads no tree. The server may be running. Returns `None` for
-/// a new server.
+/// Judges the files as [`open`] does, but changes nothing and loads no tree. The server may be
+/// running. Returns `None` for a new server.
 pub fn preview(config: &StorageConfig) -> Result<Option<View>, StorageError> {
     if is_declared_new(config) {
         Ok(None)
@@ -167,12 +172,14 @@ fn is_declared_new(config: &StorageConfig) -> bool {
     config.data_log_dir.join(INITIALIZE).exists() && !layout::has_files(config)
 }
 
-/// Removes what a crash has left behind, and makes the log durable: a killed server may have written without a sync.
-/// An end that may have been acknowledged is only copied to the quarantine, and the caller cuts that end.
+/// Removes what a crash has left behind, and makes the log durable: a killed server may have
+/// written without a sync. An end that may have been acknowledged is only copied to the quarantine,
+/// and the caller cuts that end.
 fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     os::remove(&layout::interim_dir(&view.config))?;
 
-    // The stop mark must be durably gone before the first write, and from the log's directory first.
+    // The stop mark must be durably gone before the first write, and from the log's directory
+    // first.
     for dir in [&layout.log, &layout.data] {
         dir.remove_staged()?;
         DiskBudget::of_files(dir).free_space_for_start(0);
@@ -184,7 +191,8 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     for end in &view.ends {
         let may_stay = match end.tail {
             Tail::Cut | Tail::Zeros => true,
-            // Both servers skip such a tail. A cut would need space for a copy, and a full disk is the usual cause.
+            // Both servers skip such a tail. A cut would need space for a copy, and a full disk is
+            // the usual cause.
             Tail::Interrupted => !end.may_be_damage && atomic_file::is_linked(&end.path),
             Tail::Torn | Tail::Corrupt => false,
         };
@@ -213,7 +221,8 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     Ok(())
 }
 
-/// Records that somebody else has worked on the files. Data of unknown age counts as imported: see `zab::peer::voters`.
+/// Records that somebody else has worked on the files. Data of unknown age counts as imported: see
+/// `zab::peer::voters`.
 fn update_record(view: &mut View) -> Result<(), StorageError> {
     view.epochs.drop_foreign_timeline()?;
 
@@ -235,7 +244,8 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         let copy_of = copied_ensemble(view.epochs.record()).filter(|_| is_imported);
         let timeline = copy_of.map(|_| view.epochs.record().timeline.clone());
 
-        // A cut does not change whose files these are. If all voters drew a new identity, their observers would be foreign.
+        // A cut does not change whose files these are. If all voters drew a new identity, their
+        // observers would be foreign.
         let own = view
             .epochs
             .record()
@@ -253,14 +263,16 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         })?;
     }
 
-    // The commit mark belongs to other files. It is removed before `take_over` erases the sign that Java has run.
+    // The commit mark belongs to other files. It is removed before `take_over` erases the sign that
+    // Java has run.
     if view.has_unknown_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }
     view.epochs.take_over(last)
 }
 
-/// Returns the ensemble that these files were copied from, if their record shows that they hold a prefix of its history.
+/// Returns the ensemble that these files were copied from, if their record shows that they hold a
+/// prefix of its history.
 fn copied_ensemble(record: &MemberRecord) -> Option<EnsembleId> {
     let was_intact = !record.has_lost_data && !record.is_imported;
     let is_prefix = (was_intact || record.copy_of.is_some()) && record.standalone.is_none();

@@ -1,14 +1,17 @@
-//! Self-repair: a member whose files are damaged leaves them in place, and runs with an empty tree and an interim log.
+//! Self-repair: a member whose files are damaged leaves them in place, and runs with an empty tree
+//! and an interim log.
 //!
-//! The member counts as one that has lost data, and so does not vote and asks for a snapshot. Only the install of that
-//! snapshot moves the damaged files into the quarantine. Until then nothing but the accepted epoch is written: the
-//! tools still find the data, and the next startup judges the files anew. A running member restarts if it finds damage
-//! that it cannot repair from memory.
+//! The member counts as one that has lost data, and so does not vote and asks for a snapshot. Only
+//! the install of that snapshot moves the damaged files into the quarantine. Until then nothing but
+//! the accepted epoch is written: the tools still find the data, and the next startup judges the
+//! files anew. A running member restarts if it finds damage that it cannot repair from memory.
 //!
-//! A container with one volume loses its log whenever it is replaced, and declares that with `snapshot.atStop`. Its member
-//! gets the data in the same way. But that says nothing about the disk, so it counts as no repair, and has no limit.
+//! A container with one volume loses its log whenever it is replaced, and declares that with
+//! `snapshot.atStop`. Its member gets the data in the same way. But that says nothing about the
+//! disk, so it counts as no repair, and has no limit.
 //!
-//! A full disk, a permission, a lock and another format are not damage. Java refuses to start on damaged files.
+//! A full disk, a permission, a lock and another format are not damage. Java refuses to start on
+//! damaged files.
 
 use std::sync::Arc;
 
@@ -51,8 +54,8 @@ impl HistoryWithoutLog {
     }
 }
 
-/// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that can get the data
-/// from another voter.
+/// Like [`crate::open`], but opens an interim log in place of damaged files. Only for a member that
+/// can get the data from another voter.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     crate::open(config).or_else(|error| {
         let without_log = is_expected(config, &error).then(|| HistoryWithoutLog::read(config));
@@ -67,7 +70,8 @@ fn is_expected(config: &StorageConfig, error: &StorageError) -> bool {
     config.expects_missing_log && matches!(error, StorageError::LogMissing { .. })
 }
 
-/// Returns the damage if a self-repair may follow this error, and otherwise the error that ends the start.
+/// Returns the damage if a self-repair may follow this error, and otherwise the error that ends the
+/// start.
 pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String, StorageError> {
     let dir = Directory::for_data(&config.data_dir);
     // Deleting `version-2` is how operators reset a member.
@@ -91,7 +95,8 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
     Ok(damage)
 }
 
-/// Opens an empty log beside the existing files. The next install must call [`crate::Install::replace_damaged`].
+/// Opens an empty log beside the existing files. The next install must call
+/// [`crate::Install::replace_damaged`].
 pub fn open_interim(config: &StorageConfig, text: String) -> Result<(Storage, Tree), StorageError> {
     open_beside(
         config,

@@ -1,7 +1,8 @@
 //! Reads what is left of files that fail the server's checks, and changes nothing.
 //!
-//! The result is the state or a snapshot that can be read completely, and the log from there up to the first gap or bad
-//! entry: whichever reaches furthest. So a salvaged tree may be old, but is never a part of a tree.
+//! The result is the state or a snapshot that can be read completely, and the log from there up to
+//! the first gap or bad entry: whichever reaches furthest. So a salvaged tree may be old, but is
+//! never a part of a tree.
 
 use base::ids::Zxid;
 use base::time::WallTime;
@@ -28,7 +29,8 @@ impl View {
         }
     }
 
-    /// Reads all that a start would read, of files that are not in use. Sets [`View::salvaged`], unless a server can start.
+    /// Reads all that a start would read, of files that are not in use. Sets [`View::salvaged`],
+    /// unless a server can start.
     pub fn salvage(config: &StorageConfig) -> Result<View, StorageError> {
         view::check_has_data(config)?;
         let why = match quarantine::reason_of(&config.data_dir) {

@@ -1,13 +1,15 @@
-//! Finds the history that a server would start from. A view changes nothing and takes no lock, so a server may be
-//! writing concurrently.
+//! Finds the history that a server would start from. A view changes nothing and takes no lock, so a
+//! server may be writing concurrently.
 //!
-//! The history is the newest snapshot and the log after it, as for Java. **If Java would start from `version-2` with data,
-//! a view has the same tree.** The exceptions are damage: an unmounted dataLogDir, a gap in the log, and an unreadable
-//! entry before the ack mark.
-//! The state is a shortcut, and counts only if it has come from that snapshot, and the log contains the state's marker.
+//! The history is the newest snapshot and the log after it, as for Java. **If Java would start from
+//! `version-2` with data, a view has the same tree.** The exceptions are damage: an unmounted
+//! dataLogDir, a gap in the log, and an unreadable entry before the ack mark.
+//! The state is a shortcut, and counts only if it has come from that snapshot, and the log contains
+//! the state's marker.
 //!
-//! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could
-//! leave the same data. On a member, the caller must exclude uncommitted transactions.
+//! The view may include transactions that were appended but not yet synced. On a standalone server,
+//! a crash could leave the same data. On a member, the caller must exclude uncommitted
+//! transactions.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -31,11 +33,13 @@ use crate::log::{LogHandle, SegmentTable};
 use crate::state::{StateMarker, StateView};
 use crate::{Epochs, Replay, StorageConfig, StorageError, os};
 
-/// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
+/// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a
+/// snapshot install.
 const ATTEMPTS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A read-only view of a server's history: where the tree comes from, the log after that, and the epochs.
+/// A read-only view of a server's history: where the tree comes from, the log after that, and the
+/// epochs.
 pub struct View {
     pub log: LogHandle,
     pub epochs: Epochs,
@@ -45,7 +49,8 @@ pub struct View {
     pub rolled_back_from: Option<Zxid>,
     /// The zxid of the state, if the state has some of the writes that those files lack.
     pub(crate) newer_state: Option<Zxid>,
-    /// Somebody else has put the newest snapshot there. Its tree may differ from the state even if the logs are equal.
+    /// Somebody else has put the newest snapshot there. Its tree may differ from the state even if
+    /// the logs are equal.
     pub(crate) has_unknown_snapshot: bool,
     pub(crate) config: StorageConfig,
     pub(crate) origin: TreeOrigin,
@@ -195,8 +200,8 @@ impl View {
             return Err(StorageError::damaged("the log", &layout.log.files, why));
         }
 
-        // The log must cover each later snapshot, which is incomplete. Such a snapshot may have come from a leader, in
-        // place of a part of the log.
+        // The log must cover each later snapshot, which is incomplete. Such a snapshot may have
+        // come from a leader, in place of a part of the log.
         for (zxid, path) in snapshots.iter().filter(|(zxid, _)| *zxid > self.marker()) {
             if self.log.entry(*zxid)?.is_none() {
                 let why = "the file is incomplete, and the log lacks its transactions";
@@ -238,12 +243,14 @@ impl View {
         self.origin.zxid()
     }
 
-    /// The earliest tree that is not fuzzy, as far as the log allows. The caller replays the rest of the log.
+    /// The earliest tree that is not fuzzy, as far as the log allows. The caller replays the rest
+    /// of the log.
     pub fn tree(&self) -> Result<Tree, StorageError> {
         Ok(self.load()?.0)
     }
 
-    /// Loads the tree like [`View::tree`], and also returns whether the tree has come from the state.
+    /// Loads the tree like [`View::tree`], and also returns whether the tree has come from the
+    /// state.
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
         let rebuild = || load::rebuild(&self.config, self.marker());
         let mut rebuilt = None;
@@ -314,7 +321,8 @@ impl TreeOrigin {
     }
 }
 
-/// The log from the state's marker on, if `version-2` has the entry or the snapshot that the marker names.
+/// The log from the state's marker on, if `version-2` has the entry or the snapshot that the marker
+/// names.
 pub(crate) fn log_from(
     config: &StorageConfig,
     marker: StateMarker,
@@ -375,7 +383,8 @@ pub(crate) fn check_has_data(config: &StorageConfig) -> Result<(), StorageError>
     Err(StorageError::NoData { dir })
 }
 
-/// The identity of the ensemble or standalone server whose history the files hold, if that is settled.
+/// The identity of the ensemble or standalone server whose history the files hold, if that is
+/// settled.
 pub fn data_identity(config: &StorageConfig) -> Result<Option<EnsembleId>, StorageError> {
     Ok(identity_in(Epochs::open(&config.data_dir)?.record()))
 }

@@ -52,8 +52,9 @@ impl CheckpointBatch {
         self.zxid = zxid;
     }
 
-    /// Reserves and pre-faults memory for `nodes` more nodes. When the buffer grows, it is sized for a table of
-    /// `table_bytes`. This keeps reallocation and page faults out of the tree lock, unless the nodes are large.
+    /// Reserves and pre-faults memory for `nodes` more nodes. When the buffer grows, it is sized
+    /// for a table of `table_bytes`. This keeps reallocation and page faults out of the tree lock,
+    /// unless the nodes are large.
     pub fn preallocate(&mut self, nodes: usize, table_bytes: usize) {
         self.changes.reserve(nodes);
         let len = self.bytes.len();
@@ -173,10 +174,11 @@ const SORTED_BY_WORDS_MIN: usize = 32;
 /// Keys with a common prefix this long are also sorted by comparing whole keys.
 const DEPTH_MAX: usize = 1 << 10;
 
-/// Sorts changes whose keys share the first `depth` bytes. For equal keys, the later change comes first.
+/// Sorts changes whose keys share the first `depth` bytes. For equal keys, the later change comes
+/// first.
 ///
-/// Keys are paths with long common prefixes, scattered in memory. So the sort loads one word of each key at a time, and
-/// reads further only for keys that tie on that word.
+/// Keys are paths with long common prefixes, scattered in memory. So the sort loads one word of
+/// each key at a time, and reads further only for keys that tie on that word.
 fn sort_from_depth(depth: usize, changes: &mut [KeyChange], bytes: &[u8]) {
     let rest = |change: &KeyChange| &bytes[change.start + depth..change.key_end];
     if changes.len() < SORTED_BY_WORDS_MIN || depth >= DEPTH_MAX {

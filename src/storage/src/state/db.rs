@@ -10,16 +10,17 @@ use rocksdb::{
 const BYTES_PER_SECOND: i64 = 40 << 20;
 /// The number of tables that triggers a compaction.
 const COMPACTION_TRIGGER_TABLES: i32 = 12;
-/// Size amplification limit: all tables are compacted once the newer ones reach this percentage of the oldest one's
-/// size.
+/// Size amplification limit: all tables are compacted once the newer ones reach this percentage of
+/// the oldest one's size.
 const ADDED_PERCENT_MAX: i32 = 100;
 
 pub(super) fn options() -> Options {
-    // Compactions are rare and wide. A full compaction runs once the added data is as large as the original.
+    // Compactions are rare and wide. A full compaction runs once the added data is as large as the
+    // original.
     let mut merge = UniversalCompactOptions::default();
     merge.set_max_size_amplification_percent(ADDED_PERCENT_MAX);
-    // Unless the maximum merge width is far above the usual number of tables, RocksDB leaves out the newest tables. The
-    // compaction would then rewrite nodes that those tables delete.
+    // Unless the maximum merge width is far above the usual number of tables, RocksDB leaves out
+    // the newest tables. The compaction would then rewrite nodes that those tables delete.
     merge.set_max_merge_width(1 << 10);
 
     let mut table = BlockBasedOptions::default();

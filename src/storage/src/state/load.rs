@@ -1,7 +1,8 @@
 //! Reads the whole state, in key order.
 //!
-//! Reading, checking, decompressing and merging the tables takes almost as long as building the tree. So a second
-//! thread reads ahead, by a few small batches. More readers would not help, because only one thread can build the tree.
+//! Reading, checking, decompressing and merging the tables takes almost as long as building the
+//! tree. So a second thread reads ahead, by a few small batches. More readers would not help,
+//! because only one thread can build the tree.
 
 use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -67,7 +68,8 @@ impl StateVisitor for TreeBuilder {
     }
 }
 
-/// Passes all records to `into`. Calls `report` once per `interval`, with the nodes so far and the percentage of the state.
+/// Passes all records to `into`. Calls `report` once per `interval`, with the nodes so far and the
+/// percentage of the state.
 pub(super) fn restore_entries(
     (db, dir): (&DB, &Path),
     into: &mut dyn StateVisitor,

@@ -9,9 +9,9 @@ const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
 const RECYCLED_WAL_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
 
-/// Fails if the manifest would make RocksDB hang. Call before opening the database in `db`. RocksDB loops forever if
-/// damage gives a record of the manifest a type that belongs in a recycled WAL. RocksDB reports all other damage
-/// itself, including unreadable files.
+/// Fails if the manifest would make RocksDB hang. Call before opening the database in `db`. RocksDB
+/// loops forever if damage gives a record of the manifest a type that belongs in a recycled WAL.
+/// RocksDB reports all other damage itself, including unreadable files.
 pub(super) fn check(db: &Path) -> Result<(), StorageError> {
     let name = fs::read_to_string(db.join("CURRENT")).unwrap_or_default();
     let place = db.join(name.trim());

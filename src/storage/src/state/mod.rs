@@ -1,17 +1,18 @@
 //! The state: the tree as of one exact zxid, updated by incremental checkpoints.
 //!
-//! One column family holds ACLs, sessions and nodes, each under its own prefix, plus the marker: the zxid that the
-//! content reflects. A checkpoint writes sorted tables (SST files) outside the database and ingests them in one atomic,
-//! durable step. So memory use is independent of the checkpoint's size, and a crash leaves the state at either the old
-//! or the new marker, with the rest in the log. The state is never ahead of the log, so TRUNC never affects the state.
+//! One column family holds ACLs, sessions and nodes, each under its own prefix, plus the marker:
+//! the zxid that the content reflects. A checkpoint writes sorted tables (SST files) outside the
+//! database and ingests them in one atomic, durable step. So memory use is independent of the
+//! checkpoint's size, and a crash leaves the state at either the old or the new marker, with the
+//! rest in the log. The state is never ahead of the log, so TRUNC never affects the state.
 //!
-//! Keys are paths, so parents sort first and RocksDB's prefix compression applies. Universal compaction merges many
-//! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level.
-//! Java has no counterpart.
+//! Keys are paths, so parents sort first and RocksDB's prefix compression applies. Universal
+//! compaction merges many tables at a time, so scattered changes in a large tree are rewritten a
+//! few times rather than once per level. Java has no counterpart.
 //!
-//! `version-2` has all data without the state. So a state that is damaged, outdated or short of disk space is simply
-//! discarded, and a later checkpoint writes the whole tree. That is also cheaper than compacting a state of which most has
-//! changed: see [`StateStore::start_over`].
+//! `version-2` has all data without the state. So a state that is damaged, outdated or short of
+//! disk space is simply discarded, and a later checkpoint writes the whole tree. That is also
+//! cheaper than compacting a state of which most has changed: see [`StateStore::start_over`].
 
 mod batch;
 mod db;
@@ -43,8 +44,8 @@ use crate::{
 
 /// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
-/// The size from which the state is deleted to free space. A smaller state is worth more as a second copy than as free
-/// space.
+/// The size from which the state is deleted to free space. A smaller state is worth more as a
+/// second copy than as free space.
 const DELETED_BYTES_MIN: u64 = 1 << 20;
 
 /// The point of the history at which the state ends: an entry of the log, or else a snapshot.
@@ -57,7 +58,8 @@ pub(crate) struct StateMarker {
 }
 
 impl StateMarker {
-    /// The marker for a checkpoint at `zxid`. If `version-2` has lost this point, the marker matches nothing.
+    /// The marker for a checkpoint at `zxid`. If `version-2` has lost this point, the marker
+    /// matches nothing.
     fn at(zxid: Zxid, files: &Files) -> Result<StateMarker, StorageError> {
         Ok(match unless_damaged(files.0.log.entry(zxid))? {
             Some(entry) => StateMarker {
@@ -183,8 +185,8 @@ impl StateStore {
         self.file_system.can_run_rocksdb()
     }
 
-    /// Whether the state is supported, and the disk has spare space for a compaction, and for the state itself if that
-    /// is empty.
+    /// Whether the state is supported, and the disk has spare space for a compaction, and for the
+    /// state itself if that is empty.
     pub fn fits(&self) -> bool {
         if !self.is_supported() {
             return false;
@@ -212,7 +214,8 @@ impl StateStore {
         }
     }
 
-    /// Fails if files of the state have vanished, or a compaction has failed. Call from the checkpoint thread.
+    /// Fails if files of the state have vanished, or a compaction has failed. Call from the
+    /// checkpoint thread.
     pub fn check(&self) -> Result<(), StorageError> {
         let store = self.store.read();
         if self.is_empty() {
@@ -250,9 +253,10 @@ impl StateStore {
         Ok(())
     }
 
-    /// Begins a checkpoint that advances the state to `zxid`, which must be committed and in the log. Call from
-    /// a single background thread. `installs` is the number of replacements that preceded the checkpointed tree.
-    /// If that tree has since been replaced, the checkpoint writes nothing.
+    /// Begins a checkpoint that advances the state to `zxid`, which must be committed and in the
+    /// log. Call from a single background thread. `installs` is the number of replacements that
+    /// preceded the checkpointed tree. If that tree has since been replaced, the checkpoint writes
+    /// nothing.
     pub fn begin(&self, zxid: Zxid, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
         let store = self.store.read();
         if store.installs == installs {
@@ -279,13 +283,14 @@ impl StateStore {
         })
     }
 
-    /// Makes a checkpoint in progress write nothing, because its tree is being replaced. On return, the state does not
-    /// change until the next checkpoint begins.
+    /// Makes a checkpoint in progress write nothing, because its tree is being replaced. On return,
+    /// the state does not change until the next checkpoint begins.
     pub fn abandon_checkpoint(&self) {
         self.store.write().installs += 1;
     }
 
-    /// Makes the state count as empty, but leaves the last checkpoint on disk until a new one begins.
+    /// Makes the state count as empty, but leaves the last checkpoint on disk until a new one
+    /// begins.
     pub fn close(&self) {
         let mut store = self.store.write();
         store.db.take();
@@ -299,8 +304,8 @@ impl StateStore {
             && self.files.newest_snapshot() > Some(self.durable_zxid())
     }
 
-    /// Makes the next checkpoint replace the state. The new tables have each key once, and are likely to be replaced too,
-    /// so they are not compacted until a checkpoint adds to them.
+    /// Makes the next checkpoint replace the state. The new tables have each key once, and are
+    /// likely to be replaced too, so they are not compacted until a checkpoint adds to them.
     pub fn start_over(&self) {
         self.close();
         self.defers_compaction.store(true, Ordering::Relaxed);
@@ -322,7 +327,8 @@ impl StateStore {
         remove(&self.files.0.layout.data)
     }
 
-    /// Loads the tree again, as of the committed zxid `up_to`. `is_fuzzy`: see [`crate::Epochs::is_fuzzy_at`].
+    /// Loads the tree again, as of the committed zxid `up_to`. `is_fuzzy`: see
+    /// [`crate::Epochs::is_fuzzy_at`].
     pub fn reload(&self, up_to: Zxid, is_fuzzy: bool) -> Result<Tree, StorageError> {
         let config = &self.files.0.config;
         let stored = if self.files.damage().is_some() {
@@ -398,7 +404,8 @@ impl StateStore {
 /// Durably removes a state that is not open.
 pub(crate) fn remove(dir: &Directory) -> Result<(), StorageError> {
     let db = dir.db();
-    // `CURRENT` is durably removed first. RocksDB opens nothing without it, so a crash leaves no partial state.
+    // `CURRENT` is durably removed first. RocksDB opens nothing without it, so a crash leaves no
+    // partial state.
     atomic_file::remove(&db.join("CURRENT"))
         .and_then(|()| os::remove(&db))
         .and_then(|()| os::remove(&dir.own.join("tables")))
@@ -459,8 +466,8 @@ impl StateView {
     }
 }
 
-/// A checkpoint in progress. Dropping it before [`Checkpoint::finish`] leaves the state unchanged. After an error the
-/// state must be discarded.
+/// A checkpoint in progress. Dropping it before [`Checkpoint::finish`] leaves the state unchanged.
+/// After an error the state must be discarded.
 pub struct Checkpoint<'a> {
     state: &'a StateStore,
     marker: StateMarker,
@@ -469,8 +476,9 @@ pub struct Checkpoint<'a> {
 }
 
 impl Checkpoint<'_> {
-    /// Writes `batch` as one table and clears the batch. If several batches contain a key, the last one wins. Tables
-    /// that do not overlap are never compacted. Fails if the table would use space that the log or a snapshot needs.
+    /// Writes `batch` as one table and clears the batch. If several batches contain a key, the last
+    /// one wins. Tables that do not overlap are never compacted. Fails if the table would use space
+    /// that the log or a snapshot needs.
     pub fn put(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let state = self.state;
         assert_eq!(
@@ -489,7 +497,8 @@ impl Checkpoint<'_> {
                 return Err(StorageError::NoSpace { place: table, why });
             }
 
-            // The marker is ingested in one atomic step with all tables, so it never describes a part of them.
+            // The marker is ingested in one atomic step with all tables, so it never describes a
+            // part of them.
             let marker = self.tables.is_empty().then_some(self.marker);
             write_table(batch, marker, &state.options, &table)
                 .map_err(|e| failed("writing a table of the state", &state.dir, &e))?;
@@ -500,7 +509,8 @@ impl Checkpoint<'_> {
         Ok(())
     }
 
-    /// Atomically and durably applies the checkpoint. Returns `false` if the tree has since been replaced.
+    /// Atomically and durably applies the checkpoint. Returns `false` if the tree has since been
+    /// replaced.
     pub fn finish(mut self) -> Result<bool, StorageError> {
         if self.tables.is_empty() {
             self.put(&mut CheckpointBatch::new(self.marker.zxid))?;

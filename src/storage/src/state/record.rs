@@ -1,9 +1,9 @@
 //! The encoding of a node in the state: a few varints, then the data.
 //!
-//! Most nodes are written once and have no children, so their three zxids are equal, both times are equal and all
-//! versions are zero. A flag byte says which fields differ, and only those are stored, as deltas. A persistent node
-//! with 100 B of data takes about 112 B. This file must not know where records are stored. Corresponds to Java's
-//! `DataNode` and `StatPersisted`.
+//! Most nodes are written once and have no children, so their three zxids are equal, both times are
+//! equal and all versions are zero. A flag byte says which fields differ, and only those are
+//! stored, as deltas. A persistent node with 100 B of data takes about 112 B. This file must not
+//! know where records are stored. Corresponds to Java's `DataNode` and `StatPersisted`.
 
 use base::ids::Zxid;
 use datatree::tree::stored::StoredNode;

@@ -142,7 +142,8 @@ fn log_is_rewritten_once_although_the_ack_mark_fails() {
     let storage = server.open();
     let mark = server.own("log/ack-mark");
     let staged = server.own("log/ack-mark.tmp");
-    // The first obstacle makes the server give the mark up, and the second makes each new attempt fail.
+    // The first obstacle makes the server give the mark up, and the second makes each new attempt
+    // fail.
     delete(&mark);
     fs::create_dir(&staged).unwrap();
     storage.files.restore().unwrap();

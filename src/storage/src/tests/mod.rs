@@ -1,4 +1,5 @@
-//! Test helpers. Each transaction creates one znode, so a tree shows which transactions it reflects.
+//! Test helpers. Each transaction creates one znode, so a tree shows which transactions it
+//! reflects.
 
 #![allow(clippy::unwrap_used)]
 
@@ -50,7 +51,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// A standalone server with one directory. If possible the files are in memory, where a sync costs nothing.
+    /// A standalone server with one directory. If possible the files are in memory, where a sync
+    /// costs nothing.
     pub(crate) fn new() -> Server {
         let memory = Path::new("/dev/shm");
         let root = match disk_space(memory) {
@@ -82,8 +84,9 @@ impl Server {
         open(&self.config).unwrap().0
     }
 
-    /// Starts and stops the server, which must find no rollback. Returns what the tree reflects, which must be the same
-    /// without the directory `ferrokeeper`, if Java could start from the files.
+    /// Starts and stops the server, which must find no rollback. Returns what the tree reflects,
+    /// which must be the same without the directory `ferrokeeper`, if Java could start from the
+    /// files.
     #[track_caller]
     pub(crate) fn history(&self) -> Vec<i64> {
         let from_version_2 = self.history_of_version_2();

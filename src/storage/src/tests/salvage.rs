@@ -1,4 +1,5 @@
-//! Whatever is salvaged is the exact tree of some zxid, and that zxid is as late as the files allow.
+//! Whatever is salvaged is the exact tree of some zxid, and that zxid is as late as the files
+//! allow.
 
 use super::*;
 

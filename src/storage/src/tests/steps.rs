@@ -1,8 +1,8 @@
-//! Fault injection: runs a process that uses a store and, for each system call that modifies a file in turn, kills the
-//! process there or fails the call.
+//! Fault injection: runs a process that uses a store and, for each system call that modifies a file
+//! in turn, kills the process there or fails the call.
 //!
-//! The process is traced with `ptrace`, which also sees the calls of RocksDB's threads. The register access is specific
-//! to x86-64.
+//! The process is traced with `ptrace`, which also sees the calls of RocksDB's threads. The
+//! register access is specific to x86-64.
 
 use std::io::{Read, Seek};
 use std::os::unix::process::CommandExt;
@@ -27,7 +27,8 @@ struct Step {
     run: fn(&mut Storage),
     /// The history afterwards.
     leaves: &'static [i64],
-    /// If the step is interrupted, any prefix of the previous history with this many transactions may remain.
+    /// If the step is interrupted, any prefix of the previous history with this many transactions
+    /// may remain.
     keeps: usize,
 }
 
@@ -87,8 +88,8 @@ fn live(dir: &Path) {
     }
 }
 
-/// Runs the child and injects `fault` at call number `at`. Returns the child's output and whether that call was
-/// reached.
+/// Runs the child and injects `fault` at call number `at`. Returns the child's output and whether
+/// that call was reached.
 fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
     let mut output = tempfile::tempfile().unwrap();
     let mut command = child_process::command(dir);
@@ -110,11 +111,13 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
 
 /// Traces all threads of a process until it ends.
 ///
-/// A `ptrace` call fails if the thread was killed meanwhile. The next `waitpid` then reports the exit.
+/// A `ptrace` call fails if the thread was killed meanwhile. The next `waitpid` then reports the
+/// exit.
 fn trace(process: Pid, at: usize, fault: Fault) -> bool {
     let options =
         Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE | Options::PTRACE_O_EXITKILL;
-    // Only the processes that this thread traces, because `Command` in other tests waits for its own.
+    // Only the processes that this thread traces, because `Command` in other tests waits for its
+    // own.
     let traced = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
     // The process stops just after its exec.
     waitpid(process, Some(traced)).unwrap();
@@ -228,7 +231,8 @@ fn store_reopens_after_failure_of_any_syscall() {
     every_step(|at| Fault::Error(errors[at % errors.len()]));
 }
 
-/// Kills `work` at each call in turn, on a new server from `prepare`, and lets `check` judge what is left.
+/// Kills `work` at each call in turn, on a new server from `prepare`, and lets `check` judge what
+/// is left.
 fn kill_at_every_call(prepare: fn() -> Server, work: fn(StorageConfig), check: fn(&Server)) {
     if let Some(dir) = child_process::directory() {
         return work(StorageConfig::new(dir));

@@ -79,7 +79,8 @@ impl Server {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// A start serves every write if it has the last run's log, or follows a final snapshot. Any other start is refused.
+    /// A start serves every write if it has the last run's log, or follows a final snapshot. Any
+    /// other start is refused.
     #[test]
     fn start_serves_all_writes_or_is_refused(runs in runs()) {
         let mut server = Server::stopped();
@@ -102,7 +103,8 @@ proptest! {
                 is_final = matches!(run, Run::Stopped);
                 current.clone_from(&name);
                 if is_java {
-                    // Java leaves no trace of which log it has used, so the return of an earlier one goes unnoticed.
+                    // Java leaves no trace of which log it has used, so the return of an earlier
+                    // one goes unnoticed.
                     known.clear();
                 }
             } else {

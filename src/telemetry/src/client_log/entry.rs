@@ -1,4 +1,5 @@
-//! The entries of the client log. Their JSON is the format of the files, and of the responses to `ferrokeeper session`.
+//! The entries of the client log. Their JSON is the format of the files, and of the responses to
+//! `ferrokeeper session`.
 
 use std::net::SocketAddr;
 
@@ -81,7 +82,8 @@ pub struct ConnectionRecord {
 }
 
 base::named_enum! {
-    /// Why a connection has ended. Of two records of one connection, the one with the greater state is more precise.
+    /// Why a connection has ended. Of two records of one connection, the one with the greater state
+    /// is more precise.
     pub enum ConnectionState {
         Open = "open",
         /// Still open when the session expired. A probe refines this to one of the next three.
@@ -133,7 +135,8 @@ pub struct SessionRecord {
     pub paths: Vec<String>,
 }
 
-/// Where members disagree, the greatest state is right: only the member with the connection sees the request to close.
+/// Where members disagree, the greatest state is right: only the member with the connection sees
+/// the request to close.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {

@@ -8,7 +8,8 @@ use crate::line_file::LineFile;
 
 const FILE_BYTES_MAX: u64 = 12 << 20;
 const ROUTINE: &str = "ferrokeeper/clients";
-/// Rotated separately, so that short sessions and reconnects do not displace the last night's expiries.
+/// Rotated separately, so that short sessions and reconnects do not displace the last night's
+/// expiries.
 const INCIDENTS: &str = "ferrokeeper/clients-incidents";
 
 pub(super) fn write(data_dir: &Path, entries: &[ClientLogEntry]) -> io::Result<()> {
@@ -22,7 +23,8 @@ pub(super) fn write(data_dir: &Path, entries: &[ClientLogEntry]) -> io::Result<(
     file(data_dir, ROUTINE).append(&routine)
 }
 
-/// The incidents and then the other entries, each in the order of writing. Skips whatever cannot be read.
+/// The incidents and then the other entries, each in the order of writing. Skips whatever cannot be
+/// read.
 pub fn read(data_dir: &Path) -> impl Iterator<Item = ClientLogEntry> + use<> {
     let incidents = file(data_dir, INCIDENTS).read();
     incidents.chain(file(data_dir, ROUTINE).read())

@@ -1,8 +1,10 @@
-//! The client log: who had each session, how its connections and the session ended, and when this server could not
-//! respond. `ferrokeeper session` and `ferrokeeper history` read the log. Transactions cannot carry these facts without
-//! diverging from Java's format, and Java has no equivalent.
+//! The client log: who had each session, how its connections and the session ended, and when this
+//! server could not respond. `ferrokeeper session` and `ferrokeeper history` read the log.
+//! Transactions cannot carry these facts without diverging from Java's format, and Java has no
+//! equivalent.
 //!
-//! Nothing is recorded per request. Entries wait in memory, under a leaf lock, for a thread that no client waits for.
+//! Nothing is recorded per request. Entries wait in memory, under a leaf lock, for a thread that no
+//! client waits for.
 
 mod entry;
 mod files;
@@ -20,7 +22,8 @@ pub use files::read;
 
 use crate::metrics::Tally;
 
-/// Memory limit for entries waiting to be written. While the disk is stalled or full, further entries are dropped.
+/// Memory limit for entries waiting to be written. While the disk is stalled or full, further
+/// entries are dropped.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Limit on the users, or the paths, of one entry.
 pub const NAMES_BYTES_MAX: usize = 2 << 10;

@@ -1,5 +1,5 @@
-//! Defines the events of a server, and the text for each. Anybody who reaches the dashboard may read an event, so an
-//! event names no path, user or client.
+//! Defines the events of a server, and the text for each. Anybody who reaches the dashboard may
+//! read an event, so an event names no path, user or client.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::client_log::Outage;
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// The previous release ignores a new field, but drops all events of a member that sends a new variant.
+/// The previous release ignores a new field, but drops all events of a member that sends a new
+/// variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum ServerEvent {
@@ -89,7 +90,8 @@ base::named_enum! {
         Pause = "pause",
         DiskStall = "disk_stall",
         NoLeader = "no_leader",
-        /// An epoch has begun. A member that merely loses its leader cannot know whether the others have too.
+        /// An epoch has begun. A member that merely loses its leader cannot know whether the others
+        /// have too.
         Election = "election",
         Join = "join",
         Departure = "departure",
@@ -154,7 +156,8 @@ impl ServerEvent {
         )
     }
 
-    /// The other events have a line from the code that detects them, with the addresses, paths or users.
+    /// The other events have a line from the code that detects them, with the addresses, paths or
+    /// users.
     pub(super) fn log(&self) {
         match self {
             ServerEvent::Outage {

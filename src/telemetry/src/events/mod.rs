@@ -1,17 +1,18 @@
-//! The one record of what has happened to a server: pauses, elections, joins, reconfigurations and alarms. The code that
-//! detects a [`ServerEvent`] records it once. The log, `events`, `slow`, `session` and the dashboard take it from here,
-//! so they cannot disagree. Java has no equivalent.
+//! The one record of what has happened to a server: pauses, elections, joins, reconfigurations and
+//! alarms. The code that detects a [`ServerEvent`] records it once. The log, `events`, `slow`,
+//! `session` and the dashboard take it from here, so they cannot disagree. Java has no equivalent.
 //!
-//! The record is bounded, and in memory. Recording takes only leaf locks, so events may be recorded under any other lock.
-//! Nothing here belongs on the request path.
+//! The record is bounded, and in memory. Recording takes only leaf locks, so events may be recorded
+//! under any other lock. Nothing here belongs on the request path.
 //!
-//! **Restarts.** The thread that writes the client log also appends new events to a file, and reads that file when it
-//! starts. That thread holds no lock meanwhile, so nobody else waits for the disk.
+//! **Restarts.** The thread that writes the client log also appends new events to a file, and reads
+//! that file when it starts. That thread holds no lock meanwhile, so nobody else waits for the
+//! disk.
 //!
-//! **Pauses.** A process cannot notice a freeze until afterwards, and then every thread wakes at once and finds its
-//! timeouts expired. So the periodic threads announce when they will wake ([`Events::sleep`]), and a thread that is about
-//! to blame a peer or the disk first checks for an overdue wake-up ([`Events::last_pause`]). Whichever thread comes first
-//! records the pause.
+//! **Pauses.** A process cannot notice a freeze until afterwards, and then every thread wakes at
+//! once and finds its timeouts expired. So the periodic threads announce when they will wake
+//! ([`Events::sleep`]), and a thread that is about to blame a peer or the disk first checks for an
+//! overdue wake-up ([`Events::last_pause`]). Whichever thread comes first records the pause.
 
 mod event;
 
@@ -116,7 +117,8 @@ impl Events {
         self.records.lock().push(EventRecord { time, event });
     }
 
-    /// The file for a server's events. The name has the id, because operators copy one member's directory to another.
+    /// The file for a server's events. The name has the id, because operators copy one member's
+    /// directory to another.
     pub fn file(data_dir: &Path, server: ServerId) -> LineFile {
         LineFile {
             path: data_dir.join(format!("ferrokeeper/events-{server}")),
@@ -124,7 +126,8 @@ impl Events {
         }
     }
 
-    /// Puts the events of earlier processes before those of this one. Call once, before [`Events::save`].
+    /// Puts the events of earlier processes before those of this one. Call once, before
+    /// [`Events::save`].
     pub fn load(&self, file: &LineFile) {
         let mut earlier = Records::default();
         // An event from a clock that was ahead would count as recent until its time comes.

@@ -1,5 +1,5 @@
-//! The log level, which an operator can raise for a limited time. A raised level only adds lines to those of the
-//! configured filter, so nobody can hide warnings or audit records this way.
+//! The log level, which an operator can raise for a limited time. A raised level only adds lines to
+//! those of the configured filter, so nobody can hide warnings or audit records this way.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -102,7 +102,8 @@ impl io::Write for LogOutput {
     }
 }
 
-/// Ignores errors, because the server must keep running if the log's reader exits or the log's disk is full.
+/// Ignores errors, because the server must keep running if the log's reader exits or the log's disk
+/// is full.
 fn write_out(lines: &[u8]) {
     let _ = file::append(lines);
     let _ = io::stderr().write_all(lines);
@@ -120,8 +121,8 @@ pub fn abridged(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].to_owned() + ellipsis
 }
 
-/// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on change, and once a
-/// minute.
+/// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on
+/// change, and once a minute.
 #[derive(Default)]
 pub struct RepeatFilter {
     told: Option<(String, Instant)>,
@@ -142,14 +143,15 @@ impl RepeatFilter {
         true
     }
 
-    /// Clears the problem. Returns true if the problem had been logged, in which case the caller should log the
-    /// recovery too.
+    /// Clears the problem. Returns true if the problem had been logged, in which case the caller
+    /// should log the recovery too.
     pub fn ends(&mut self) -> bool {
         self.told.take().is_some()
     }
 }
 
-/// Target prefix of audit records, which use Java's logger name. They are never rate-limited or truncated.
+/// Target prefix of audit records, which use Java's logger name. They are never rate-limited or
+/// truncated.
 const AUDIT_TARGET_PREFIX: &str = "org.apache.";
 
 struct Lines {

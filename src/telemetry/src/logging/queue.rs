@@ -1,10 +1,12 @@
 //! The bounded queue between the threads that log and the one thread that writes the text log.
 //!
-//! The log's disk or reader may hang, and every thread logs, sometimes while all others wait for that thread. So a line
-//! that does not fit into the queue is dropped, and the number of dropped lines is logged once writing resumes. Only audit
-//! records wait for space, and only while the writer makes progress.
+//! The log's disk or reader may hang, and every thread logs, sometimes while all others wait for
+//! that thread. So a line that does not fit into the queue is dropped, and the number of dropped
+//! lines is logged once writing resumes. Only audit records wait for space, and only while the
+//! writer makes progress.
 //!
-//! `tracing-appender` is not used, because this queue is bounded in bytes, and files must roll by size, as Java's do.
+//! `tracing-appender` is not used, because this queue is bounded in bytes, and files must roll by
+//! size, as Java's do.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +14,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 const QUEUED_BYTES_MAX: usize = 1 << 20;
-/// Above this, audit records and the warning about dropped lines wait, so that they are not dropped themselves.
+/// Above this, audit records and the warning about dropped lines wait, so that they are not dropped
+/// themselves.
 const BACKPRESSURE_BYTES: usize = QUEUED_BYTES_MAX / 2;
 /// Lines are joined up to this size, which a pipe takes in one piece.
 const CHUNK_BYTES: usize = 4096;
@@ -71,8 +74,8 @@ impl LineQueue {
         }
     }
 
-    /// Waits for a chunk, and passes the chunk to `write`. Returns how many lines were dropped, once there is space to
-    /// log that.
+    /// Waits for a chunk, and passes the chunk to `write`. Returns how many lines were dropped,
+    /// once there is space to log that.
     pub(super) fn write_next(&self, write: impl FnOnce(&[u8])) -> u64 {
         let mut backlog = self.backlog.lock();
         self.pushed

@@ -1,5 +1,6 @@
-//! Rate-limits log lines per call site. Unauthenticated peers can trigger log lines, and could otherwise fill the disk.
-//! Each call site has a token bucket that is refilled every second. Excess lines are dropped and counted.
+//! Rate-limits log lines per call site. Unauthenticated peers can trigger log lines, and could
+//! otherwise fill the disk. Each call site has a token bucket that is refilled every second. Excess
+//! lines are dropped and counted.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -27,7 +28,8 @@ impl<K> Default for CallSiteLimiter<K> {
 }
 
 impl<K: Eq + Hash> CallSiteLimiter<K> {
-    /// Returns how many lines of this call site were dropped before this one, or `None` if this one must be dropped.
+    /// Returns how many lines of this call site were dropped before this one, or `None` if this one
+    /// must be dropped.
     pub(crate) fn admit(&mut self, call_site: K, now: Instant) -> Option<u64> {
         let call_site = self.0.entry(call_site).or_insert(CallSite {
             left: BURST_LINES,

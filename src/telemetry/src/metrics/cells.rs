@@ -8,11 +8,12 @@ use base::java_text;
 use super::slot::{Cells, Slot};
 use super::{Sink, Value};
 
-/// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale values that an
-/// owner wrote back.
+/// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale
+/// values that an owner wrote back.
 pub(super) const RESET_PASSES: usize = 2;
 
-/// One thread's part of a counter. Cells take two cache lines, because processors fetch adjacent lines together.
+/// One thread's part of a counter. Cells take two cache lines, because processors fetch adjacent
+/// lines together.
 #[derive(Default)]
 #[repr(align(128))]
 struct CounterCell(AtomicU64);
@@ -111,8 +112,8 @@ impl Summary {
         }
     }
 
-    /// The last, the least and the greatest value, as in Java's `BufferStats`: -1 before the first. Threads share no
-    /// cell, so the last value is that of the busiest thread.
+    /// The last, the least and the greatest value, as in Java's `BufferStats`: -1 before the first.
+    /// Threads share no cell, so the last value is that of the busiest thread.
     pub fn last_min_max(&self) -> [i64; 3] {
         let Totals {
             count, min, max, ..

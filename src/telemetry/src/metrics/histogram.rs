@@ -1,7 +1,8 @@
 //! Summaries with percentiles.
 //!
-//! Java keeps a random sample of 4096 values. This server counts every value in a histogram, which is exact below 128
-//! and has a relative error of at most 1/64 above. That is cheaper and gives more stable results.
+//! Java keeps a random sample of 4096 values. This server counts every value in a histogram, which
+//! is exact below 128 and has a relative error of at most 1/64 above. That is cheaper and gives
+//! more stable results.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -11,7 +12,8 @@ use super::cells::{RESET_PASSES, Summary, Totals};
 use super::slot::{Cells, Slot};
 use super::{Sink, Value};
 
-/// Each value below 2^`EXACT_BITS` has its own bucket. Above that, each power of two gets half as many buckets.
+/// Each value below 2^`EXACT_BITS` has its own bucket. Above that, each power of two gets half as
+/// many buckets.
 const EXACT_BITS: u32 = 7;
 const EXACT: usize = 1 << EXACT_BITS;
 const PER_POWER: usize = EXACT / 2;
@@ -26,8 +28,8 @@ pub struct DetailedSummary {
     buckets: Cells<Buckets>,
 }
 
-/// One thread's buckets, in rows that are allocated at their first use. All rows would take 15 KiB for each summary and
-/// thread, but the values of a summary lie within a few powers of two.
+/// One thread's buckets, in rows that are allocated at their first use. All rows would take 15 KiB
+/// for each summary and thread, but the values of a summary lie within a few powers of two.
 #[derive(Default)]
 struct Buckets([OnceLock<Box<Row>>; BUCKETS / PER_POWER]);
 
@@ -74,13 +76,14 @@ impl DetailedSummary {
         counts
     }
 
-    /// For each fraction, the smallest value that is at least as large as that fraction of the recorded values; 0 if
-    /// nothing was recorded.
+    /// For each fraction, the smallest value that is at least as large as that fraction of the
+    /// recorded values; 0 if nothing was recorded.
     pub fn percentiles<const N: usize>(&self, fractions: [f64; N]) -> [i64; N] {
         Recent::default().percentiles(self, fractions)
     }
 
-    /// Cumulative counts: for each limit, the number of values at or below it. The limits must be ascending.
+    /// Cumulative counts: for each limit, the number of values at or below it. The limits must be
+    /// ascending.
     pub(super) fn at_most<const N: usize>(&self, limits: [i64; N]) -> [u64; N] {
         let counts = self.counts();
         limits.map(|limit| counts[..=bucket(limit)].iter().sum())

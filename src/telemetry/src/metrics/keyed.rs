@@ -1,5 +1,5 @@
-//! A hash table for the keys of a metric, which only grows. Every read of a znode looks up a key, so a lookup must not
-//! write to shared memory, as the lock around an ordinary map would.
+//! A hash table for the keys of a metric, which only grows. Every read of a znode looks up a key,
+//! so a lookup must not write to shared memory, as the lock around an ordinary map would.
 
 use std::hash::BuildHasher;
 use std::sync::OnceLock;
@@ -20,8 +20,8 @@ pub struct Keyed<T> {
 
 type Link<T> = OnceLock<Box<KeyedEntry<T>>>;
 
-/// A key and its value. All threads read an entry, so it must not share a cache line with what the inserting thread has
-/// allocated beside it, such as a reference count of one of its connections.
+/// A key and its value. All threads read an entry, so it must not share a cache line with what the
+/// inserting thread has allocated beside it, such as a reference count of one of its connections.
 #[repr(align(128))]
 struct KeyedEntry<T> {
     key: Box<str>,
@@ -40,8 +40,8 @@ impl<T> Default for Keyed<T> {
 }
 
 impl<T: Default> Keyed<T> {
-    /// Returns the value of `key`, or `None` if the key is new, and invalid or beyond `keys_max`. Threads that insert at
-    /// the same moment can exceed that cap by one key each.
+    /// Returns the value of `key`, or `None` if the key is new, and invalid or beyond `keys_max`.
+    /// Threads that insert at the same moment can exceed that cap by one key each.
     #[inline]
     pub(super) fn get_or_insert(&self, key: &[u8], keys_max: usize) -> Option<&T> {
         let mut link = &self.chains[self.hasher.hash_one(key) as usize % CHAINS];
@@ -57,7 +57,8 @@ impl<T: Default> Keyed<T> {
         }
     }
 
-    /// Fills the last link of a chain. The returned entry may have another key, if another thread was faster.
+    /// Fills the last link of a chain. The returned entry may have another key, if another thread
+    /// was faster.
     #[cold]
     fn append<'a>(
         &self,

@@ -1,13 +1,14 @@
 //! Counters and summaries, under the names that ZooKeeper dashboards use.
 //!
-//! Recording is cheap enough to do on every request: it writes a cache line of the thread's own, and never blocks.
-//! Reading sums the per-thread values. Every metric exists from startup with a value of zero, even for stages that this
-//! server lacks, because a missing series breaks dashboards.
+//! Recording is cheap enough to do on every request: it writes a cache line of the thread's own,
+//! and never blocks. Reading sums the per-thread values. Every metric exists from startup with a
+//! value of zero, even for stages that this server lacks, because a missing series breaks
+//! dashboards.
 //!
 //! Corresponds to Java's `ServerMetrics` with the `DefaultMetricsProvider`.
 //!
-//! `prometheus-client` and `hdrhistogram` are not used, because threads must record without sharing a lock, and the text
-//! must be that of Java's client.
+//! `prometheus-client` and `hdrhistogram` are not used, because threads must record without sharing
+//! a lock, and the text must be that of Java's client.
 
 mod cells;
 mod histogram;

@@ -1,4 +1,5 @@
-//! Keyed counters and summaries. A key is a server id or the name of a top-level znode, which clients control.
+//! Keyed counters and summaries. A key is a server id or the name of a top-level znode, which
+//! clients control.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -13,11 +14,13 @@ use crate::prometheus::{DETAILED_QUANTILES, Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
-/// Larger than any real ensemble. The cap is needed because anyone who can reach the quorum port can claim any id.
+/// Larger than any real ensemble. The cap is needed because anyone who can reach the quorum port
+/// can claim any id.
 const LEARNERS_MAX: usize = 255;
 
 impl<T: Default> Keyed<Arc<T>> {
-    /// Returns one learner's value. The caller keeps the handle and records without further lookups.
+    /// Returns one learner's value. The caller keeps the handle and records without further
+    /// lookups.
     pub fn of(&self, key: &str) -> Arc<T> {
         let value = self.get_or_insert(key.as_bytes(), LEARNERS_MAX);
         value.cloned().unwrap_or_default()
@@ -89,7 +92,8 @@ impl SummarySet {
         }
     }
 
-    /// If the set is empty, writes zeros under the key `always`, because a missing series breaks dashboards.
+    /// If the set is empty, writes zeros under the key `always`, because a missing series breaks
+    /// dashboards.
     pub(super) fn expose(&self, name: &str, always: Option<&str>, out: &mut Exposition) {
         out.family(name, Kind::Summary);
         let nothing = Arc::<Summary>::default();
@@ -99,7 +103,8 @@ impl SummarySet {
         for (key, summary) in first.into_iter().chain(self.iter()) {
             let totals = summary.totals();
             let key = ("key", key);
-            // Sets have no percentiles. Java also reports NaN when few values were recorded recently.
+            // Sets have no percentiles. Java also reports NaN when few values were recorded
+            // recently.
             out.sample(name, &[key, ("quantile", "0.5")], f64::NAN);
             out.sample(&format!("{name}_count"), &[key], totals.count as f64);
             out.sample(&format!("{name}_sum"), &[key], totals.sum as f64);

@@ -1,7 +1,8 @@
 //! Assigns each thread the metric cell that it writes to.
 //!
-//! A thread owns its cell, and adds with a plain load and store (about 1 ns, against 10 ns for an uncontended atomic
-//! read-modify-write). Only threads that are exiting, or that find all cells taken, share the last cell.
+//! A thread owns its cell, and adds with a plain load and store (about 1 ns, against 10 ns for an
+//! uncontended atomic read-modify-write). Only threads that are exiting, or that find all cells
+//! taken, share the last cell.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -15,12 +16,13 @@ const OWNED: usize = CELLS - 1;
 const SHARED: usize = OWNED;
 const CELLS_PER_BLOCK: usize = 8;
 
-/// The cells of one metric. They are allocated on first use, because most servers have few threads, and most metrics are
-/// never recorded.
+/// The cells of one metric. They are allocated on first use, because most servers have few threads,
+/// and most metrics are never recorded.
 #[derive(Default)]
 pub(super) struct Cells<T>([OnceLock<Box<Block<T>>>; CELLS / CELLS_PER_BLOCK]);
 
-/// Each thread allocates its own cell, which thus lies on a page of that thread, where no other core prefetches it.
+/// Each thread allocates its own cell, which thus lies on a page of that thread, where no other
+/// core prefetches it.
 type Block<T> = [OnceLock<Box<T>>; CELLS_PER_BLOCK];
 
 impl<T: Default> Cells<T> {

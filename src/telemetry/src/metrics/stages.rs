@@ -1,5 +1,6 @@
-//! Latency histograms for the stages of a request. Unlike summary quantiles, histograms can be aggregated across
-//! servers. Recorded in microseconds, exposed in seconds. Java has no such metrics.
+//! Latency histograms for the stages of a request. Unlike summary quantiles, histograms can be
+//! aggregated across servers. Recorded in microseconds, exposed in seconds. Java has no such
+//! metrics.
 
 use super::DetailedSummary;
 use crate::prometheus::{Exposition, Kind};

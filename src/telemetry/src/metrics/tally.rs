@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::prometheus::{Exposition, Kind};
 
-/// One counter for each value of a label. All exist from the start, so that Prometheus sees the first increase too.
+/// One counter for each value of a label. All exist from the start, so that Prometheus sees the
+/// first increase too.
 pub struct Tally<L>(Vec<(L, AtomicU64)>);
 
 impl<L: Copy + PartialEq + Display> Tally<L> {

@@ -1,7 +1,8 @@
-//! Quantiles over the last few minutes, computed by subtracting earlier bucket counts from the current ones.
+//! Quantiles over the last few minutes, computed by subtracting earlier bucket counts from the
+//! current ones.
 //!
-//! The metrics hold no window state: each reader keeps its own earlier counts. Corresponds to the age buckets of
-//! summaries in the Prometheus Java client.
+//! The metrics hold no window state: each reader keeps its own earlier counts. Corresponds to the
+//! age buckets of summaries in the Prometheus Java client.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

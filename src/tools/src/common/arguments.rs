@@ -16,7 +16,8 @@ pub struct Environment<'a> {
 }
 
 impl Environment<'_> {
-    /// The configuration that the server sees, as far as its files and its client ports are concerned.
+    /// The configuration that the server sees, as far as its files and its client ports are
+    /// concerned.
     pub(crate) fn load(&self, file: &Path) -> Result<Config> {
         self.load_for(Purpose::Files, file)
     }
@@ -49,7 +50,8 @@ pub(crate) fn session(text: &str) -> Result<SessionId, String> {
         .ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
 }
 
-/// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.
+/// Validates a path filter. An invalid path matches no znode, so the output would suggest that
+/// nothing had changed.
 pub(crate) fn path(text: &str) -> Result<String, PathError> {
     path::validate(text).map(|()| text.to_owned())
 }

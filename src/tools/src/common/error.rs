@@ -35,8 +35,8 @@ pub enum Error {
     Java(#[from] storage::java::JavaError),
     #[error(transparent)]
     Record(#[from] jute::Error),
-    /// A reader that closes the pipe has seen enough, and the tool ends with success. So a tool with work left after
-    /// its output must handle write errors itself.
+    /// A reader that closes the pipe has seen enough, and the tool ends with success. So a tool
+    /// with work left after its output must handle write errors itself.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

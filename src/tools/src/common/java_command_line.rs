@@ -1,4 +1,5 @@
-//! Splits a JVM's command line into flags, main class and arguments. Corresponds to the JDK's launcher.
+//! Splits a JVM's command line into flags, main class and arguments. Corresponds to the JDK's
+//! launcher.
 
 use std::collections::VecDeque;
 
@@ -96,7 +97,8 @@ fn read(file: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// `#` begins a comment. A quote ends with its line, and only within quotes is the backslash special.
+/// `#` begins a comment. A quote ends with its line, and only within quotes is the backslash
+/// special.
 fn split_argument_file(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;

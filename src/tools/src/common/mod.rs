@@ -1,6 +1,6 @@
-//! What the commands of all groups share: their arguments (`arguments`, `time`, `java_command_line`), the connection to
-//! running servers (`remote`), what they print (`output`, `text`, `progress`, `error`), and random passwords (`password`).
-//! Knows no command.
+//! What the commands of all groups share: their arguments (`arguments`, `time`,
+//! `java_command_line`), the connection to running servers (`remote`), what they print (`output`,
+//! `text`, `progress`, `error`), and random passwords (`password`). Knows no command.
 //!
 //! There is one error type with its exit codes, and one `--output`.
 

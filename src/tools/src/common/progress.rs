@@ -1,8 +1,9 @@
-//! Reports the progress of a tool on stderr, from one second after the tool began: as bars on a terminal, and otherwise
-//! as an occasional line that starts with `PREFIX`.
+//! Reports the progress of a tool on stderr, from one second after the tool began: as bars on a
+//! terminal, and otherwise as an occasional line that starts with `PREFIX`.
 //!
-//! A thread of its own reports, so a phase that blocks or cannot count is visible too. Until [`enable`] is called nothing
-//! is reported and no clock is read: the simulator and the tests call the tools as a library.
+//! A thread of its own reports, so a phase that blocks or cannot count is visible too. Until
+//! [`enable`] is called nothing is reported and no clock is read: the simulator and the tests call
+//! the tools as a library.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -31,7 +32,8 @@ struct Screen {
     phases: Vec<ProgressBar>,
 }
 
-/// One phase of a tool's work, which ends when this is dropped. Drop it before printing or prompting.
+/// One phase of a tool's work, which ends when this is dropped. Drop it before printing or
+/// prompting.
 pub struct Progress(Option<ProgressBar>);
 
 /// Starts the thread that reports. Call once, when the tool begins.
@@ -65,7 +67,8 @@ impl Progress {
         Progress::begin(label.as_ref(), BYTES, total)
     }
 
-    /// For a phase that also writes to stdout. On a terminal that output shows the progress, and a bar would garble it.
+    /// For a phase that also writes to stdout. On a terminal that output shows the progress, and a
+    /// bar would garble it.
     pub(crate) fn beside_output(label: impl AsRef<str>, total: u64) -> Progress {
         if io::stdout().is_terminal() {
             Progress(None)

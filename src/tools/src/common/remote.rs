@@ -1,5 +1,5 @@
-//! The options of all commands that talk to running servers, and the two ways to talk: sessions and four-letter
-//! commands. Both use the client port, because the AdminServer is usually local or off.
+//! The options of all commands that talk to running servers, and the two ways to talk: sessions and
+//! four-letter commands. Both use the client port, because the AdminServer is usually local or off.
 
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
@@ -48,14 +48,16 @@ const CONNECTION: &str = "Connection";
 
 #[derive(Debug, PartialEq, Args)]
 pub(crate) struct RemoteArgs {
-    /// Any member: host:port, a connect string with a chroot, or a zoo.cfg [default: localhost:2181]
+    /// Any member: host:port, a connect string with a chroot, or a zoo.cfg [default:
+    /// localhost:2181]
     #[arg(long, env = "FERROKEEPER_SERVER", help_heading = CONNECTION)]
     pub server: Option<String>,
     /// Credentials, such as digest:super:PASSWORD. May be repeated; the variable takes one per line
     #[arg(long, env = "FERROKEEPER_AUTH", hide_env_values = true, help_heading = CONNECTION)]
     #[arg(value_name = "SCHEME:CREDENTIALS", value_parser = CredentialsParser, value_delimiter = '\n')]
     pub auth: Vec<Credentials>,
-    /// Use TLS, and trust the system's certificate authorities. Java's -Dzookeeper.ssl.* properties work too
+    /// Use TLS, and trust the system's certificate authorities. Java's -Dzookeeper.ssl.* properties
+    /// work too
     #[arg(long, help_heading = CONNECTION)]
     tls: bool,
     /// Use TLS, and trust the certificate authorities in this PEM file
@@ -111,7 +113,8 @@ impl RemoteArgs {
         self.server.as_deref().filter(|server| !server.is_empty())
     }
 
-    /// Whether `--server` was given. The variable may be set for other commands, and an argument overrides it.
+    /// Whether `--server` was given. The variable may be set for other commands, and an argument
+    /// overrides it.
     pub(crate) fn has_server_option(&self) -> bool {
         self.server != std::env::var("FERROKEEPER_SERVER").ok()
     }
@@ -228,9 +231,11 @@ pub(crate) struct Remote {
     pub servers: ConnectString,
     /// The members in the configuration file, if a member's file was given.
     pub membership: Option<Membership>,
-    /// The servers that have just let a whole timeout pass. A four-letter command gives them only a short second chance.
+    /// The servers that have just let a whole timeout pass. A four-letter command gives them only a
+    /// short second chance.
     pub silent: Vec<Address>,
-    /// Whether a survey may ask one member about the others. Not for commands that go on to open sessions there.
+    /// Whether a survey may ask one member about the others. Not for commands that go on to open
+    /// sessions there.
     pub accepts_relayed_reports: bool,
     /// For `servers`.
     pub given_tls: Option<Arc<ClientTls>>,
@@ -248,11 +253,11 @@ impl Remote {
         }
     }
 
-    /// Points at the server of this configuration, only to ask whether that server serves. Without `tls`, a server that
-    /// has only a TLS port is asked with its own stores.
+    /// Points at the server of this configuration, only to ask whether that server serves. Without
+    /// `tls`, a server that has only a TLS port is asked with its own stores.
     ///
-    /// The host name is not verified, because certificates rarely name `localhost` or a listen address. So the result
-    /// has no credentials.
+    /// The host name is not verified, because certificates rarely name `localhost` or a listen
+    /// address. So the result has no credentials.
     pub(crate) fn for_status(config: &Config, tls: Option<&ClientTls>) -> Result<Remote> {
         let tls = match (tls, &config.client_tls) {
             (Some(tls), _) => Some(tls.for_any_host()),
@@ -265,7 +270,8 @@ impl Remote {
     }
 
     /// Points at the server of this configuration, and its ensemble.
-    /// If the server has only a TLS port and the options say nothing of TLS, the server's own stores are used.
+    /// If the server has only a TLS port and the options say nothing of TLS, the server's own
+    /// stores are used.
     pub(crate) fn at_file(mut self, config: &Config) -> Result<Remote> {
         let listeners = config.client_listeners();
         let fitting = listeners.iter().find(|at| at.is_secure == self.uses_tls());
@@ -356,7 +362,8 @@ impl Remote {
         let waiting = || Progress::new(format!("waiting for {names}"), 0);
         let _progress = io::stderr().is_terminal().then(waiting);
 
-        // A read is the first request, because not every request can be repeated after a lost connection.
+        // A read is the first request, because not every request can be repeated after a lost
+        // connection.
         let began = Instant::now();
         let why = loop {
             let code = match client.exists("/", false) {
@@ -396,7 +403,8 @@ impl Remote {
         self.ask_within(address, command, COMMAND_TIMEOUT)
     }
 
-    /// The limit covers everything, also the DNS lookup. The error's text says what to do, where that is known.
+    /// The limit covers everything, also the DNS lookup. The error's text says what to do, where
+    /// that is known.
     pub(crate) fn ask_within(
         &self,
         address: &Address,

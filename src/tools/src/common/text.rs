@@ -35,7 +35,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A heading that begins with `>` makes a right-aligned column, and one with `~` a column that `fit` may narrow.
+    /// A heading that begins with `>` makes a right-aligned column, and one with `~` a column that
+    /// `fit` may narrow.
     pub(crate) fn new(headings: &[&str]) -> Table {
         let names = headings
             .iter()
@@ -54,7 +55,8 @@ impl Table {
             .push(cells.iter().map(|cell| escaped(cell)).collect());
     }
 
-    /// Narrows the widest of the `~` columns until the table fits, by cutting the middle out of their cells.
+    /// Narrows the widest of the `~` columns until the table fits, by cutting the middle out of
+    /// their cells.
     pub(crate) fn fit(mut self, line_width: usize) -> Table {
         const WIDTH_MIN: usize = 8;
         let mut widths = self.widths();

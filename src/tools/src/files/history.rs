@@ -1,5 +1,5 @@
-//! Lists who changed what, and when, from a transaction log. Reads the log of a running or stopped server, a backup or
-//! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
+//! Lists who changed what, and when, from a transaction log. Reads the log of a running or stopped
+//! server, a backup or a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -34,9 +34,9 @@ use crate::files::common::owner::{Owner, become_reader};
 
 #[derive(Debug, PartialEq, Args)]
 pub struct HistoryArgs {
-    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's
-    /// logs. Or a znode's path, as with --below, if no such file exists. By default, the server in this directory or
-    /// container
+    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a
+    /// Java server's logs. Or a znode's path, as with --below, if no such file exists. By default,
+    /// the server in this directory or container
     source: Option<PathBuf>,
     #[command(flatten)]
     filter: Filter,
@@ -132,8 +132,8 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         count += 1;
         let who = match clients.get(&header.client_id) {
             Some(client) => SessionOrigin::Known(client),
-            // Each member only knows its own clients. The top byte of the session id identifies the member that created
-            // the session.
+            // Each member only knows its own clients. The top byte of the session id identifies the
+            // member that created the session.
             None if is_member && header.client_id != SessionId::NONE => {
                 SessionOrigin::AtServer(header.client_id.server_byte())
             }
@@ -200,7 +200,8 @@ enum SessionOrigin<'a> {
 
 fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
     let time = header.time().to_string();
-    // The leader's own requests have no xid. But a few client libraries close their sessions with xid 0 too.
+    // The leader's own requests have no xid. But a few client libraries close their sessions with
+    // xid 0 too.
     let has_closed = matches!(who, SessionOrigin::Known(client) if client.has_closed);
     let is_expiry = header.op == OpCode::CLOSE_SESSION && header.cxid == 0 && !has_closed;
     let op = if is_expiry && change.path.is_none() {
@@ -250,7 +251,8 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
         SessionOrigin::AtServer(number) => format!(" {by} a client of server {number}"),
         SessionOrigin::Unknown => String::new(),
     };
-    // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
+    // ACLs contain client-supplied text, which must not inject newlines or terminal control
+    // sequences.
     text::escaped(&text)
 }
 
@@ -298,7 +300,8 @@ fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<Zxid> {
     })
 }
 
-/// Visits the parent and the number of each sequential create below `top`, from the transaction `first` on.
+/// Visits the parent and the number of each sequential create below `top`, from the transaction
+/// `first` on.
 pub(crate) fn sequence_numbers(
     dir: &Path,
     top: &str,
@@ -323,7 +326,8 @@ pub(crate) fn sequence_numbers(
     }
 }
 
-/// The zxid of a server's tree at `time`. A snapshot counts where the log begins or resumes, and after the log's end.
+/// The zxid of a server's tree at `time`. A snapshot counts where the log begins or resumes, and
+/// after the log's end.
 pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     let snapshots = java::snapshots(&config.data_dir)?;
     let add_snapshots = |search: &mut MomentSearch, zxids: RangeInclusive<Zxid>| {

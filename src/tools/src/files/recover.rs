@@ -1,5 +1,5 @@
-//! `ferrokeeper recover`: says what a stopped server's files hold, and offers the step that lets the server start.
-//! Deletes nothing: replaced files go into the quarantine.
+//! `ferrokeeper recover`: says what a stopped server's files hold, and offers the step that lets
+//! the server start. Deletes nothing: replaced files go into the quarantine.
 
 use std::path::PathBuf;
 

@@ -37,11 +37,12 @@ pub struct RestoreArgs {
     /// Restore up to this transaction, and including it: 0x100000007
     #[arg(long, value_parser = arguments::zxid)]
     zxid: Option<Zxid>,
-    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
-    /// ago
+    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local
+    /// time; or 15m, 2h, 3d ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<WallTime>,
-    /// Only check every file of the backup, and show what it holds. With FILE, also try the restore in memory: that server may be running
+    /// Only check every file of the backup, and show what it holds. With FILE, also try the restore
+    /// in memory: that server may be running
     #[arg(long)]
     verify: bool,
 }
@@ -75,7 +76,8 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
     }
 }
 
-/// Does all of a restore that changes nothing, so that the operator learns of an obstacle before emptying the members.
+/// Does all of a restore that changes nothing, so that the operator learns of an obstacle before
+/// emptying the members.
 fn rehearse(file: &Path, dir: &Path, target: Target, environment: &Environment) -> Result<Summary> {
     // A member needs `ensemble recover` next, which asks the other members.
     let config = become_writer(environment.load_for(Purpose::Members, file)?)?;
@@ -163,9 +165,9 @@ fn outside(manifest: &Manifest, target: Target) -> String {
     format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
 }
 
-/// The time ranges for which the backup has every transaction, in order. A gap means that the server purged its log
-/// before the next backup. The time of the last backup before a gap is unknown, so that range ends at its last
-/// transaction.
+/// The time ranges for which the backup has every transaction, in order. A gap means that the
+/// server purged its log before the next backup. The time of the last backup before a gap is
+/// unknown, so that range ends at its last transaction.
 fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
     let mut bases: Vec<&Base> = manifest.bases.iter().collect();
     bases.sort_by_key(|base| base.zxid);
@@ -204,7 +206,8 @@ fn times(manifest: &Manifest) -> String {
     }
 }
 
-/// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
+/// Verifies the required files and restores them into the configured data directory, which must
+/// hold no data yet.
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = as_root(|| read(dir))?;
     let plan = as_root(|| exact_plan(dir, &manifest, target))?;
@@ -318,7 +321,8 @@ fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<
     Ok(Plan { up_to, ..rough })
 }
 
-/// The zxid at `time`. Reads the log before the plan's snapshot too, because a slow clock may have dated that snapshot.
+/// The zxid at `time`. Reads the log before the plan's snapshot too, because a slow clock may have
+/// dated that snapshot.
 fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
     let scan = |search: &mut MomentSearch, segments: &[&Segment], after, up_to| -> Result<()> {

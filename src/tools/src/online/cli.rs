@@ -11,7 +11,8 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result};
 use crate::common::remote::RemoteArgs;
 
-/// In the place of Java's shell, ignores the tools' variables: a probe that names no server means the local one.
+/// In the place of Java's shell, ignores the tools' variables: a probe that names no server means
+/// the local one.
 pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -> Result<ExitCode> {
     let command = RemoteArgs::augment_args(Command::new("ferrokeeper cli"))
         .no_binary_name(true)
@@ -23,7 +24,8 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
         .map_err(Error::wrong)?;
     arguments.is_json = options.output.is_json();
 
-    // The shell parses a connect string itself, by zkCli's rules: `zk1/app.conf` is not a missing file.
+    // The shell parses a connect string itself, by zkCli's rules: `zk1/app.conf` is not a missing
+    // file.
     let server = options.server();
     let (server, remote) = if !as_java && Path::new(server).is_file() {
         let remote = options.open(environment)?;

@@ -1,5 +1,5 @@
-//! Runs a diagnosis for `events`, `slow`, `lock`, `session` and `report`: asks all members on their client ports, and prints
-//! what `admin` makes of the responses. See [`admin::diagnoses::query`].
+//! Runs a diagnosis for `events`, `slow`, `lock`, `session` and `report`: asks all members on their
+//! client ports, and prints what `admin` makes of the responses. See [`admin::diagnoses::query`].
 
 use admin::diagnoses::ensemble::in_parallel;
 use admin::diagnoses::ensemble::survey::{AskError, Member, Survey};
@@ -10,7 +10,8 @@ use crate::common::error::Result;
 use crate::common::progress::note;
 use crate::common::remote::{self, Remote};
 
-/// Finds the members, lets `gather` ask them, and prints the warnings and the resulting text or JSON.
+/// Finds the members, lets `gather` ask them, and prints the warnings and the resulting text or
+/// JSON.
 pub(super) fn diagnose(
     remote: &Remote,
     gather: impl FnOnce(&mut Inquiry<'_>) -> Result<(String, Value)>,

@@ -1,4 +1,5 @@
-//! `ferrokeeper events`: shows the elections, pauses and alarms of all members, in the order of time.
+//! `ferrokeeper events`: shows the elections, pauses and alarms of all members, in the order of
+//! time.
 
 use admin::diagnoses::events::{Line, longest_pause};
 use clap::Args;

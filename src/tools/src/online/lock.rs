@@ -23,7 +23,8 @@ const HOLDER_WIDTH: usize = 75;
     Exit codes: 0 done, perhaps with warnings; 1 no such znode, or no member answered; 2 wrong arguments."
 )]
 pub struct LockArgs {
-    /// The path of a lock, a leader election or any other znode. For a parent, the locks below are listed
+    /// The path of a lock, a leader election or any other znode. For a parent, the locks below are
+    /// listed
     #[arg(value_parser = arguments::path)]
     path: String,
     #[command(flatten)]

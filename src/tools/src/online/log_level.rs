@@ -1,4 +1,5 @@
-//! `ferrokeeper log-level`: shows the log level of the members, or raises the level for a limited time.
+//! `ferrokeeper log-level`: shows the log level of the members, or raises the level for a limited
+//! time.
 
 use std::time::Duration;
 
@@ -111,7 +112,8 @@ pub(crate) fn run(arguments: &LogLevelArgs, environment: &Environment) -> Result
         }
     }
 
-    // A member's failure goes before an error of the output, because a closed pipe would end with exit code 0.
+    // A member's failure goes before an error of the output, because a closed pipe would end with
+    // exit code 0.
     let written = remote.output.print(text, json!({ "members": members }));
     if !failures.is_empty() {
         return Err(Error::failed(failures.join("\n")));

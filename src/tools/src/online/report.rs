@@ -1,5 +1,5 @@
-//! `ferrokeeper report`: collects what the other commands say of all members into one archive, for a bug report. Reads no
-//! znode's value, and copies no file.
+//! `ferrokeeper report`: collects what the other commands say of all members into one archive, for
+//! a bug report. Reads no znode's value, and copies no file.
 
 use std::fs::File;
 use std::io;

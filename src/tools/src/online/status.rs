@@ -1,5 +1,5 @@
-//! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same messages, followed by
-//! the server's alarms.
+//! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same
+//! messages, followed by the server's alarms.
 
 use std::io::{self, Write};
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! `ls`, `get`, `set`, `create`, `rm`, `stat` and `watch`: the shell's most common commands, for pipes and scripts. They
-//! share the shell's requests and JSON, print only data to stdout, and work with any ZooKeeper server.
+//! `ls`, `get`, `set`, `create`, `rm`, `stat` and `watch`: the shell's most common commands, for
+//! pipes and scripts. They share the shell's requests and JSON, print only data to stdout, and work
+//! with any ZooKeeper server.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal, Write};
@@ -354,7 +355,8 @@ impl Session {
     }
 }
 
-/// Returns the argument, or stdin for `-`. Without that request, stdin may belong to the loop of a script.
+/// Returns the argument, or stdin for `-`. Without that request, stdin may belong to the loop of a
+/// script.
 fn read_value(argument: &OsStr) -> io::Result<Vec<u8>> {
     if argument == "-" {
         return shell::read_data(io::stdin());

@@ -24,14 +24,15 @@ impl Jvm {
         let own = env::current_dir()?;
         env::set_current_dir(&self.directory)?;
         let result = self.user.run(work);
-        // After `sudo -u`, the trial may have begun in a directory that it cannot enter, and so has no use for.
+        // After `sudo -u`, the trial may have begun in a directory that it cannot enter, and so has
+        // no use for.
         let _ = env::set_current_dir(own);
         result
     }
 }
 
-/// Finds the JVM that was started with this configuration file, by root or by the owner of the data. Any other user
-/// could make up flags, and name `@files` for the trial to read.
+/// Finds the JVM that was started with this configuration file, by root or by the owner of the
+/// data. Any other user could make up flags, and name `@files` for the trial to read.
 pub(super) fn find(config: &Path) -> Option<Jvm> {
     let config = config.canonicalize().ok()?;
     let owner = data_owner(&config);

@@ -1,4 +1,5 @@
-//! Asks the members about themselves. The survey of `ferrokeeper ensemble` does not fit, because it may open a session.
+//! Asks the members about themselves. The survey of `ferrokeeper ensemble` does not fit, because it
+//! may open a session.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -64,7 +65,8 @@ pub(super) fn ask_all(config: &Config, is_ensemble: bool, findings: &mut Finding
     members
 }
 
-/// Adds a step for each setting with which a member runs, and which Ferrokeeper would not get from this file.
+/// Adds a step for each setting with which a member runs, and which Ferrokeeper would not get from
+/// this file.
 fn compare_settings(member: &Member, config: &Config, findings: &mut Findings) {
     let Some(conf) = &member.conf else {
         return findings.skip(Subject::Installation, Unchecked::NoConf, 1);

@@ -1,4 +1,5 @@
-//! Checks the configuration as the running JVM sees it, and plans the switch. Follows the handbook's page on migration.
+//! Checks the configuration as the running JVM sees it, and plans the switch. Follows the
+//! handbook's page on migration.
 
 mod jvm;
 mod members;
@@ -20,8 +21,8 @@ pub(crate) struct Installation {
 }
 
 impl Installation {
-    /// `own` are the trial's properties, which win over the JVM's. Returns `None` if the server would refuse the
-    /// configuration with which Java runs.
+    /// `own` are the trial's properties, which win over the JVM's. Returns `None` if the server
+    /// would refuse the configuration with which Java runs.
     pub(crate) fn check(
         file: &Path,
         own: &SystemProperties,
@@ -116,7 +117,8 @@ impl Installation {
     }
 }
 
-/// Lists a finding as a step, a doubt or a blocker. `has_jvm`: the check has run as the server's user.
+/// Lists a finding as a step, a doubt or a blocker. `has_jvm`: the check has run as the server's
+/// user.
 fn classify(finding: Finding, file: &Path, has_jvm: bool, findings: &mut Findings) {
     let Finding { impact, text, line } = finding;
     match impact {
@@ -134,8 +136,8 @@ fn classify(finding: Finding, file: &Path, has_jvm: bool, findings: &mut Finding
 
 /// Returns what a server would find that starts in the JVM's place.
 ///
-/// The JVM's `krb5.conf` is not selected. That file can name libraries to load, and this process can become root again, so
-/// root must choose the file by `KRB5_CONFIG`.
+/// The JVM's `krb5.conf` is not selected. That file can name libraries to load, and this process
+/// can become root again, so root must choose the file by `KRB5_CONFIG`.
 fn check_start(
     config: &Config,
     jvm: Option<&Jvm>,

@@ -1,7 +1,9 @@
-//! What the capture has shown of each connection: its session, identities and watches, and the events that are due.
+//! What the capture has shown of each connection: its session, identities and watches, and the
+//! events that are due.
 //!
-//! Java sends the events of a transaction before any response that reflects the transaction. So at each response, the
-//! events that have arrived must be exactly those that are due. Their order between two responses is not compared.
+//! Java sends the events of a transaction before any response that reflects the transaction. So at
+//! each response, the events that have arrived must be exactly those that are due. Their order
+//! between two responses is not compared.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -27,7 +29,8 @@ pub(super) struct Client {
     pub ids: Vec<Id>,
     /// Whether `ids` are all identities of the connection.
     pub knows_ids: bool,
-    /// Whether the table has all watches of the connection. The table never has a watch that Java lacks.
+    /// Whether the table has all watches of the connection. The table never has a watch that Java
+    /// lacks.
     pub knows_watches: bool,
     /// Whether the capture has all events since the last response.
     pub knows_events: bool,
@@ -49,8 +52,8 @@ struct Triggers {
 }
 
 impl Client {
-    /// Identities that pass every check, if the connection may have unknown ones. A result that changes with these
-    /// cannot be compared.
+    /// Identities that pass every check, if the connection may have unknown ones. A result that
+    /// changes with these cannot be compared.
     pub(super) fn super_user_ids(&self) -> Option<[Id; 2]> {
         (!self.knows_ids).then(|| {
             [
@@ -81,7 +84,8 @@ impl Client {
         }
     }
 
-    /// Whether the connection has recursive watches above `path`, and Java has replaced all of them.
+    /// Whether the connection has recursive watches above `path`, and Java has replaced all of
+    /// them.
     fn has_lost_watches_above(&self, conn: ConnId, path: &str, watches: &Watches) -> bool {
         let ancestors = path.match_indices('/').map(|(at, _)| shown(&path[..at]));
         let mut watched = ancestors

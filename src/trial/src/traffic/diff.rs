@@ -1,6 +1,8 @@
-//! Compares two responses or two transactions, and names the part that differs without showing any value.
+//! Compares two responses or two transactions, and names the part that differs without showing any
+//! value.
 //!
-//! Lists that Java takes from a hash table are compared as sets: children, ephemerals, identities, and a new ACL.
+//! Lists that Java takes from a hash table are compared as sets: children, ephemerals, identities,
+//! and a new ACL.
 
 use base::ids::Zxid;
 use capture::Exchange;
@@ -131,8 +133,9 @@ pub(super) fn transactions(zxid: Zxid, theirs: &[u8], ours: &[u8], rules: &Rules
 
 /// Restores the operation types that a race in Java has overwritten in a logged multi.
 ///
-/// `DataTree.processTxn` changes the types of all operations of a failed multi to ERROR, in place, and keeps their
-/// records. A follower that applies the multi before logging it therefore logs something else than the leader proposed.
+/// `DataTree.processTxn` changes the types of all operations of a failed multi to ERROR, in place,
+/// and keeps their records. A follower that applies the multi before logging it therefore logs
+/// something else than the leader proposed.
 pub(super) fn restore_failed_multi(logged: &mut [u8], ours: &[u8]) {
     const INT_BYTES: usize = 4;
     fn operation_at(txn: &[u8], at: usize) -> Option<(OpCode, &[u8])> {

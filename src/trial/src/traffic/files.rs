@@ -1,4 +1,5 @@
-//! Merges capture files by time: the rotated files of one tcpdump, and the files of several machines.
+//! Merges capture files by time: the rotated files of one tcpdump, and the files of several
+//! machines.
 //!
 //! The machines' clocks need to agree only roughly, because `order` then sorts by zxid.
 
@@ -26,8 +27,8 @@ struct OpenFile<'a> {
     path: &'a Path,
     packets: Packets<'static>,
     next: Segment,
-    /// The connections that this file has shown first, by their two ends. A client on a member's machine is also in the
-    /// file of the member that it is connected to, and must count once.
+    /// The connections that this file has shown first, by their two ends. A client on a member's
+    /// machine is also in the file of the member that it is connected to, and must count once.
     connections: HashSet<(SocketAddr, SocketAddr)>,
 }
 
@@ -72,7 +73,8 @@ impl<'a> CaptureFiles<'a> {
         Ok((0..self.open.len()).min_by_key(|index| self.open[*index].next.time))
     }
 
-    /// Gives a file the connection of its next segment. Returns false if another file has that connection.
+    /// Gives a file the connection of its next segment. Returns false if another file has that
+    /// connection.
     fn claim_connection(&mut self, index: usize) -> bool {
         if self.open.len() + self.waiting.len() == 1 {
             return true;

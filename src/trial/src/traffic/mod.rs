@@ -1,8 +1,8 @@
 //! Compares the captured traffic with what Ferrokeeper would have sent.
 //!
-//! `files` merges the captures. `order` sorts the exchanges by zxid, so that one pass over the history serves all of
-//! them. `replay` runs each request, `clients` keeps the identities and watches of the connections, and `diff` names
-//! the part that differs.
+//! `files` merges the captures. `order` sorts the exchanges by zxid, so that one pass over the
+//! history serves all of them. `replay` runs each request, `clients` keeps the identities and
+//! watches of the connections, and `diff` names the part that differs.
 
 mod clients;
 mod diff;

@@ -1,6 +1,7 @@
 //! Sorts messages by zxid within a window, and keeps the order of each connection.
 //!
-//! A capture is only roughly in that order: a server has many sending threads, and some clients read slowly.
+//! A capture is only roughly in that order: a server has many sending threads, and some clients
+//! read slowly.
 
 use std::collections::{BTreeMap, HashMap};
 

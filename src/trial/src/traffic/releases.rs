@@ -1,4 +1,5 @@
-//! The ways in which the members' releases of ZooKeeper respond differently from the newest release.
+//! The ways in which the members' releases of ZooKeeper respond differently from the newest
+//! release.
 
 use tools::online::ensemble::java_members;
 

@@ -1,7 +1,8 @@
 //! Runs captured requests through the server's operations, each on the tree that Java had.
 //!
-//! A read runs at the zxid of its response. A write is validated just before that zxid, and must give the transaction
-//! in Java's log. It is always Java's transaction that is applied, so one difference does not cause others.
+//! A read runs at the zxid of its response. A write is validated just before that zxid, and must
+//! give the transaction in Java's log. It is always Java's transaction that is applied, so one
+//! difference does not cause others.
 
 use base::atomics::AtomicBool;
 use base::ids::{ConnId, Zxid};
@@ -134,7 +135,8 @@ impl<'a> Replay<'a> {
         Ok(self.history.check_at(zxid))
     }
 
-    /// Compares the events before a response if the request was run, and returns the outcome for the response.
+    /// Compares the events before a response if the request was run, and returns the outcome for
+    /// the response.
     fn settle_events(
         &mut self,
         conn: ConnId,
@@ -268,7 +270,8 @@ impl<'a> Replay<'a> {
     ) -> Result<Result<Outcome, Unchecked>, Error> {
         let zxid = exchange.response.zxid;
         if let Err(why) = self.seek(conn, zxid.previous())? {
-            // A response with the zxid of another write has no transaction, as at the end of a local session.
+            // A response with the zxid of another write has no transaction, as at the end of a
+            // local session.
             let is_local = self.history.check_at(zxid).is_ok();
             return Ok(Err(if is_local {
                 Unchecked::ServerState
@@ -360,7 +363,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The user of a SASL login that Java has accepted. DIGEST-MD5 sends the name in the clear, unlike Kerberos.
+/// The user of a SASL login that Java has accepted. DIGEST-MD5 sends the name in the clear, unlike
+/// Kerberos.
 fn digest_md5_user(exchange: &Exchange) -> Option<Id> {
     let request: &str = jute::from_slice(&exchange.request_body).ok()?;
     let response: &str = jute::from_slice(&exchange.response_body).ok()?;

@@ -1,7 +1,8 @@
-//! Compares the recordings in `testdata`, each with a Java server's files and a capture, and checks the transcripts.
+//! Compares the recordings in `testdata`, each with a Java server's files and a capture, and checks
+//! the transcripts.
 //!
-//! `UPDATE_GOLDEN=1 compat-tests/run operations/trial/test_java_faults.py` records them again, with Java and tcpdump.
-//! `UPDATE_GOLDEN=1 cargo test -p trial` rewrites the transcripts.
+//! `UPDATE_GOLDEN=1 compat-tests/run operations/trial/test_java_faults.py` records them again, with
+//! Java and tcpdump. `UPDATE_GOLDEN=1 cargo test -p trial` rewrites the transcripts.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,9 +1,10 @@
 //! Lets a **copy** lead: a lost voter's files of this ensemble, which are stale, set back or cut.
 //!
-//! A copy is a candidate, but has no vote. The best copy leads if an intact quorum defers to it, or if all other voters
-//! rank below it. Nobody votes for a lost voter, so that voter compares the histories itself, and invites the
-//! others. They **defer** to the copy meanwhile: their notifications name no candidate, so that a voter that starts
-//! later finds no quorum for an older history. Java has no counterpart.
+//! A copy is a candidate, but has no vote. The best copy leads if an intact quorum defers to it, or
+//! if all other voters rank below it. Nobody votes for a lost voter, so that voter compares the
+//! histories itself, and invites the others. They **defer** to the copy meanwhile: their
+//! notifications name no candidate, so that a voter that starts later finds no quorum for an older
+//! history. Java has no counterpart.
 
 use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;
@@ -19,7 +20,8 @@ pub(super) enum Deferral {
     None,
     /// The intact voters are no quorum, so the wait costs nothing.
     Unlimited,
-    /// They are a quorum. The copy's member may have stopped, or may run a release that sends no invitation.
+    /// They are a quorum. The copy's member may have stopped, or may run a release that sends no
+    /// invitation.
     Until(PeerTime),
     Expired,
 }
@@ -35,11 +37,13 @@ impl Election {
     pub(super) fn lead_from_copy(&mut self, round: &Round) -> Option<Vote> {
         let id = self.settings.id;
         let copy_end = self.trailer.as_ref()?.copy_end?;
-        // Despite its name, `lost_voters` knows all other LOOKING voters, including the intact ones.
+        // Despite its name, `lost_voters` knows all other LOOKING voters, including the intact
+        // ones.
         let others = &round.lost_voters;
 
-        // A copy keeps the committed writes only if no voter that this server hears may have more (P2). Ranking is not
-        // enough, because a lost voter's imported or damaged files may be ahead although they rank lower.
+        // A copy keeps the committed writes only if no voter that this server hears may have more
+        // (P2). Ranking is not enough, because a lost voter's imported or damaged files may be
+        // ahead although they rank lower.
         let has_best_copy = self.best_copy(round) == Some(id);
         // A server that yields, abstains or is no voter has not proposed itself.
         let is_candidate = round.initial.leader == id;
@@ -49,13 +53,15 @@ impl Election {
 
         let has_intact_quorum = self.configs.enough(|voter| others.is_intact(voter));
         let counting = if has_intact_quorum {
-            // A voter that does not defer may have taken writes since a restore, which the copy would displace.
+            // A voter that does not defer may have taken writes since a restore, which the copy
+            // would displace.
             if !others.all_intact_defer() {
                 return None;
             }
             Counting::IntactVoters
         } else {
-            // Without an intact quorum, any absent voter may be the only one that has kept a committed write (P2).
+            // Without an intact quorum, any absent voter may be the only one that has kept a
+            // committed write (P2).
             let is_present = |voter: ServerId| voter == id || others.looking.contains_key(&voter);
             if !self.configs.voters().into_iter().all(is_present) {
                 return None;
@@ -63,11 +69,12 @@ impl Election {
             Counting::AllVoters
         };
 
-        // Discovery waits for the promises that `counting` demands. `is_lossless` only decides whether the members
-        // raise the alarm `data_may_be_lost`.
+        // Discovery waits for the promises that `counting` demands. `is_lossless` only decides
+        // whether the members raise the alarm `data_may_be_lost`.
         self.counting = counting;
         self.is_lossless = !self.is_quorum_lost(round);
-        // A lost voter adopts no other vote, so the proposal still names this server, but with the zxid `LOST_DATA`.
+        // A lost voter adopts no other vote, so the proposal still names this server, but with the
+        // zxid `LOST_DATA`.
         Some(Vote {
             zxid: copy_end,
             ..round.proposal
@@ -111,8 +118,8 @@ impl Election {
         self.trailer.as_deref().is_some_and(has_copy)
     }
 
-    /// The LOOKING voter with the best history, if that history is a copy. Its member may not know yet that it is lost.
-    /// `None` if some history cannot be compared, like that of a Java server.
+    /// The LOOKING voter with the best history, if that history is a copy. Its member may not know
+    /// yet that it is lost. `None` if some history cannot be compared, like that of a Java server.
     fn best_copy(&self, round: &Round) -> Option<ServerId> {
         let others = round.lost_voters.looking.iter();
         let all = others
@@ -131,11 +138,12 @@ impl Election {
         can_lead.then_some(best)
     }
 
-    /// Whether this server has a vote, and the best history is the copy of a lost voter that is a candidate.
+    /// Whether this server has a vote, and the best history is the copy of a lost voter that is a
+    /// candidate.
     ///
-    /// False once this process has entered an epoch. If that followed a restore, the ensemble may have taken writes
-    /// under the copy's zxids, and the copy must not displace those. Timelines make such a copy foreign, but a copy from
-    /// Java has none.
+    /// False once this process has entered an epoch. If that followed a restore, the ensemble may
+    /// have taken writes under the copy's zxids, and the copy must not displace those. Timelines
+    /// make such a copy foreign, but a copy from Java has none.
     fn expects_invitation(&self, round: &Round) -> bool {
         let others = &round.lost_voters;
         let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);
@@ -152,7 +160,8 @@ pub(super) fn has_copy(trailer: &Trailer) -> bool {
     trailer.copy_end.is_some()
 }
 
-/// Whether nothing shows that the other voter's zxids are those of another ensemble than the copy's.
+/// Whether nothing shows that the other voter's zxids are those of another ensemble than the
+/// copy's.
 fn is_comparable(copy: &Trailer, other: &Trailer) -> bool {
     let origin = other.record.origin();
     origin.is_none() || origin == copy.record.origin()

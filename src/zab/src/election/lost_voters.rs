@@ -1,11 +1,13 @@
-//! Decides when the vote of a voter that has lost its data counts in an election. Normally it does not.
+//! Decides when the vote of a voter that has lost its data counts in an election. Normally it does
+//! not.
 //!
-//! Such a voter may have acknowledged what only an absent voter still has. So the others need a quorum among
-//! themselves, with the two exceptions in [`Counting`]. Only the winning candidate decides on an exception. Its
-//! notifications then invite the others to follow without a quorum, and discovery checks the same condition again.
+//! Such a voter may have acknowledged what only an absent voter still has. So the others need a
+//! quorum among themselves, with the two exceptions in [`Counting`]. Only the winning candidate
+//! decides on an exception. Its notifications then invite the others to follow without a quorum,
+//! and discovery checks the same condition again.
 //!
-//! If all voters are present and too few have data, the best history wins, with an alarm if a whole quorum was lost. If
-//! a damaged member had come further than that history, the operator decides.
+//! If all voters are present and too few have data, the best history wins, with an alarm if a whole
+//! quorum was lost. If a damaged member had come further than that history, the operator decides.
 //!
 //! The best history may be a lost voter's own: see `copies`.
 
@@ -33,8 +35,8 @@ pub(crate) enum Counting {
 }
 
 impl Counting {
-    /// Whether discovery counts a learner. "All voters" includes those of a proposed configuration, which connect as
-    /// observers if they have missed the proposal.
+    /// Whether discovery counts a learner. "All voters" includes those of a proposed configuration,
+    /// which connect as observers if they have missed the proposal.
     pub(crate) fn includes(self, is_observer: bool) -> bool {
         !is_observer || self == Counting::AllVoters
     }
@@ -75,7 +77,8 @@ impl LostVoters {
         report.is_some_and(|(_, said)| said.leader == Vote::NOBODY)
     }
 
-    /// Whether every intact voter defers to a copy. One that yields or abstains names nobody too, but gives its epoch.
+    /// Whether every intact voter defers to a copy. One that yields or abstains names nobody too,
+    /// but gives its epoch.
     pub(super) fn all_intact_defer(&self) -> bool {
         self.looking.values().all(|(data, said)| {
             *data != VoterData::Intact
@@ -126,14 +129,16 @@ impl Election {
         }
     }
 
-    /// Voters that have lost data cannot see the end of an election coming, and would ask only after their backoff.
+    /// Voters that have lost data cannot see the end of an election coming, and would ask only
+    /// after their backoff.
     pub(crate) fn announce_to_lost_voters(&self, out: &mut Vec<Output>) {
         if self.has_lost_voters {
             self.announce(out);
         }
     }
 
-    /// Notes what a voter reports about its data. Returns whether that changes the voter's [`VoterData`].
+    /// Notes what a voter reports about its data. Returns whether that changes the voter's
+    /// [`VoterData`].
     pub(super) fn note_report(
         &self,
         round: &mut Round,
@@ -167,8 +172,9 @@ impl Election {
         said.state == PeerState::Looking && is_lost
     }
 
-    /// A voter that has lost data takes no part in the rounds, but has to be known to be present. One with a copy
-    /// also has to hear from all others. Responding once for each round cannot start an endless exchange.
+    /// A voter that has lost data takes no part in the rounds, but has to be known to be present.
+    /// One with a copy also has to hear from all others. Responding once for each round cannot
+    /// start an endless exchange.
     pub(super) fn must_report_presence(
         &self,
         round: &mut Round,
@@ -211,8 +217,8 @@ impl Election {
         self.settle_if_enough(now, round);
     }
 
-    /// Whether a voter's files may be newer than this server's, although they give that voter no vote: a better copy,
-    /// other imported data, or damaged stores that had come further.
+    /// Whether a voter's files may be newer than this server's, although they give that voter no
+    /// vote: a better copy, other imported data, or damaged stores that had come further.
     fn may_be_ahead(&self, from: ServerId, theirs: &Trailer) -> bool {
         let Some(own) = &self.trailer else {
             return true;
@@ -247,7 +253,8 @@ impl Election {
         } else if self.configs.enough(&agrees) {
             Some(Counting::IntactVoters)
         } else {
-            // A better copy leads by itself. Only an operator can tell whether imported or damaged data is better.
+            // A better copy leads by itself. Only an operator can tell whether imported or damaged
+            // data is better.
             let has_all = can_lead
                 && !round.lost_voters.may_be_ahead()
                 && self.configs.voters().into_iter().all(is_present);
@@ -256,7 +263,8 @@ impl Election {
     }
 }
 
-/// The rule of a leader that invites servers to follow without a quorum, and whether all committed writes survive.
+/// The rule of a leader that invites servers to follow without a quorum, and whether all committed
+/// writes survive.
 pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<(Counting, bool)> {
     let trailer = said.trailer.as_ref()?;
     let leads = said.state == PeerState::Leading && said.leader == from;

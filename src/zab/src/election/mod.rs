@@ -1,8 +1,10 @@
-//! Leader election: rounds of voting among LOOKING servers, or joining an ensemble that already has a leader.
+//! Leader election: rounds of voting among LOOKING servers, or joining an ensemble that already has
+//! a leader.
 //!
-//! Lives as long as the peer, because servers in every state respond to LOOKING servers. Must not know what leading and
-//! following involve, nor how messages travel: they may be lost, and only the latest one for each server needs to
-//! arrive. Corresponds to Java's `FastLeaderElection`, without the oracle for two-server ensembles.
+//! Lives as long as the peer, because servers in every state respond to LOOKING servers. Must not
+//! know what leading and following involve, nor how messages travel: they may be lost, and only the
+//! latest one for each server needs to arrive. Corresponds to Java's `FastLeaderElection`, without
+//! the oracle for two-server ensembles.
 //!
 //! ```text
 //!            look                 enough equal votes              silence
@@ -36,11 +38,11 @@ use crate::quorum::Quorum;
 use crate::vote::{Received, Vote};
 use crate::{Output, Status};
 
-/// No voter tells an observer that an election has ended. So an observer that has lost its leader asks this often
-/// without backoff, which lasts about as long as its clients are held.
+/// No voter tells an observer that an election has ended. So an observer that has lost its leader
+/// asks this often without backoff, which lasts about as long as its clients are held.
 const OBSERVER_QUICK_RESENDS: u32 = 25;
-/// Limits the backoff of a server that abstains or defers, or of a newcomer that waits, because the responses tell
-/// whether the reason still exists.
+/// Limits the backoff of a server that abstains or defers, or of a newcomer that waits, because the
+/// responses tell whether the reason still exists.
 const ABSTAINING_RESEND_MAX: Duration = Duration::from_secs(1);
 /// For how long such a response counts.
 pub(crate) const ABSTENTION_TIMEOUT: Duration = ABSTAINING_RESEND_MAX.saturating_mul(5);
@@ -48,7 +50,8 @@ pub(crate) const ABSTENTION_TIMEOUT: Duration = ABSTAINING_RESEND_MAX.saturating
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {
     pub id: ServerId,
-    /// Without a response the proposal is resent after this time, with exponential backoff up to the maximum.
+    /// Without a response the proposal is resent after this time, with exponential backoff up to
+    /// the maximum.
     pub min_notification: Duration,
     pub max_notification: Duration,
     /// How long to wait for a better vote once a quorum agrees.
@@ -57,7 +60,8 @@ pub struct ElectionSettings {
     pub reconfig_enabled: bool,
 }
 
-/// This server's credentials as a leader. They go into a vote only if the configuration makes the server a candidate.
+/// This server's credentials as a leader. They go into a vote only if the configuration makes the
+/// server a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidacy {
     /// The end of the durable log, committed or not. [`Vote::LOST_DATA`] if it is unknown.
@@ -69,9 +73,9 @@ pub struct Candidacy {
 pub enum Outcome {
     /// The election is over.
     Decided(Status),
-    /// Another server has a newer configuration, and reconfiguration is enabled. The notification had no other effect.
-    /// Call [`Election::set_configs`], then [`Election::look`] if the members changed, and pass the notification in
-    /// again.
+    /// Another server has a newer configuration, and reconfiguration is enabled. The notification
+    /// had no other effect. Call [`Election::set_configs`], then [`Election::look`] if the members
+    /// changed, and pass the notification in again.
     NewerConfig(Membership),
 }
 
@@ -81,8 +85,8 @@ pub struct Election {
     configs: Configs,
     /// The current epoch when this process started.
     epoch_at_start: Epoch,
-    /// The round number (logical clock). Incremented for each election, and raised to match other servers' rounds. Not
-    /// persisted.
+    /// The round number (logical clock). Incremented for each election, and raised to match other
+    /// servers' rounds. Not persisted.
     clock: i64,
     /// The vote that won this server's last election. [`Election::joined`] updates its epoch.
     vote: Vote,
@@ -91,7 +95,8 @@ pub struct Election {
     counting: Counting,
     /// With [`Counting::AllVoters`]: the voters that had lost data were no quorum.
     is_lossless: bool,
-    /// This server casts no vote, and only looks for a leader that has a quorum. Set before [`Election::look`].
+    /// This server casts no vote, and only looks for a leader that has a quorum. Set before
+    /// [`Election::look`].
     pub(crate) abstains: bool,
     /// See [`Durable::is_declared_new`](crate::Durable::is_declared_new).
     pub(crate) is_declared_new: bool,
@@ -120,7 +125,8 @@ struct Configs {
     committed: Membership,
     /// The committed configuration as text, sent with each notification.
     text: Bytes,
-    /// The voters of the committed configuration and of a proposed newer one, if any. Both quorums are needed.
+    /// The voters of the committed configuration and of a proposed newer one, if any. Both quorums
+    /// are needed.
     quorums: Vec<Quorum>,
 }
 
@@ -153,9 +159,10 @@ impl Configs {
         self.quorums.iter().all(|quorum| quorum.met(&agrees))
     }
 
-    /// Compares votes under the committed configuration. A zero-weight server never wins, and any eligible candidate
-    /// beats such a server or no candidate. Otherwise a server that votes only in the newer configuration would wait
-    /// for a candidate with a log as long as its own. Entries that only such a server has are not committed.
+    /// Compares votes under the committed configuration. A zero-weight server never wins, and any
+    /// eligible candidate beats such a server or no candidate. Otherwise a server that votes only
+    /// in the newer configuration would wait for a candidate with a log as long as its own. Entries
+    /// that only such a server has are not committed.
     fn is_better(&self, vote: &Vote, than: &Vote) -> bool {
         let can_win = |vote: &Vote| self.quorums[0].has_weight(vote.leader);
         let is_unopposed = than.leader == Vote::NOBODY || !can_win(than);
@@ -179,7 +186,8 @@ struct Round {
     received: BTreeMap<ServerId, Received>,
     /// The last notification of each server that has a leader.
     established: BTreeMap<ServerId, Received>,
-    /// The leader that this server lost before this election. The election does not wait for its vote.
+    /// The leader that this server lost before this election. The election does not wait for its
+    /// vote.
     lost: Option<ServerId>,
     lost_voters: LostVoters,
     deferral: Deferral,
@@ -196,8 +204,9 @@ struct Round {
 }
 
 impl Round {
-    /// A voter's first notification ends the backoff. After an outage the others may decide before this server's proposal
-    /// arrives, or respond while their epochs still differ, and they say no more unless they are asked again.
+    /// A voter's first notification ends the backoff. After an outage the others may decide before
+    /// this server's proposal arrives, or respond while their epochs still differ, and they say no
+    /// more unless they are asked again.
     fn hear(&mut self, now: PeerTime, voter: ServerId, resend_min: Duration) {
         if self.heard.insert(voter) && self.resend_interval > resend_min {
             self.resend_interval = Duration::from_millis(resend_min.millis_u64().div_ceil(4));
@@ -207,8 +216,9 @@ impl Round {
         }
     }
 
-    /// Cancels the wait for a better vote. Unlike in Java, a notification does not postpone the next resend: a server
-    /// that hears from others often would never replace a notification that was lost.
+    /// Cancels the wait for a better vote. Unlike in Java, a notification does not postpone the
+    /// next resend: a server that hears from others often would never replace a notification that
+    /// was lost.
     fn keep_asking(&mut self, now: PeerTime) {
         if let Wake::Settle(_) = self.wake {
             self.wake = Wake::Repeat(now + self.resend_interval);
@@ -266,8 +276,9 @@ impl Election {
         self.configs = Configs::new(committed, last_seen);
     }
 
-    /// Resets the round number after a membership change, where Java creates a new election object. Otherwise a server
-    /// with no candidate to propose could be in a higher round than the others, and unable to tell them.
+    /// Resets the round number after a membership change, where Java creates a new election object.
+    /// Otherwise a server with no candidate to propose could be in a higher round than the others,
+    /// and unable to tell them.
     pub fn reset(&mut self) {
         self.clock = 0;
         self.phase = Phase::Waiting;
@@ -347,10 +358,12 @@ impl Election {
         self.phase = Phase::Settled(peer_state(out_of));
     }
 
-    /// Whether this server has just started, and finds a Java voter in an election that began earlier.
+    /// Whether this server has just started, and finds a Java voter in an election that began
+    /// earlier.
     ///
-    /// Java waits 200 ms for a better vote. One that arrives as that wait ends can turn some voters and not others, and
-    /// leave a leader without followers until `initLimit`. A restarted JVM is too slow to meet that moment.
+    /// Java waits 200 ms for a better vote. One that arrives as that wait ends can turn some voters
+    /// and not others, and leave a leader without followers until `initLimit`. A restarted JVM is
+    /// too slow to meet that moment.
     pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Notification) -> bool {
         let is_first_round = matches!(self.phase, Phase::Looking(_)) && self.clock == 1;
         let is_java_voter = said.trailer.is_none() && self.configs.is_voter(from);
@@ -364,8 +377,8 @@ impl Election {
         self.decided_by.contains(&voter)
     }
 
-    /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare the epochs that
-    /// members report.
+    /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare
+    /// the epochs that members report.
     pub fn joined(&mut self, epoch: Epoch) {
         self.vote.peer_epoch = epoch;
         self.invites = false;
@@ -391,7 +404,8 @@ impl Election {
 
     /// To be called when [`Election::deadline`] is reached.
     pub fn on_time(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Option<Outcome> {
-        // A server that has yielded for long enough starts a new round, in which it may be a candidate again.
+        // A server that has yielded for long enough starts a new round, in which it may be a
+        // candidate again.
         if let Phase::Looking(round) = &self.phase
             && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= now)
@@ -444,7 +458,8 @@ impl Election {
         }
 
         if !self.configs.is_voter(from) {
-            // New servers and observers only want to learn who the leader is. Their votes are ignored.
+            // New servers and observers only want to learn who the leader is. Their votes are
+            // ignored.
             if self.answers_non_voter(notification) {
                 let round = self.clock;
                 self.tell(from, Vote { round, ..self.vote }, self.state(), out);
@@ -486,8 +501,8 @@ impl Election {
         }
     }
 
-    /// Whether to respond to a non-voter. Java always responds, but the notification may itself be a response, and then
-    /// the two servers loop forever.
+    /// Whether to respond to a non-voter. Java always responds, but the notification may itself be
+    /// a response, and then the two servers loop forever.
     fn answers_non_voter(&self, notification: &Notification) -> bool {
         let is_voter = self.configs.is_voter(self.settings.id);
         let is_outdated = |config: Membership| config.version < self.configs.committed.version;
@@ -535,7 +550,8 @@ impl Election {
         Some(Outcome::Decided(status))
     }
 
-    /// The notification's configuration, if this server has to adopt it. An unparsable one is ignored.
+    /// The notification's configuration, if this server has to adopt it. An unparsable one is
+    /// ignored.
     fn newer_config(&self, notification: &Notification) -> Option<Membership> {
         let is_looking = !matches!(self.phase, Phase::Settled(_));
         let may_adopt = is_looking && self.settings.reconfig_enabled;
@@ -592,9 +608,9 @@ impl Election {
         }
     }
 
-    /// Handles a notification from a voter that is either LOOKING or has a leader. Returns the vote of an existing
-    /// leader if this server can join that leader at once. A proposal that has a quorum wins later, in
-    /// [`Election::on_time`].
+    /// Handles a notification from a voter that is either LOOKING or has a leader. Returns the vote
+    /// of an existing leader if this server can join that leader at once. A proposal that has a
+    /// quorum wins later, in [`Election::on_time`].
     fn weigh(
         &mut self,
         now: PeerTime,
@@ -605,8 +621,8 @@ impl Election {
     ) -> Option<Vote> {
         let vote = Vote::of(notification);
         let mut is_refused = false;
-        // A server yields after it has led without keeping a quorum of followers. It must not help to elect itself
-        // again, nor a candidate with an older history than its own.
+        // A server yields after it has led without keeping a quorum of followers. It must not help
+        // to elect itself again, nor a candidate with an older history than its own.
         if let Some(yielding) = &mut round.yielding
             && notification.state == PeerState::Looking
         {
@@ -614,9 +630,10 @@ impl Election {
             is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
 
-        // A lost voter may have acknowledged what only an absent voter still has. So a vote by that voter, or for it,
-        // could elect a leader that lacks a committed write (P2). Only LOOKING voters count as lost: the caller has
-        // already removed a sender that now leads from a copy, so its invitation passes.
+        // A lost voter may have acknowledged what only an absent voter still has. So a vote by that
+        // voter, or for it, could elect a leader that lacks a committed write (P2). Only LOOKING
+        // voters count as lost: the caller has already removed a sender that now leads from a copy,
+        // so its invitation passes.
         if round.lost_voters.contains(from) {
             return None;
         }
@@ -626,8 +643,8 @@ impl Election {
             return None;
         }
 
-        // An invitation comes from a leader that has a copy or needs lost voters. It needs no quorum of votes, because
-        // the leader checks its rule again in discovery.
+        // An invitation comes from a leader that has a copy or needs lost voters. It needs no
+        // quorum of votes, because the leader checks its rule again in discovery.
         if let Some((counting, is_lossless)) = invitation(from, notification) {
             self.clock = vote.round;
             self.counting = counting;
@@ -640,10 +657,12 @@ impl Election {
             && !self.configs.is_better(&vote, &round.proposal)
         {
             if notification.state == PeerState::Looking {
-                // This also records a vote of the current round, so the wait can end as soon as all voters agree.
+                // This also records a vote of the current round, so the wait can end as soon as all
+                // voters agree.
                 self.correct(round, from, vote, out);
             } else if notification.state == PeerState::Leading {
-                // If the candidate already leads in this round, this entry makes `finalize_delay` end the wait.
+                // If the candidate already leads in this round, this entry makes `finalize_delay`
+                // end the wait.
                 round.established.insert(from, received(notification));
             }
             round.wake = Wake::Settle(now + self.finalize_delay(round));
@@ -656,8 +675,8 @@ impl Election {
                 self.count(round, from, vote, out);
                 None
             }
-            // An empty newcomer does not follow a leader without a history while some voter shows data, because that
-            // would found a second ensemble.
+            // An empty newcomer does not follow a leader without a history while some voter shows
+            // data, because that would found a second ensemble.
             _ if round.founds_beside_data(&vote) => None,
             PeerState::Following | PeerState::Leading => self.join(round, from, vote, notification),
             PeerState::Observing => None,
@@ -680,7 +699,8 @@ impl Election {
             return;
         }
 
-        // A server without a candidate announces no round, and so adopts the round of any server that has one.
+        // A server without a candidate announces no round, and so adopts the round of any server
+        // that has one.
         if vote.round < self.clock && round.proposal.leader != Vote::NOBODY {
             return;
         }
@@ -714,9 +734,10 @@ impl Election {
         round.received.insert(from, looking(vote));
     }
 
-    /// Handles a vote for this server that claims a longer log than this server has. The log was that long once, but a
-    /// leader truncated it or the disk lost entries. A new round makes all servers discard the stale votes. Java adopts
-    /// such a vote, and may be elected for a log that it does not have.
+    /// Handles a vote for this server that claims a longer log than this server has. The log was
+    /// that long once, but a leader truncated it or the disk lost entries. A new round makes all
+    /// servers discard the stale votes. Java adopts such a vote, and may be elected for a log that
+    /// it does not have.
     fn reject_stale_vote(&mut self, round: &mut Round, vote: Vote, out: &mut Vec<Output>) {
         self.clock = vote.round.saturating_add(1);
         round.received.clear();
@@ -727,9 +748,10 @@ impl Election {
         self.propose(round, out);
     }
 
-    /// Responds to a worse vote with the proposal, which the sender may have missed, perhaps because it still had a
-    /// leader. In Java the sender waits until the proposal is resent. Each vote gets only one response, because servers
-    /// with different configurations may disagree about which vote is better.
+    /// Responds to a worse vote with the proposal, which the sender may have missed, perhaps
+    /// because it still had a leader. In Java the sender waits until the proposal is resent. Each
+    /// vote gets only one response, because servers with different configurations may disagree
+    /// about which vote is better.
     fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
         if vote.round != self.clock {
             return;
@@ -741,7 +763,8 @@ impl Election {
         }
     }
 
-    /// Handles a notification from a follower or leader. Returns the vote if this server can join that ensemble.
+    /// Handles a notification from a follower or leader. Returns the vote if this server can join
+    /// that ensemble.
     fn join(
         &mut self,
         round: &mut Round,
@@ -769,12 +792,13 @@ impl Election {
         None
     }
 
-    /// Whether a quorum supports the leader of `heard`, and that leader itself reports LEADING. If the leader is this
-    /// server, only its current round counts.
+    /// Whether a quorum supports the leader of `heard`, and that leader itself reports LEADING. If
+    /// the leader is this server, only its current round counts.
     ///
-    /// For another leader, a quorum of the committed configuration is enough. Otherwise servers that have seen a
-    /// proposed configuration that was never committed could wait for each other forever. If the configuration was
-    /// committed, the leader knows it, having learned what a quorum of the committed configuration has.
+    /// For another leader, a quorum of the committed configuration is enough. Otherwise servers
+    /// that have seen a proposed configuration that was never committed could wait for each other
+    /// forever. If the configuration was committed, the leader knows it, having learned what a
+    /// quorum of the committed configuration has.
     fn is_established(&self, votes: &BTreeMap<ServerId, Received>, heard: &Received) -> bool {
         let leader = heard.vote.leader;
         if leader == self.settings.id {
@@ -791,8 +815,9 @@ impl Election {
     }
 
     fn settle_if_enough(&self, now: PeerTime, round: &mut Round) {
-        // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
-        // The observer still passes votes on: a proposed configuration that the observer has missed may need them.
+        // A LOOKING voter responds to an observer with the winner of its previous election, who may
+        // be dead or frozen. The observer still passes votes on: a proposed configuration that the
+        // observer has missed may need them.
         let is_stale = self.only_observes() && round.lost == Some(round.proposal.leader);
         let waits = round.deferral.is_waiting() || round.founds_beside_data(&round.proposal);
         if !is_stale && !waits && self.support(round).is_some() {
@@ -800,9 +825,10 @@ impl Election {
         }
     }
 
-    /// How long to wait for a better vote before the proposal wins. Java always waits. Here the wait is skipped if all
-    /// voters agree, because no better vote can arrive. The lost leader need not agree: it is dead, or will have to
-    /// follow. The wait also ends once the candidate leads in this round.
+    /// How long to wait for a better vote before the proposal wins. Java always waits. Here the
+    /// wait is skipped if all voters agree, because no better vote can arrive. The lost leader need
+    /// not agree: it is dead, or will have to follow. The wait also ends once the candidate leads
+    /// in this round.
     fn finalize_delay(&self, round: &Round) -> Duration {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);

@@ -1,9 +1,10 @@
 //! Keeps empty voters from founding a second ensemble while a voter on their list shows data.
 //!
-//! That voter may not list the **newcomers**, so it neither knows them as lost, nor casts a vote that they could adopt.
-//! Abstaining would not do either, because a server that grows into an ensemble needs their votes. So a newcomer votes as
-//! usual, and only refuses a winner without a history. The response may be forged, or come from a reused address, so the
-//! refusal lasts only while responses arrive. Java has no counterpart.
+//! That voter may not list the **newcomers**, so it neither knows them as lost, nor casts a vote
+//! that they could adopt. Abstaining would not do either, because a server that grows into an
+//! ensemble needs their votes. So a newcomer votes as usual, and only refuses a winner without a
+//! history. The response may be forged, or come from a reused address, so the refusal lasts only
+//! while responses arrive. Java has no counterpart.
 
 use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;

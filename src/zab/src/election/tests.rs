@@ -132,7 +132,8 @@ fn election_needs_quorum_of_proposed_config_too() {
     assert_eq!(server.on_time(later + WAIT), decided(Status::Leading));
 }
 
-/// Seed 286 of the simulated operator: servers that had seen a never-committed configuration waited for each other.
+/// Seed 286 of the simulated operator: servers that had seen a never-committed configuration waited
+/// for each other.
 #[test]
 fn joins_leader_that_does_not_know_last_seen_config() {
     let seen: Membership = "server.1=a:1:2\nserver.5=e:1:2\nversion=100000005"
@@ -149,8 +150,8 @@ fn joins_leader_that_does_not_know_last_seen_config() {
     );
 }
 
-/// Seed 508 of the simulated operator: the only voter crashed before its proposed reconfiguration was durable. It needs
-/// the vote of the joining server, which has the reconfiguration.
+/// Seed 508 of the simulated operator: the only voter crashed before its proposed reconfiguration
+/// was durable. It needs the vote of the joining server, which has the reconfiguration.
 #[test]
 fn non_candidate_votes_for_any_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
@@ -197,8 +198,8 @@ fn better_vote_is_broadcast_and_worse_vote_answered_once() {
     );
 }
 
-/// Seed 1026419 of the simulated operator: a leader had truncated this server's log, and servers unaware of that still
-/// voted for it.
+/// Seed 1026419 of the simulated operator: a leader had truncated this server's log, and servers
+/// unaware of that still voted for it.
 #[test]
 fn stale_vote_for_self_starts_new_round() {
     let mut server = Server::looking(2, candidacy(1, 5));
@@ -505,7 +506,8 @@ fn non_voter_is_answered_with_current_round() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 2, 5, 6, 1));
     server.hears(4, told(Looking, i64::MIN, i64::MIN, 1, i64::MIN));
-    // The response carries the vote from the last completed election. There was none, so the vote is for this server.
+    // The response carries the vote from the last completed election. There was none, so the vote
+    // is for this server.
     assert_eq!(server.said(), [(4, Looking, 2, 5, 6, 1)]);
     server.on_time(NOW + WAIT);
     server.hears(9, told(Following, 2, 5, 1, 1));
@@ -525,7 +527,8 @@ fn in_state(id: i64, has_leader: bool) -> Server {
     server
 }
 
-/// Server 4 is an observer, and server 9 is unlisted. One may have contacted the other while that was still a voter.
+/// Server 4 is an observer, and server 9 is unlisted. One may have contacted the other while that
+/// was still a voter.
 #[test]
 fn responses_do_not_loop_forever() {
     for ids in [[4, 9], [9, 4], [1, 4], [4, 1], [1, 9], [9, 1]] {

@@ -1,8 +1,10 @@
-//! A candidate that wins elections and then finds no followers leaves the next election to the others.
+//! A candidate that wins elections and then finds no followers leaves the next election to the
+//! others.
 //!
-//! The election port says nothing about the quorum port, so a candidate behind a firewall would win for ever, as in
-//! Java. A yielding server proposes nobody, but still votes for any history that is as recent as its own, because the
-//! others may need that vote. If no such candidate exists, the server is a candidate again after a while.
+//! The election port says nothing about the quorum port, so a candidate behind a firewall would win
+//! for ever, as in Java. A yielding server proposes nobody, but still votes for any history that is
+//! as recent as its own, because the others may need that vote. If no such candidate exists, the
+//! server is a candidate again after a while.
 
 use std::time::Duration;
 
@@ -21,7 +23,8 @@ const AFTER_SILENCE: Duration = Duration::from_millis(500);
 pub(super) struct Yielding {
     pub(super) own: Candidacy,
     length: Duration,
-    /// The time starts when another voter is LOOKING. Until then the others may still be dialling this server.
+    /// The time starts when another voter is LOOKING. Until then the others may still be dialling
+    /// this server.
     pub(super) until: Option<PeerTime>,
 }
 
@@ -45,13 +48,15 @@ impl Yielding {
 }
 
 impl Election {
-    /// This server has led, and its followers fell silent. They may still hear this server, and would vote for it again.
+    /// This server has led, and its followers fell silent. They may still hear this server, and
+    /// would vote for it again.
     pub(crate) fn lost_followers(&mut self) {
         self.yield_for = Some(AFTER_SILENCE);
     }
 
-    /// This server has won `failures` elections in a row without a quorum joining. The time of yielding doubles with
-    /// each failure, up to twice the time for which a voter may be stuck dialling this server.
+    /// This server has won `failures` elections in a row without a quorum joining. The time of
+    /// yielding doubles with each failure, up to twice the time for which a voter may be stuck
+    /// dialling this server.
     pub(crate) fn failed_to_lead(&mut self, failures: u32, config: &PeerConfig) {
         let is_quorum_alone = self.configs.enough(|id| id == config.id);
         if failures <= FAILURES_TOLERATED || is_quorum_alone {

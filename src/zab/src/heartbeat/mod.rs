@@ -1,11 +1,12 @@
-//! Detects a failed leader quickly, by frequent pings. [`leases`] make that safe for sessions. Java has neither, and
-//! waits for `syncLimit`.
+//! Detects a failed leader quickly, by frequent pings. [`leases`] make that safe for sessions. Java
+//! has neither, and waits for `syncLimit`.
 //!
-//! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
-//! before UPTODATE and before each of these pings. Beside a Java leader or learner, all members keep `syncLimit`.
+//! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper
+//! learner also gets a LEASE before UPTODATE and before each of these pings. Beside a Java leader
+//! or learner, all members keep `syncLimit`.
 //!
-//! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout. That deposes nobody:
-//! unless a quorum does the same, the learner finds the same leader again.
+//! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout.
+//! That deposes nobody: unless a quorum does the same, the learner finds the same leader again.
 
 mod monitor;
 
@@ -28,8 +29,8 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// No more than needed, because pings are most of what an idle leader does.
     const PINGS_PER_TIMEOUT: u32 = 4;
-    /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to five intervals
-    /// old, and the shortest lease is a second.
+    /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up
+    /// to five intervals old, and the shortest lease is a second.
     const INTERVAL_MAX: Duration = Duration::from_millis(125);
 
     pub fn with_timeout(timeout: Duration) -> Heartbeat {
@@ -74,7 +75,8 @@ impl FailureDetector {
         }
     }
 
-    /// A learner starts to serve. If the epoch is the one that the learner left, the leader was alive all the time.
+    /// A learner starts to serve. If the epoch is the one that the learner left, the leader was
+    /// alive all the time.
     pub(crate) fn joined(
         &mut self,
         leader: ServerId,

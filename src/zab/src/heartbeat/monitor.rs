@@ -1,10 +1,11 @@
 //! The learner's end of the heartbeats: suspects a silent leader.
 //!
-//! **Silence counts only while this server listens.** The monitor checks once per interval, and the time by which a
-//! check is late does not count: the process was frozen or throttled. Nor does time count while input is unread.
+//! **Silence counts only while this server listens.** The monitor checks once per interval, and the
+//! time by which a check is late does not count: the process was frozen or throttled. Nor does time
+//! count while input is unread.
 //!
-//! The timeout is at least twice the longest recent gap, so a link that stalls now and then gets more time. That
-//! does not apply to a silence during which another voter has left the leader.
+//! The timeout is at least twice the longest recent gap, so a link that stalls now and then gets
+//! more time. That does not apply to a silence during which another voter has left the leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -87,7 +88,8 @@ impl Monitor {
         self.announced.push_back((pinged, now));
     }
 
-    /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its clients read.
+    /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its
+    /// clients read.
     pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
         self.is_mixed = lease.is_mixed;
 
@@ -139,7 +141,8 @@ impl Monitor {
             ));
         }
 
-        // A large packet may delay the pings. The leader still needs the sessions, and a sign of life.
+        // A large packet may delay the pings. The leader still needs the sessions, and a sign of
+        // life.
         if now >= self.reported_at + 2 * self.interval {
             self.reported_at = now;
             ctx.out.push(Output::AnswerPing(link, Zxid::NONE));

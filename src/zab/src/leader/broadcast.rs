@@ -1,9 +1,9 @@
-//! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's `Leader.propose`,
-//! `processAck` and `tryToCommit`.
+//! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's
+//! `Leader.propose`, `processAck` and `tryToCommit`.
 //!
-//! If configured, the leader sends an **early commit** to a follower whose own fsync will complete the quorum. So the
-//! follower's tree can be ahead of the leader's, and whatever needs the newest tree uses `sync`, on the leader too. See
-//! `PROTOCOL.md`.
+//! If configured, the leader sends an **early commit** to a follower whose own fsync will complete
+//! the quorum. So the follower's tree can be ahead of the leader's, and whatever needs the newest
+//! tree uses `sync`, on the leader too. See `PROTOCOL.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
@@ -50,7 +50,8 @@ impl Leader {
         }
     }
 
-    /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids increase.
+    /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids
+    /// increase.
     pub(super) fn acked_proposal(
         &mut self,
         link: LinkId,
@@ -101,7 +102,8 @@ impl Leader {
         }
     }
 
-    /// Commits what a quorum has logged. A reconfiguration changes the quorum, so the rule is applied again after one.
+    /// Commits what a quorum has logged. A reconfiguration changes the quorum, so the rule is
+    /// applied again after one.
     pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
         while self.may_commit()
             && let Some(to) = self.commit_point(ctx)
@@ -115,8 +117,9 @@ impl Leader {
         self.phase == Phase::Serving && self.successor.is_none()
     }
 
-    /// The commit rule: the last zxid that a quorum has logged, up to the next reconfiguration. A reconfiguration needs
-    /// quorums of both the old and the new configuration, and so does everything proposed while it is outstanding.
+    /// The commit rule: the last zxid that a quorum has logged, up to the next reconfiguration. A
+    /// reconfiguration needs quorums of both the old and the new configuration, and so does
+    /// everything proposed while it is outstanding.
     fn commit_point(&mut self, ctx: &Ctx<'_>) -> Option<Zxid> {
         let logged = ctx
             .configs
@@ -153,7 +156,8 @@ impl Leader {
         }
     }
 
-    /// Sends EARLYCOMMIT, which says what is durable here, to each follower that forms a quorum with this leader alone.
+    /// Sends EARLYCOMMIT, which says what is durable here, to each follower that forms a quorum
+    /// with this leader alone.
     pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut Ctx<'_>) {
         if self.is_reconfiguring() {
             return;
@@ -228,8 +232,8 @@ pub(super) fn before(zxid: Zxid, ctx: &Ctx<'_>) -> Zxid {
     floor.unwrap_or(ctx.disk.log().base())
 }
 
-/// Drops the transactions at and after the last counter of an epoch, which is never used (ZOOKEEPER-1277). Returns true
-/// if there were any.
+/// Drops the transactions at and after the last counter of an epoch, which is never used
+/// (ZOOKEEPER-1277). Returns true if there were any.
 fn drop_unusable(txns: &mut Vec<Txn>, end: u32) -> bool {
     let is_last = |txn: &Txn| txn.zxid.counter() == end;
     let end = txns.iter().position(is_last);

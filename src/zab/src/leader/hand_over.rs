@@ -1,17 +1,17 @@
-//! A planned hand-over on the leader: chooses a successor, completes the writes in flight, and names the successor to
-//! all learners, which then skip the election. Java has no counterpart.
+//! A planned hand-over on the leader: chooses a successor, completes the writes in flight, and
+//! names the successor to all learners, which then skip the election. Java has no counterpart.
 //!
 //! ```text
 //! Offering ---------------> Draining ------------------------------> Announced ------------> the role ends
 //!   a follower accepts,       prep is paused; the successor has        the learners have left
 //!   and has caught up         logged all, and all is applied here
 //! ```
-//! Clients wait only from Draining on. The first two phases have a time limit, after which the leader goes on as
-//! before. Safety does not depend on this module: the successor establishes an epoch like any elected leader, and no
-//! voter with a more recent history counts for that epoch.
+//! Clients wait only from Draining on. The first two phases have a time limit, after which the
+//! leader goes on as before. Safety does not depend on this module: the successor establishes an
+//! epoch like any elected leader, and no voter with a more recent history counts for that epoch.
 //!
-//! A Java voter cannot be told of the successor. Beside one, the leader drains and then leaves the election to the
-//! others.
+//! A Java voter cannot be told of the successor. Beside one, the leader drains and then leaves the
+//! election to the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,8 @@ use crate::{Output, PeerConfig};
 const STRAGGLER_WAIT: Duration = Duration::from_millis(100);
 /// A step includes fsyncs, which a short failure timeout does not allow for.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
-/// The leader hands over in the last 1/64 of the epoch's zxids: some minutes at full load, so attempts may fail.
+/// The leader hands over in the last 1/64 of the epoch's zxids: some minutes at full load, so
+/// attempts may fail.
 const COUNTER_RESERVE_DIVISOR: u32 = 64;
 
 #[derive(Debug)]
@@ -91,7 +92,8 @@ impl HandOver {
 }
 
 impl PeerConfig {
-    /// The time limit for each step of a hand-over: half the failure timeout, and short of `syncLimit`.
+    /// The time limit for each step of a hand-over: half the failure timeout, and short of
+    /// `syncLimit`.
     pub(crate) fn hand_over_limit(&self) -> Duration {
         let timeout = self
             .heartbeat
@@ -266,8 +268,8 @@ impl Leader {
         }
     }
 
-    /// Moves a hand-over to its next phase, or abandons it. Returns an error when this server's role ends. Call after
-    /// every input.
+    /// Moves a hand-over to its next phase, or abandons it. Returns an error when this server's
+    /// role ends. Call after every input.
     pub(crate) fn advance_hand_over(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let Some(mut hand_over) = self.hand_over.take() else {
             return Ok(());
@@ -275,8 +277,8 @@ impl Leader {
 
         let is_late = ctx.now >= hand_over.deadline;
         let next = match hand_over.phase {
-            // An announcement cannot be taken back. The role ends when the last learner has read it and closed its
-            // link, or at the deadline.
+            // An announcement cannot be taken back. The role ends when the last learner has read it
+            // and closed its link, or at the deadline.
             Phase::Announced(successor) => {
                 self.hand_over = Some(hand_over);
                 if is_late {
@@ -290,8 +292,8 @@ impl Leader {
                 ref mut candidates,
             } => {
                 candidates.retain(|server, _| self.check_successor(*server, ctx).is_ok());
-                // The first deadline only wakes the leader after `STRAGGLER_WAIT`. The phase itself lasts until
-                // `limit`.
+                // The first deadline only wakes the leader after `STRAGGLER_WAIT`. The phase itself
+                // lasts until `limit`.
                 let limit = hand_over.since + ctx.config.hand_over_limit();
                 if is_late {
                     hand_over.deadline = limit;
@@ -299,8 +301,9 @@ impl Leader {
 
                 let has_waited = ctx.now >= hand_over.since + STRAGGLER_WAIT;
                 let has_accepted = |id| candidates.get(&id) == Some(&true);
-                // A leader whose disk hangs or is stalled cannot take part in the next epoch, and sets `needs_quorum`.
-                // The successor could not establish that epoch unless the followers are a quorum by themselves.
+                // A leader whose disk hangs or is stalled cannot take part in the next epoch, and
+                // sets `needs_quorum`. The successor could not establish that epoch unless the
+                // followers are a quorum by themselves.
                 let may_choose = !hand_over.needs_quorum || ctx.configs.met(has_accepted);
                 let chosen = if may_choose {
                     self.choose(zxid, candidates, has_waited)
@@ -336,7 +339,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Prefers the highest id, as an election does. After a short wait, any candidate that is ready will do.
+    /// Prefers the highest id, as an election does. After a short wait, any candidate that is ready
+    /// will do.
     fn choose(
         &self,
         zxid: Zxid,
@@ -349,8 +353,9 @@ impl Leader {
             .map(|(server, _)| *server)
     }
 
-    /// Whether the leader's own clients have all their responses, and the next leader has all transactions. Before an
-    /// election that means every follower: Java 3.8 may lose what it has applied and not logged (ZOOKEEPER-4409).
+    /// Whether the leader's own clients have all their responses, and the next leader has all
+    /// transactions. Before an election that means every follower: Java 3.8 may lose what it has
+    /// applied and not logged (ZOOKEEPER-4409).
     fn is_drained(
         &self,
         successor: Option<ServerId>,
@@ -373,7 +378,8 @@ impl Leader {
         Ok(is_logged && is_proposed && has_responded)
     }
 
-    /// The learners close their links when they have read the packet. Closing the links here could discard the packet.
+    /// The learners close their links when they have read the packet. Closing the links here could
+    /// discard the packet.
     fn announce(&mut self, successor: ServerId, ctx: &mut Ctx<'_>) -> Phase {
         tracing::info!("server {successor} is the next leader");
         for link in links_where(&self.links, |one| !one.is_live() || one.trailer.is_none()) {

@@ -1,5 +1,6 @@
-//! Takes a learner from FOLLOWERINFO or OBSERVERINFO to UPTODATE: identifies it, agrees on the epoch, and sends the
-//! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
+//! Takes a learner from FOLLOWERINFO or OBSERVERINFO to UPTODATE: identifies it, agrees on the
+//! epoch, and sends the missing transactions. Corresponds to Java's `LearnerHandler.run` up to
+//! UPTODATE, and `syncFollower`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
@@ -97,13 +98,14 @@ impl LearnerMaster for Leader {
 
         let form = HistoryForm::Committed;
         let from_memory = learner.send_from_log(link, after, readable, form, ctx);
-        // These are early commits, or not yet durable on the leader's disk. A learner that has them must not drop them.
+        // These are early commits, or not yet durable on the leader's disk. A learner that has them
+        // must not drop them.
         for txn in self.proposals.between(from_memory, end) {
             ctx.send_committed(link, txn, form);
         }
 
-        // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
-        // configuration is left out here and follows as a proposal.
+        // The learner activates this configuration at UPTODATE. Once the leader is serving, an
+        // uncommitted configuration is left out here and follows as a proposal.
         let config = match self.phase {
             Phase::Serving => ctx.configs.committed(),
             _ => ctx.configs.last_seen(),
@@ -115,8 +117,8 @@ impl LearnerMaster for Leader {
     fn sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.sent(now);
-            // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader
-            // from giving up.
+            // Extends the wait for a quorum, but only for a voter. Observers that come and go must
+            // not keep the leader from giving up.
             if self.phase == Phase::Synchronising && !learner.is_observer {
                 self.since = now;
             }
@@ -134,8 +136,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Ends this epoch if the learner is a voter that has accepted a later one. Otherwise that voter could not follow
-    /// for as long as this epoch lasts.
+    /// Ends this epoch if the learner is a voter that has accepted a later one. Otherwise that
+    /// voter could not follow for as long as this epoch lasts.
     pub(super) fn check_epoch(
         &self,
         link: LinkId,
@@ -180,8 +182,8 @@ impl Leader {
         };
         learner.phase = LinkPhase::Promised(zxid);
 
-        // A learner sends -1 if it had accepted this epoch before, perhaps from another leader. Counting that promise
-        // could give the epoch two leaders (P1).
+        // A learner sends -1 if it had accepted this epoch before, perhaps from another leader.
+        // Counting that promise could give the epoch two leaders (P1).
         let is_first_promise = current != -1;
         if self.phase == Phase::CollectingPromises && is_first_promise {
             let reports_history = zxid != Zxid::NONE;
@@ -201,8 +203,8 @@ impl Leader {
                 ));
             }
 
-            // A learner that reports no history may have had a committed write that this leader lacks (P2). So its
-            // promise counts only if it is excused.
+            // A learner that reports no history may have had a committed write that this leader
+            // lacks (P2). So its promise counts only if it is excused.
             let may_count = reports_history || is_excused;
             if may_count && self.counting.includes(learner.is_observer) {
                 self.promises_from.insert(learner.server);
@@ -221,8 +223,9 @@ impl Leader {
         Ok(())
     }
 
-    /// The ensemble that this leader's copy continues, so that the absent members can rejoin. That is safe in an unused
-    /// epoch. A copy that owes its quorum to empty voters continues none, so that the absent members keep their data.
+    /// The ensemble that this leader's copy continues, so that the absent members can rejoin. That
+    /// is safe in an unused epoch. A copy that owes its quorum to empty voters continues none, so
+    /// that the absent members keep their data.
     pub(super) fn continued_ensemble(&self, ctx: &Ctx<'_>) -> Option<EnsembleId> {
         let own = ctx.disk.record().copy_of?;
 
@@ -269,13 +272,15 @@ impl Leader {
         ctx.disk.set_reached(reached);
     }
 
-    /// The last committed zxid that can be read from the log. Before this server serves, that is the end of the log.
+    /// The last committed zxid that can be read from the log. Before this server serves, that is
+    /// the end of the log.
     pub(super) fn readable(&self, ctx: &Ctx<'_>) -> Zxid {
         self.proposals.committed().min(ctx.disk.durable())
     }
 
-    /// Sends everything that the learner lacks, then NEWLEADER (ZOOKEEPER-3104). All of it is sent as committed, even
-    /// if no quorum has it yet: the learner makes it durable before acknowledging NEWLEADER (ZOOKEEPER-3911).
+    /// Sends everything that the learner lacks, then NEWLEADER (ZOOKEEPER-3104). All of it is sent
+    /// as committed, even if no quorum has it yet: the learner makes it durable before
+    /// acknowledging NEWLEADER (ZOOKEEPER-3911).
     pub(super) fn begin_sync(
         &mut self,
         link: LinkId,
@@ -316,8 +321,8 @@ impl Leader {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
         if zxid != Zxid::new(self.epoch, 0) {
-            // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and may do so first.
-            // These ACKs can be ignored, because the ACK of NEWLEADER covers them.
+            // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and
+            // may do so first. These ACKs can be ignored, because the ACK of NEWLEADER covers them.
             return if zxid <= position {
                 Ok(())
             } else {

@@ -1,7 +1,8 @@
-//! Monitors the learners: which are alive, which lag, and whether there is still a quorum. Corresponds to the loop in
-//! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
+//! Monitors the learners: which are alive, which lag, and whether there is still a quorum.
+//! Corresponds to the loop in Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 //!
-//! Heartbeats add frequent pings, and make a leader without a quorum step down quickly. See [`crate::heartbeat`].
+//! Heartbeats add frequent pings, and make a leader without a quorum step down quickly. See
+//! [`crate::heartbeat`].
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::time::{PeerTime, millis};
@@ -56,11 +57,12 @@ impl Leader {
         }
     }
 
-    /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
-    /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
+    /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit`
+    /// would block the ensemble if the followers hear the pings but cannot respond, because they
+    /// would never start an election.
     ///
-    /// Followers that close their links after a silence are electing another leader. Waiting for them would only keep
-    /// this server's clients without responses, because the lease has run out.
+    /// Followers that close their links after a silence are electing another leader. Waiting for
+    /// them would only keep this server's clients without responses, because the lease has run out.
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let is_heard = |learner: &LearnerLink| {
             !learner.is_live()
@@ -75,7 +77,8 @@ impl Leader {
             .links
             .values()
             .any(|one| one.is_live() && one.lessee().is_none());
-        // A mixed ensemble detects silence only by `syncLimit`. Once there is a successor, followers leave as planned.
+        // A mixed ensemble detects silence only by `syncLimit`. Once there is a successor,
+        // followers leave as planned.
         let is_exempt = is_mixed || self.successor.is_some();
         if is_exempt || ctx.configs.met(is_present) {
             self.heartbeats_without_quorum = 0;
@@ -91,7 +94,8 @@ impl Leader {
             return End::no_contact("too few followers are left");
         }
 
-        // Heartbeats are counted instead of time, so that a pause of this process counts as one interval.
+        // Heartbeats are counted instead of time, so that a pause of this process counts as one
+        // interval.
         self.heartbeats_without_quorum += 1;
         if self.heartbeats_without_quorum * heartbeat.interval <= heartbeat.timeout {
             return Ok(());
@@ -125,9 +129,9 @@ impl Leader {
         }
     }
 
-    /// A learner answered a ping, and has received everything up to the response's zxid. The learner's ACK timeout
-    /// starts now and no earlier, because a proposal may be queued behind everything else that the follower was
-    /// missing.
+    /// A learner answered a ping, and has received everything up to the response's zxid. The
+    /// learner's ACK timeout starts now and no earlier, because a proposal may be queued behind
+    /// everything else that the follower was missing.
     pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: PeerTime) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
@@ -182,7 +186,8 @@ impl Leader {
 
         match self.successor {
             None if !have_quorum => End::no_contact("too few followers are left"),
-            // Followers normally disconnect by themselves. Any that remain find the new leader through an election.
+            // Followers normally disconnect by themselves. Any that remain find the new leader
+            // through an election.
             Some(designated) if !have_quorum || ctx.now >= self.since + ctx.config.sync_limit => {
                 Err(End::Designated(designated))
             }

@@ -1,18 +1,21 @@
-//! The leader: establishes an epoch with a quorum, synchronises learners, then proposes and commits.
+//! The leader: establishes an epoch with a quorum, synchronises learners, then proposes and
+//! commits.
 //!
-//! Must not know what a transaction does, nor how packets travel. This file has the phases; `joining`, `broadcast`,
-//! `reconfig` and `liveness` do the work in them. `learner_link` has the state of each learner, and `proposals` the
-//! outstanding proposals. Corresponds to Java's `Leader`.
+//! Must not know what a transaction does, nor how packets travel. This file has the phases;
+//! `joining`, `broadcast`, `reconfig` and `liveness` do the work in them. `learner_link` has the
+//! state of each learner, and `proposals` the outstanding proposals. Corresponds to Java's
+//! `Leader`.
 //!
 //! ```text
 //! CollectingEpochs -> AcceptingEpoch -> CollectingPromises -> StoringRecord -> Synchronising -> Serving
 //!   quorum of FOLLOWERINFO  acceptedEpoch durable   ACKEPOCH         disk idle      currentEpoch durable,
 //!                                                                                   ACKs of NEWLEADER
 //! ```
-//! Differences from Java: a learner gets no proposals or commits between NEWLEADER and UPTODATE (ZOOKEEPER-4394). The
-//! ACK of NEWLEADER is recognised by its zxid, not by being the first (ZOOKEEPER-4685). Learners are pinged from
-//! NEWLEADER on. A follower that lags too far is disconnected. A serving leader puts the committed configuration into
-//! NEWLEADER, not a proposed one.
+//! Differences from Java: a learner gets no proposals or commits between NEWLEADER and UPTODATE
+//! (ZOOKEEPER-4394). The ACK of NEWLEADER is recognised by its zxid, not by being the first
+//! (ZOOKEEPER-4685). Learners are pinged from NEWLEADER on. A follower that lags too far is
+//! disconnected. A serving leader puts the committed configuration into NEWLEADER, not a proposed
+//! one.
 
 mod broadcast;
 mod hand_over;
@@ -48,14 +51,16 @@ pub(super) struct Leader {
     phase: Phase,
     /// When the phase began.
     since: PeerTime,
-    /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
+    /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its
+    /// accepted epochs.
     epoch: Epoch,
     tag: EpochTag,
-    /// The current epoch and last zxid when this leader started. A learner that is ahead of them should lead instead.
+    /// The current epoch and last zxid when this leader started. A learner that is ahead of them
+    /// should lead instead.
     credentials: (Epoch, Zxid),
     counting: Counting,
-    /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the initial history. Each
-    /// set can include this server.
+    /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the
+    /// initial history. Each set can include this server.
     epochs_from: BTreeSet<ServerId>,
     promises_from: BTreeSet<ServerId>,
     history_at: BTreeSet<ServerId>,
@@ -71,14 +76,15 @@ pub(super) struct Leader {
     /// Learners have synced or disconnected since the last [`Output::Synced`].
     pub(super) links_changed: bool,
     proposals: Proposals,
-    /// The last early commit that each follower was sent. Outlives the link, because the follower may have applied it.
+    /// The last early commit that each follower was sent. Outlives the link, because the follower
+    /// may have applied it.
     early_commits: BTreeMap<ServerId, Zxid>,
     /// A configuration that is proposed and not committed yet.
     reconfig: Option<(Zxid, Membership)>,
     overlap: Option<Overlap>,
     hand_over: Option<HandOver>,
-    /// The next leader, if a committed configuration or a hand-over designated another server. Once set, this server
-    /// commits nothing more.
+    /// The next leader, if a committed configuration or a hand-over designated another server. Once
+    /// set, this server commits nothing more.
     successor: Option<ServerId>,
     syncs: Syncs,
     /// The sequence number of the last ping to live learners.
@@ -101,21 +107,22 @@ enum Phase {
     CollectingEpochs,
     AcceptingEpoch,
     CollectingPromises,
-    /// The leader waits until a changed member record is durable: a new identity, or that its data is no longer lost. An
-    /// ordinary election changes neither.
+    /// The leader waits until a changed member record is durable: a new identity, or that its data
+    /// is no longer lost. An ordinary election changes neither.
     StoringRecord,
     Synchronising,
     Serving,
 }
 
-/// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A leader that needs
-/// them, or has a copy, skips this many epochs, so as not to reuse zxids that observers and clients have seen.
+/// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A
+/// leader that needs them, or has a copy, skips this many epochs, so as not to reuse zxids that
+/// observers and clients have seen.
 pub const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
 
 impl Leader {
-    /// `floor` is the highest epoch that another server is known to have accepted. `attempts` counts how often this
-    /// server started leading since it last served. The grace period doubles with each attempt, so that voters on a
-    /// slow network eventually join in time.
+    /// `floor` is the highest epoch that another server is known to have accepted. `attempts`
+    /// counts how often this server started leading since it last served. The grace period doubles
+    /// with each attempt, so that voters on a slow network eventually join in time.
     pub(super) fn new(
         floor: Epoch,
         attempts: u32,
@@ -206,8 +213,8 @@ impl Leader {
         deadlines.fold(self.next_pass, PeerTime::min)
     }
 
-    /// When to give up for lack of a quorum. `None` while serving, and while a voter is receiving a snapshot or
-    /// history: a new election would not speed that up.
+    /// When to give up for lack of a quorum. `None` while serving, and while a voter is receiving a
+    /// snapshot or history: a new election would not speed that up.
     fn gives_up_at(&self, config: &PeerConfig) -> Option<PeerTime> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
         let limit = self.since + config.init_limit;
@@ -284,14 +291,16 @@ impl Leader {
         Ok(())
     }
 
-    /// A voter that elected this server now votes for another server, or in another round. The others will probably
-    /// elect a different leader without notifying this one, so it only waits for voters that are already connecting.
+    /// A voter that elected this server now votes for another server, or in another round. The
+    /// others will probably elect a different leader without notifying this one, so it only waits
+    /// for voters that are already connecting.
     pub(super) fn vote_withdrawn(&mut self, now: PeerTime) {
         self.vote_withdrawn_at.get_or_insert(now);
     }
 
-    /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the quorum has been missing
-    /// for too long, because other voters may be waiting in vain. Corresponds to Java's `Leader.reportLookingSid`.
+    /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the
+    /// quorum has been missing for too long, because other voters may be waiting in vain.
+    /// Corresponds to Java's `Leader.reportLookingSid`.
     pub(super) fn voter_looks(&self, voter: ServerId, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_too_long = |max: Duration| ctx.now > self.since + max;
         if self.phase == Phase::CollectingEpochs
@@ -375,8 +384,8 @@ impl Leader {
         }
     }
 
-    /// Stores the timeline and the current epoch. The learners synchronise meanwhile, as in Java, and make the same two
-    /// writes. So the timeline adds no wait for a disk to a failover.
+    /// Stores the timeline and the current epoch. The learners synchronise meanwhile, as in Java,
+    /// and make the same two writes. So the timeline adds no wait for a disk to a failover.
     fn enter_epoch(&mut self, ctx: &mut Ctx<'_>) {
         self.enter(Phase::Synchronising, ctx);
 
@@ -399,7 +408,8 @@ impl Leader {
         }
     }
 
-    /// A quorum has this leader's initial history, so that history is committed and the epoch is established.
+    /// A quorum has this leader's initial history, so that history is committed and the epoch is
+    /// established.
     fn activate(&mut self, ctx: &mut Ctx<'_>) {
         self.enter(Phase::Serving, ctx);
         let history = self.proposals.last();
@@ -476,8 +486,8 @@ impl Leader {
 
 /// Draws the tag of a new epoch from the process's random number and the time.
 ///
-/// A process leads each epoch only once, so the number alone would do. The time tells apart two runs of a
-/// virtual machine that was reverted with its memory.
+/// A process leads each epoch only once, so the number alone would do. The time tells apart two
+/// runs of a virtual machine that was reverted with its memory.
 fn draw_tag(ctx: &Ctx<'_>) -> EpochTag {
     let time = ctx.now.as_millis().cast_unsigned();
     EpochTag(ctx.config.fresh_identity.0 ^ time)

@@ -1,8 +1,10 @@
-//! Reconfiguration on the leader: a new configuration is proposed, needs two quorums, and may transfer leadership.
+//! Reconfiguration on the leader: a new configuration is proposed, needs two quorums, and may
+//! transfer leadership.
 //!
-//! A reconfiguration is a transaction, and prep allows one at a time. From its proposal until the new configuration is
-//! active, every commit needs a quorum of the old members and one of the new. A member writes the proposed
-//! configuration before logging the transaction, so its acknowledgement covers both.
+//! A reconfiguration is a transaction, and prep allows one at a time. From its proposal until the
+//! new configuration is active, every commit needs a quorum of the old members and one of the new.
+//! A member writes the proposed configuration before logging the transaction, so its
+//! acknowledgement covers both.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +21,9 @@ use crate::quorum::Quorum;
 use crate::role::{Ctx, End, reconfig_of};
 use crate::{Output, Txn};
 
-/// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the old members: servers
-/// that have these proposals may not know of the commit, and would then elect an old member regardless of what its log
-/// lacks.
+/// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the
+/// old members: servers that have these proposals may not know of the commit, and would then elect
+/// an old member regardless of what its log lacks.
 #[derive(Debug)]
 pub(super) struct Overlap {
     old: Quorum,
@@ -29,8 +31,8 @@ pub(super) struct Overlap {
     last: Zxid,
     /// A quorum of the old members has acknowledged up to here. Some of them may have left since.
     acked: Zxid,
-    /// Old members that have persisted the commit. They will not follow a leader that does not know of it, so they
-    /// count as having acknowledged everything.
+    /// Old members that have persisted the commit. They will not follow a leader that does not know
+    /// of it, so they count as having acknowledged everything.
     informed: BTreeSet<ServerId>,
     since: PeerTime,
 }
@@ -48,8 +50,9 @@ impl Leader {
         }
     }
 
-    /// Looks for a reconfiguration among new proposals. The configuration is written before its transaction, so a
-    /// server that acknowledges the transaction knows that two quorums are needed from then on.
+    /// Looks for a reconfiguration among new proposals. The configuration is written before its
+    /// transaction, so a server that acknowledges the transaction knows that two quorums are needed
+    /// from then on.
     pub(super) fn see_config(&mut self, txns: &[Txn], ctx: &mut Ctx<'_>) {
         if !ctx.config.reconfig_enabled {
             return;
@@ -65,7 +68,8 @@ impl Leader {
 
     /// Commits and activates a configuration.
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
-        // The successor and the overlap depend on the old configuration, so they are determined before the commit.
+        // The successor and the overlap depend on the old configuration, so they are determined
+        // before the commit.
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
         self.overlap = (last > at).then(|| Overlap {
@@ -102,9 +106,9 @@ impl Leader {
         self.hand_over(designated, ctx);
     }
 
-    /// How far the leader can commit when a quorum of the active configuration has acknowledged `to`. If `to` is past
-    /// the [`Overlap`], that quorum has already persisted the new configuration, and the old members are no longer
-    /// needed.
+    /// How far the leader can commit when a quorum of the active configuration has acknowledged
+    /// `to`. If `to` is past the [`Overlap`], that quorum has already persisted the new
+    /// configuration, and the old members are no longer needed.
     pub(super) fn with_old_members(&mut self, to: Zxid, ctx: &Ctx<'_>) -> Zxid {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
@@ -125,8 +129,8 @@ impl Leader {
         to.min(acked)
     }
 
-    /// A learner connected with the active configuration. A follower that becomes an observer disconnects at the commit
-    /// and returns this way, without sending further ACKs.
+    /// A learner connected with the active configuration. A follower that becomes an observer
+    /// disconnects at the commit and returns this way, without sending further ACKs.
     pub(super) fn knows_config(&mut self, server: ServerId, ctx: &mut Ctx<'_>) {
         if let Some(overlap) = &mut self.overlap
             && overlap.old.is_voter(server)
@@ -136,8 +140,8 @@ impl Leader {
         }
     }
 
-    /// Requests a proposal past the overlap if there is none. The old members may never be heard from again: they may
-    /// have been stopped, or may observe through a follower.
+    /// Requests a proposal past the overlap if there is none. The old members may never be heard
+    /// from again: they may have been stopped, or may observe through a follower.
     pub(super) fn ask_for_later_proposal(&self, out: &mut Vec<Output>) {
         let is_last = |overlap: &Overlap| overlap.last == self.proposals.last();
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_last) {
@@ -145,8 +149,8 @@ impl Leader {
         }
     }
 
-    /// Steps down if the old members are gone and no later proposal is acknowledged within `syncLimit`. The next epoch
-    /// commits the proposals that were waiting for them.
+    /// Steps down if the old members are gone and no later proposal is acknowledged within
+    /// `syncLimit`. The next epoch commits the proposals that were waiting for them.
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since + ctx.config.sync_limit;
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
@@ -163,8 +167,8 @@ impl Leader {
         }
     }
 
-    /// The leader in the new configuration: this server, if it remains a voter at the same addresses. Otherwise the
-    /// voter with the highest acknowledged zxid.
+    /// The leader in the new configuration: this server, if it remains a voter at the same
+    /// addresses. Otherwise the voter with the highest acknowledged zxid.
     pub(super) fn designated(&self, at: Zxid, config: &Membership, ctx: &Ctx<'_>) -> ServerId {
         if stays(self.id, ctx.configs.committed(), config) {
             return self.id;

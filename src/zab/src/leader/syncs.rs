@@ -1,10 +1,11 @@
 //! Sync requests: after a sync, a client sees everything that any client was told before.
 //!
-//! So the leader has to be sure that it was still the leader when the sync arrived. The leader may have been paused or
-//! partitioned while the others elected a new one. Leadership is confirmed when a quorum answers a ping sent after the
-//! sync arrived, or acknowledges a proposal made after it. A partner's sync needs neither: the partner takes the
-//! response only while it still follows this leader, and the two are a quorum. Java's leader responds immediately
-//! (ZOOKEEPER-2136). One ping at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
+//! So the leader has to be sure that it was still the leader when the sync arrived. The leader may
+//! have been paused or partitioned while the others elected a new one. Leadership is confirmed when
+//! a quorum answers a ping sent after the sync arrived, or acknowledges a proposal made after it. A
+//! partner's sync needs neither: the partner takes the response only while it still follows this
+//! leader, and the two are a quorum. Java's leader responds immediately (ZOOKEEPER-2136). One ping
+//! at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,8 +52,9 @@ impl Syncs {
         self.0.remove(&Some(link));
     }
 
-    /// Call before the source gets the commit of `zxid`, which must not overtake an earlier sync. These syncs need no
-    /// ping, because the quorum of that commit was in this epoch after they arrived.
+    /// Call before the source gets the commit of `zxid`, which must not overtake an earlier sync.
+    /// These syncs need no ping, because the quorum of that commit was in this epoch after they
+    /// arrived.
     pub(super) fn respond_before(&mut self, source: SyncSource, zxid: Zxid, ctx: &mut Ctx<'_>) {
         self.respond_while(source, |sync| sync.after < zxid, ctx);
     }
@@ -102,7 +104,8 @@ impl Leader {
             _ => self.proposals.last().max(prepared),
         };
 
-        // A partner and this leader are a quorum, so no ping is needed, and the partner itself waits for the zxid (P9).
+        // A partner and this leader are a quorum, so no ping is needed, and the partner itself
+        // waits for the zxid (P9).
         if let Some(link) = source
             && self.links[&link].is_partner(ctx)
             && !self.syncs.has_pending(link)
@@ -116,8 +119,8 @@ impl Leader {
         self.respond_to_syncs(ctx);
     }
 
-    /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the follower only counts
-    /// for them once it answers a new ping.
+    /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the
+    /// follower only counts for them once it answers a new ping.
     pub(super) fn require_new_ping(&mut self) {
         for sync in self.syncs.0.values_mut().flatten() {
             sync.ping = self.pinged + 1;

@@ -1,4 +1,5 @@
-//! Discovery on the learner: identifies this server, accepts the leader's epoch, and reports the last zxid.
+//! Discovery on the learner: identifies this server, accepts the leader's epoch, and reports the
+//! last zxid.
 //!
 //! Corresponds to Java's `Learner.registerWithLeader`.
 
@@ -74,8 +75,8 @@ impl Learner {
             self.phase = Phase::Promising(epoch);
             ctx.disk.write(Write::AcceptedEpoch(epoch), ctx.out);
         } else {
-            // The epoch was already accepted, perhaps from another leader. With -1 this ACKEPOCH does not count towards
-            // a quorum.
+            // The epoch was already accepted, perhaps from another leader. With -1 this ACKEPOCH
+            // does not count towards a quorum.
             self.ack_epoch(link, epoch, -1, ctx);
         }
         Ok(())
@@ -88,9 +89,9 @@ impl Learner {
         current: i32,
         ctx: &mut Ctx<'_>,
     ) {
-        // A new leader needs a quorum of ACKEPOCHs, and one that requests a snapshot does not count. If this server
-        // cannot use the DIFF or TRUNC that arrives instead, the learner reconnects in the same epoch and requests the
-        // snapshot then.
+        // A new leader needs a quorum of ACKEPOCHs, and one that requests a snapshot does not
+        // count. If this server cannot use the DIFF or TRUNC that arrives instead, the learner
+        // reconnects in the same epoch and requests the snapshot then.
         let may_count = current != -1;
         let last = ctx.disk.log().last();
         let is_from_backup = ctx.disk.is_from_backup(last);
@@ -111,8 +112,9 @@ impl Learner {
 
     /// Replaces this server's timeline with the leader's, which is empty if the leader keeps none.
     ///
-    /// Call when the leader begins to synchronise, which shows that a quorum has promised its epoch. The timeline precedes
-    /// the history, because after a crash the old timeline could give the leader's transactions a wrong tag.
+    /// Call when the leader begins to synchronise, which shows that a quorum has promised its
+    /// epoch. The timeline precedes the history, because after a crash the old timeline could give
+    /// the leader's transactions a wrong tag.
     pub(super) fn store_timeline(&mut self, ctx: &mut Ctx<'_>) {
         let timeline = std::mem::take(&mut self.next_timeline);
         ctx.disk
@@ -120,8 +122,9 @@ impl Learner {
     }
 }
 
-/// Handles the leader's response to ACKEPOCH. `wants_snapshot` says that the ACKEPOCH reported no zxid, to request a
-/// snapshot. [`End::Resync`] reconnects to the same leader, without an election, to make that request.
+/// Handles the leader's response to ACKEPOCH. `wants_snapshot` says that the ACKEPOCH reported no
+/// zxid, to request a snapshot. [`End::Resync`] reconnects to the same leader, without an election,
+/// to make that request.
 pub(super) fn begin_sync(
     link: LinkId,
     epoch: Epoch,
@@ -144,25 +147,28 @@ pub(super) fn begin_sync(
             ctx.disk.receive_snapshot(link, ctx.out);
             return Ok(Phase::Receiving(epoch, zxid));
         }
-        // The leader was not told where this log ends, so its DIFF or TRUNC cannot be based on this log.
+        // The leader was not told where this log ends, so its DIFF or TRUNC cannot be based on this
+        // log.
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
             return End::look("the leader did not send the requested snapshot");
         }
-        // The leader may have other transactions under the zxids of a backup. In this case and the next, the ACKEPOCH
-        // did not request a snapshot, because it would then not have counted towards a new leader's quorum.
+        // The leader may have other transactions under the zxids of a backup. In this case and the
+        // next, the ACKEPOCH did not request a snapshot, because it would then not have counted
+        // towards a new leader's quorum.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_from_backup(last) => {
             let why = "the data is from a backup, and needs a snapshot";
             return Err(End::Resync(why.to_owned()));
         }
-        // The leader's snapshot may fit where more log does not. A server that is up to date has nothing to append.
+        // The leader's snapshot may fit where more log does not. A server that is up to date has
+        // nothing to append.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_outgrown() && zxid != last => {
             let why = "the disk has no space for more of the log";
             return Err(End::Resync(why.to_owned()));
         }
         PacketKind::DIFF => {}
         PacketKind::TRUNC if zxid == last => {}
-        // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer, and may send that
-        // zxid by mistake.
+        // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer,
+        // and may send that zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
             return Err(End::Resync("TRUNC would discard the whole log".to_owned()));
         }

@@ -1,4 +1,5 @@
-//! Decides when a learner watches its leader for silence with the [`Monitor`]. See [`crate::heartbeat`].
+//! Decides when a learner watches its leader for silence with the [`Monitor`]. See
+//! [`crate::heartbeat`].
 
 use std::time::Duration;
 
@@ -13,9 +14,11 @@ use crate::heartbeat::Monitor;
 use crate::role::{Ctx, End};
 
 impl Learner {
-    /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`. Packets that overtake
-    /// proposals do not, because a leader whose disk hangs may send nothing else.
-    /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only what has arrived.
+    /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`.
+    /// Packets that overtake proposals do not, because a leader whose disk hangs may send nothing
+    /// else.
+    /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only
+    /// what has arrived.
     pub(super) fn monitor_packet(&mut self, packet: &mut QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = if is_lease {
@@ -59,8 +62,9 @@ impl Learner {
         }
     }
 
-    /// Another voter has no leader. If this server hears nothing either, the leader has probably failed, and the
-    /// election needs this server's vote. That includes a server that is rejoining a leader which it has suspected.
+    /// Another voter has no leader. If this server hears nothing either, the leader has probably
+    /// failed, and the election needs this server's vote. That includes a server that is rejoining
+    /// a leader which it has suspected.
     pub(crate) fn other_voter_looks(&mut self, is_later_round: bool, ctx: &Ctx<'_>) {
         self.is_leader_doubted |= is_later_round && ctx.detector.suspects(self.leader);
         if let Some(monitor) = &mut self.monitor {

@@ -1,15 +1,18 @@
-//! A server joining a leader: discovery and synchronisation, up to the point where it serves clients.
+//! A server joining a leader: discovery and synchronisation, up to the point where it serves
+//! clients.
 //!
-//! The broadcast phase is in `follower` and `observer`. Must not know how packets travel or how the disk works. Each
-//! acknowledgement is held back until the matching write is durable. Corresponds to Java's `Learner`.
+//! The broadcast phase is in `follower` and `observer`. Must not know how packets travel or how the
+//! disk works. Each acknowledgement is held back until the matching write is durable. Corresponds
+//! to Java's `Learner`.
 //!
 //! ```text
 //! Dialling -> Greeting -> Promising -> Asking -> Syncing -> Entering -> Acknowledged -> Serving
 //!   FOLLOWERINFO  LEADERINFO  ACKEPOCH  |  ^   NEWLEADER   ACK         UPTODATE
 //!                                       +--+ SNAP: Receiving, and Comparing if the own log goes further
 //! ```
-//! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request (ZOOKEEPER-2846), and
-//! everything received during synchronisation is logged before NEWLEADER is acknowledged (ZOOKEEPER-3911).
+//! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request
+//! (ZOOKEEPER-2846), and everything received during synchronisation is logged before NEWLEADER is
+//! acknowledged (ZOOKEEPER-3911).
 
 mod discovery;
 mod heartbeats;
@@ -69,9 +72,10 @@ enum Phase {
     Asking(Epoch),
     /// A snapshot is being received. The next packet means that it is complete.
     Receiving(Epoch, Zxid),
-    /// The snapshot is complete, but the local log reaches at least as far, or may have before data was lost. With only
-    /// the snapshot, this server would vote without transactions whose commit may depend on its ACK. So the server
-    /// first waits for the transactions that follow the snapshot.
+    /// The snapshot is complete, but the local log reaches at least as far, or may have before data
+    /// was lost. With only the snapshot, this server would vote without transactions whose commit
+    /// may depend on its ACK. So the server first waits for the transactions that follow the
+    /// snapshot.
     Comparing(Comparison),
     Syncing(Sync),
     /// NEWLEADER arrived. The history and the current epoch are being written.
@@ -86,8 +90,8 @@ enum Broadcast {
     Observer(Observer),
 }
 
-/// The greeting names a configuration, and the leader relies on this server never voting under an older one again. That
-/// configuration may have come with the notification that ended the election.
+/// The greeting names a configuration, and the leader relies on this server never voting under an
+/// older one again. That configuration may have come with the notification that ended the election.
 fn dial_once_config_is_durable(leader: ServerId, ctx: &mut Ctx<'_>) {
     if !ctx.disk.is_writing_committed_config() {
         ctx.out.push(Output::Dial(leader));
@@ -239,7 +243,8 @@ impl Learner {
         out.extend(self.link.map(Output::Close));
     }
 
-    /// Brings the old tree back if the role ends during a snapshot. The next role waits for that, as for any write.
+    /// Brings the old tree back if the role ends during a snapshot. The next role waits for that,
+    /// as for any write.
     fn drop_snapshot(&self, disk: &mut Disk, out: &mut Vec<Output>) {
         if let (Some(link), Phase::Receiving(..) | Phase::Comparing(_)) = (self.link, &self.phase) {
             disk.write(Write::DropSnapshot(link), out);
@@ -323,8 +328,8 @@ impl Learner {
         match (&mut self.phase, mark) {
             (Phase::Promising(epoch), Mark::AcceptedEpoch(accepted)) if *epoch == accepted => {
                 let epoch = *epoch;
-                // Report the current epoch, not the newly accepted one: it identifies the history that the log belongs
-                // to.
+                // Report the current epoch, not the newly accepted one: it identifies the history
+                // that the log belongs to.
                 let Ok(current) = i32::try_from(ctx.disk.current_epoch().0) else {
                     return End::look("the epoch does not fit the protocol");
                 };

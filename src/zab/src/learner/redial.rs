@@ -1,7 +1,8 @@
 //! Dials the leader again if a new link closes at once.
 //!
-//! A follower may dial before the elected leader listens. The driver retries a refused connection. But a proxy in front
-//! of the quorum port accepts the connection and then closes it, so such a close is retried here.
+//! A follower may dial before the elected leader listens. The driver retries a refused connection.
+//! But a proxy in front of the quorum port accepts the connection and then closes it, so such a
+//! close is retried here.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Synchronisation on the learner: a snapshot or a log range, then the transactions that follow, up to UPTODATE.
+//! Synchronisation on the learner: a snapshot or a log range, then the transactions that follow, up
+//! to UPTODATE.
 //!
 //! Corresponds to Java's `Learner.syncWithLeader`.
 
@@ -36,7 +37,8 @@ pub(super) struct Sync {
 pub(super) struct Comparison {
     pub(super) epoch: Epoch,
     snapshot: Zxid,
-    /// The last entry of the local log that is known to be in the leader's history. All earlier entries are too.
+    /// The last entry of the local log that is known to be in the leader's history. All earlier
+    /// entries are too.
     common: Option<Zxid>,
     /// The packets that followed the snapshot.
     packets: Vec<QuorumPacket>,
@@ -69,10 +71,10 @@ impl Learner {
         });
     }
 
-    /// Enough of the leader's history has arrived to decide. If the local log matches that history at least up to the
-    /// delivered zxid, the snapshot is not needed: only entries that the leader does not have are truncated. But a
-    /// snapshot that covers the whole log is always installed, because `forceSnapshotSync` exists to replace a diverged
-    /// tree.
+    /// Enough of the leader's history has arrived to decide. If the local log matches that history
+    /// at least up to the delivered zxid, the snapshot is not needed: only entries that the leader
+    /// does not have are truncated. But a snapshot that covers the whole log is always installed,
+    /// because `forceSnapshotSync` exists to replace a diverged tree.
     pub(super) fn compare(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let phase = std::mem::replace(&mut self.phase, Phase::Dialling);
         let Phase::Comparing(Comparison {
@@ -105,7 +107,8 @@ impl Learner {
                 committed
             }
             None => {
-                // Until the history after the snapshot is durable, the member lacks what it may have acknowledged.
+                // Until the history after the snapshot is durable, the member lacks what it may
+                // have acknowledged.
                 if snapshot < log.last() {
                     ctx.disk
                         .update_record(|record| record.has_lost_data = true, ctx.out);
@@ -197,9 +200,11 @@ impl Learner {
         identity::learn(trailer.as_ref(), ctx);
         ctx.disk.fenced_since = trailer.and_then(|trailer| trailer.fenced_since);
 
-        // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a crash.
+        // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a
+        // crash.
         ctx.disk.update_record(MemberRecord::mark_intact, ctx.out);
-        // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
+        // Writes complete in order, so once the epoch is durable, so is the history before it
+        // (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
@@ -217,9 +222,9 @@ impl Learner {
         ctx.disk.commit(sync.committed, ctx.out);
         ctx.disk.has_caught_up();
 
-        // Java leaders may also send an uncommitted configuration, which is only activated when its transaction
-        // commits. The initial configuration has no transaction, and one from an earlier epoch became active with this
-        // epoch.
+        // Java leaders may also send an uncommitted configuration, which is only activated when its
+        // transaction commits. The initial configuration has no transaction, and one from an
+        // earlier epoch became active with this epoch.
         let is_settled = |config: &Membership| {
             let version = config.version;
             version.epoch() < epoch || version.counter() == 0 || version <= sync.committed
@@ -275,8 +280,9 @@ impl Comparison {
         self.packets.push(packet);
     }
 
-    /// Whether the packet comes after all history, or far beyond the local log. In both cases the rest of the history
-    /// cannot change the outcome. A server that may have lost data has no vote before NEWLEADER either way.
+    /// Whether the packet comes after all history, or far beyond the local log. In both cases the
+    /// rest of the history cannot change the outcome. A server that may have lost data has no vote
+    /// before NEWLEADER either way.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
             || self.bytes_beyond > COMPARED_BYTES_MAX

@@ -1,10 +1,11 @@
 //! Bounds how far a member's tree may run ahead of its log: "A quorum of disks" in `PROTOCOL.md`.
 //!
-//! A member proposes and applies without waiting for its own disk. What its log still lacks is the **backlog**. If the
-//! backlog gets too old or too large, the member leaves its role and closes its connections; a leader hands over first.
+//! A member proposes and applies without waiting for its own disk. What its log still lacks is the
+//! **backlog**. If the backlog gets too old or too large, the member leaves its role and closes its
+//! connections; a leader hands over first.
 //!
-//! A disk counts as stalled only if other disks have committed what this one lacks. If all disks are slow, no member
-//! could serve the clients better.
+//! A disk counts as stalled only if other disks have committed what this one lacks. If all disks
+//! are slow, no member could serve the clients better.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use super::{Peer, Role};
 use crate::role::End;
 use crate::{Output, Status};
 
-/// Replaces `syncLimit` while clients wait for the disk, because the backlog is full. A healthy disk
-/// catches up with a burst within this time.
+/// Replaces `syncLimit` while clients wait for the disk, because the backlog is full. A healthy
+/// disk catches up with a burst within this time.
 pub(super) const BLOCKING_MAX: Duration = Duration::from_secs(2);
 
 const STALLED: &str = "the disk of dataLogDir does not keep up with the other members";
@@ -59,8 +60,9 @@ impl Peer {
                 ref mut age,
                 ref mut checked_at,
             } if durable < last => {
-                // Pings and `Input::DataDir` keep the gaps between steps short. A long gap is a pause of the process, in
-                // which the log writer could not run either, so no gap counts for more than half of the shorter limit.
+                // Pings and `Input::DataDir` keep the gaps between steps short. A long gap is a
+                // pause of the process, in which the log writer could not run either, so no gap
+                // counts for more than half of the shorter limit.
                 let gap_max = age_max.min(BLOCKING_MAX) / 2;
                 *age += gap_max.min(now - *checked_at);
                 *checked_at = now;

@@ -1,10 +1,12 @@
-//! Keeps the notifications of foreign members away from the election. [`crate::identity`] has the rules.
+//! Keeps the notifications of foreign members away from the election. [`crate::identity`] has the
+//! rules.
 //!
-//! A LOOKING foreign server gets a **refusal**, so that both sides know. A refusal holds no vote and gets no response.
+//! A LOOKING foreign server gets a **refusal**, so that both sides know. A refusal holds no vote
+//! and gets no response.
 //!
-//! A member that is not serving **abstains** while it hears from a successor of its ensemble, so that old members form
-//! no quorum beside a recovered ensemble. The successor may be a clone or a forgery. So the member stores nothing, and
-//! still joins a leader that has a quorum.
+//! A member that is not serving **abstains** while it hears from a successor of its ensemble, so
+//! that old members form no quorum beside a recovered ensemble. The successor may be a clone or a
+//! forgery. So the member stores nothing, and still joins a leader that has a quorum.
 
 use base::ids::ServerId;
 use base::time::PeerTime;
@@ -42,7 +44,8 @@ impl Peer {
         }
     }
 
-    /// Why the last notification with this server id is foreign to the data that this server has now, if it is.
+    /// Why the last notification with this server id is foreign to the data that this server has
+    /// now, if it is.
     pub fn why_foreign(&self, server: ServerId) -> Option<Foreign> {
         let other = self.foreign.get(&server)?;
         identity::foreign(&self.disk.trailer(), Some(other))
@@ -52,8 +55,8 @@ impl Peer {
         self.why_foreign(server).is_some()
     }
 
-    /// Whether the election may see this notification. Removes a vote for a foreign server, which a member without
-    /// an identity may have adopted and passed on.
+    /// Whether the election may see this notification. Removes a vote for a foreign server, which a
+    /// member without an identity may have adopted and passed on.
     pub(super) fn screen(
         &mut self,
         now: PeerTime,
@@ -110,7 +113,8 @@ impl Peer {
         }
     }
 
-    /// Ends the abstention if `is_gone` holds for the successor and for the time until which it counts as heard.
+    /// Ends the abstention if `is_gone` holds for the successor and for the time until which it
+    /// counts as heard.
     pub(super) fn end_abstention_if(
         &mut self,
         is_gone: impl FnOnce(ServerId, PeerTime) -> bool,
@@ -125,7 +129,8 @@ impl Peer {
         }
     }
 
-    /// Remembers a foreign server, and withdraws any vote for that server that was adopted from another voter.
+    /// Remembers a foreign server, and withdraws any vote for that server that was adopted from
+    /// another voter.
     fn note_foreign(
         &mut self,
         now: PeerTime,

@@ -1,5 +1,6 @@
-//! A planned hand-over outside the leader: relays requests and refusals, accepts offers, follows the successor, and
-//! falls back to an election if the successor's epoch does not get started. `leader::hand_over` has the protocol.
+//! A planned hand-over outside the leader: relays requests and refusals, accepts offers, follows
+//! the successor, and falls back to an election if the successor's epoch does not get started.
+//! `leader::hand_over` has the protocol.
 
 use base::ids::{LinkId, ServerId};
 use base::time::PeerTime;
@@ -54,8 +55,8 @@ impl Peer {
         }
     }
 
-    /// A leader whose `dataDir` hangs still serves, so stepping down would be wrong: if the other members' disks hang
-    /// too, nobody can store a new epoch.
+    /// A leader whose `dataDir` hangs still serves, so stepping down would be wrong: if the other
+    /// members' disks hang too, nobody can store a new epoch.
     pub(super) fn check_data_dir(
         &mut self,
         now: PeerTime,
@@ -122,7 +123,8 @@ impl Peer {
                 tracing::info!("the leader hands over to server {successor}");
                 return Err(End::HandedOver(successor));
             }
-            // An observer master does not remember who has asked. Only the requester knows the ticket.
+            // An observer master does not remember who has asked. Only the requester knows the
+            // ticket.
             HandOverMessage::Refused { why, ticket } => {
                 let observers = self.synced_ferrokeepers().into_keys().map(Some);
                 for link in observers.chain([None]) {
@@ -159,13 +161,15 @@ impl Peer {
         }
     }
 
-    /// When to give up on the successor. The successor may have died, or the old leader before a quorum was told.
+    /// When to give up on the successor. The successor may have died, or the old leader before a
+    /// quorum was told.
     pub(super) fn successor_deadline(&self) -> Option<PeerTime> {
         let due = self.successor_due?;
         match &self.role {
             Role::Leading(leader) => leader.lacks_learners(&self.configs).then_some(due),
             Role::Learning(learner) if learner.link().is_none() => Some(due),
-            // The successor has opened its port, and sends nothing until its disk has stored the epoch.
+            // The successor has opened its port, and sends nothing until its disk has stored the
+            // epoch.
             Role::Learning(learner) if learner.awaits_leader_info() => {
                 Some(due + self.config.sync_limit / 2)
             }

@@ -1,7 +1,8 @@
 //! A member of an ensemble: its current role, and the state that outlives roles.
 //!
-//! Must not know how a role works. Only this module ends a role and starts the next. In between it waits for all disk
-//! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
+//! Must not know how a role works. Only this module ends a role and starts the next. In between it
+//! waits for all disk writes to complete, so that each role starts with a stable log
+//! (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
 mod backlog;
 mod foreign;
@@ -57,13 +58,15 @@ pub struct Peer {
     accepted_elsewhere: Epoch,
     /// When this server last stepped down, and the cooldown before the next step-down.
     stepped_down: Option<(PeerTime, Duration)>,
-    /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
+    /// How often this server gave up leading because a voter that had elected it went back to
+    /// LOOKING.
     deserted: u64,
     /// How often this server started leading since it last served.
     attempts: u32,
     /// The listed servers whose last notification was foreign, with that notification's trailer.
     foreign: BTreeMap<ServerId, Trailer>,
-    /// While this server abstains: a server of an ensemble that succeeds this one, and until when it counts as heard.
+    /// While this server abstains: a server of an ensemble that succeeds this one, and until when
+    /// it counts as heard.
     superseded_by: Option<(ServerId, PeerTime)>,
     /// In a role that began with a hand-over: by when the successor has to start an epoch.
     successor_due: Option<PeerTime>,
@@ -75,14 +78,15 @@ type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
 /// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
-/// How long a member that has just started stays out of an election of Java voters: about as long as a JVM starts.
+/// How long a member that has just started stays out of an election of Java voters: about as long
+/// as a JVM starts.
 const JAVA_START_PAUSE: Duration = Duration::from_secs(1);
 /// The initial and the maximum cooldown before a leader steps down again.
 const COOLDOWN_MIN: Duration = Duration::from_secs(30);
 const COOLDOWN_MAX: Duration = Duration::from_secs(600);
 
-/// The cooldown that applies if the server steps down now and is re-elected. `None` during the previous cooldown: the
-/// other disks are probably full as well, and leadership should not flap.
+/// The cooldown that applies if the server steps down now and is re-elected. `None` during the
+/// previous cooldown: the other disks are probably full as well, and leadership should not flap.
 fn step_down_cooldown(before: Option<(PeerTime, Duration)>, now: PeerTime) -> Option<Duration> {
     match before {
         Some((at, pause)) if now < at + pause => None,
@@ -190,8 +194,8 @@ impl Peer {
         }
     }
 
-    /// The disk has no space to extend the log. The next leader is asked for a snapshot: its tree may have shrunk, and
-    /// installing the snapshot deletes the old tree and log.
+    /// The disk has no space to extend the log. The next leader is asked for a snapshot: its tree
+    /// may have shrunk, and installing the snapshot deletes the old tree and log.
     pub fn log_is_outgrown(&mut self) {
         self.disk.outgrown();
     }
@@ -200,7 +204,8 @@ impl Peer {
         self.disk.is_outgrown()
     }
 
-    /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes backwards.
+    /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes
+    /// backwards.
     pub fn step(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         let taken = self.take(now, input, out);
@@ -432,8 +437,8 @@ impl Peer {
         }
 
         if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
-            // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
-            // will resend its notification.
+            // Anyone can claim to be a new server, so only notifications from listed servers are
+            // kept. A new server will resend its notification.
             if self.configs.lists(from) {
                 deferred.insert(from, said);
             }
@@ -455,7 +460,8 @@ impl Peer {
                 self.look(now, out);
             }
 
-            // The vote in this notification still counts. The sender would resend the vote only after a backoff.
+            // The vote in this notification still counts. The sender would resend the vote only
+            // after a backoff.
             outcome = self.election.on_notification(now, from, &said, out);
         }
 
@@ -542,7 +548,8 @@ impl Peer {
                 }
             }
             (_, End::LookLater(_)) => Next::LookIn(self.config.min_notification),
-            // The network may return at any moment, so this server takes part in the election, but not as a candidate.
+            // The network may return at any moment, so this server takes part in the election, but
+            // not as a candidate.
             (_, End::StepDown(_)) if self.detector.role_timed_out => {
                 self.election.lost_followers();
                 Next::Look
@@ -591,9 +598,9 @@ impl Peer {
         let Role::AwaitingDisk(..) = &self.role else {
             return;
         };
-        // Votes and promises must rest only on what is durable, so the backlog is written first (P1 and P2). If the log
-        // ends in a later epoch than `currentEpoch`, `recover_epoch` starts one more write to repair that, or stops the
-        // server if that epoch was never accepted.
+        // Votes and promises must rest only on what is durable, so the backlog is written first (P1
+        // and P2). If the log ends in a later epoch than `currentEpoch`, `recover_epoch` starts one
+        // more write to repair that, or stops the server if that epoch was never accepted.
         if !self.disk.is_idle() || !self.recover_epoch(out) {
             return;
         }
@@ -602,35 +609,40 @@ impl Peer {
         let Role::AwaitingDisk(next, deferred) = role else {
             return;
         };
-        // The successor of a planned hand-over may have died, so an election follows if it starts no epoch in time.
+        // The successor of a planned hand-over may have died, so an election follows if it starts
+        // no epoch in time.
         self.successor_due =
             matches!(next, Next::HandedOver(_)).then(|| now + self.config.hand_over_limit());
         match next {
-            // A former leader pauses so that the others elect a leader without it. The pause is also an observer's
-            // election delay, and a learner's backoff from a leader that it cannot join.
+            // A former leader pauses so that the others elect a leader without it. The pause is
+            // also an observer's election delay, and a learner's backoff from a leader that it
+            // cannot join.
             Next::LookIn(pause) => {
                 self.role = Role::Pausing(now + pause, deferred);
                 return;
             }
             Next::Look => self.look(now, out),
             Next::Resync(leader) => {
-                // This server rejoins the same leader, and requests a snapshot. The end of the role has paused the
-                // election, which must be settled again to tell LOOKING servers who leads.
+                // This server rejoins the same leader, and requests a snapshot. The end of the role
+                // has paused the election, which must be settled again to tell LOOKING servers who
+                // leads.
                 let vote = self.election.vote();
                 let status = self.status_under(leader);
                 self.election.designate(vote, status);
                 self.join(now, leader, true, out);
             }
             Next::Designated(leader) | Next::HandedOver(leader) => {
-                // No election took place, so this server makes up the vote that it reports to LOOKING servers. The
-                // epoch is unknown until this server serves, when `Election::joined` sets it.
+                // No election took place, so this server makes up the vote that it reports to
+                // LOOKING servers. The epoch is unknown until this server serves, when
+                // `Election::joined` sets it.
                 let vote = Vote {
                     leader,
                     zxid: self.disk.log().last(),
                     round: self.election.vote().round,
                     peer_epoch: Epoch(-1),
                 };
-                // The election gets the current configurations, which a reconfiguration may just have changed.
+                // The election gets the current configurations, which a reconfiguration may just
+                // have changed.
                 self.tell_election();
                 self.election.designate(vote, self.status_under(leader));
                 self.join(now, leader, false, out);
@@ -663,9 +675,9 @@ impl Peer {
         self.become_role(now, status, wants_snapshot, out);
     }
 
-    /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch was entered, even if
-    /// a crash prevented the epoch file from being written. This does not hold for a server that may have lost data.
-    /// Returns true if there is nothing to repair.
+    /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch
+    /// was entered, even if a crash prevented the epoch file from being written. This does not hold
+    /// for a server that may have lost data. Returns true if there is nothing to repair.
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let last = self.disk.log().last().epoch();
         let disk = &mut self.disk;
@@ -714,12 +726,14 @@ impl Peer {
         }
     }
 
-    /// Whether this server stopped serving because other members fell silent, and has not served since.
+    /// Whether this server stopped serving because other members fell silent, and has not served
+    /// since.
     pub fn role_timed_out(&self) -> bool {
         self.detector.role_timed_out
     }
 
-    /// Takes the time for which the leader had been silent when the previous role ended. `None` if no ping was missing.
+    /// Takes the time for which the leader had been silent when the previous role ended. `None` if
+    /// no ping was missing.
     pub fn take_leader_silence(&mut self) -> Option<Duration> {
         self.leader_silence.take()
     }
@@ -743,7 +757,8 @@ impl Peer {
         }
     }
 
-    /// Takes the reason why the previous role has ended. The driver logs it, because only the driver knows of pauses.
+    /// Takes the reason why the previous role has ended. The driver logs it, because only the
+    /// driver knows of pauses.
     pub fn take_role_end(&mut self) -> Option<RoleEnd> {
         self.last_end.take()
     }
@@ -761,8 +776,8 @@ impl Peer {
         }
     }
 
-    /// While serving: since this epoch, every leader has logged a fence for each session that moved. `None` if the
-    /// current leader does not.
+    /// While serving: since this epoch, every leader has logged a fence for each session that
+    /// moved. `None` if the current leader does not.
     pub fn fenced_since(&self) -> Option<Epoch> {
         self.disk.fenced_since
     }
@@ -808,7 +823,8 @@ impl Peer {
         self.configs.last_seen()
     }
 
-    /// How often this server gave up leading, before serving, because one of its voters went back to LOOKING.
+    /// How often this server gave up leading, before serving, because one of its voters went back
+    /// to LOOKING.
     pub fn deserted(&self) -> u64 {
         self.deserted
     }
@@ -833,7 +849,8 @@ impl Peer {
         master.is_some_and(|master| master.links().values().any(LearnerLink::needs_log))
     }
 
-    /// The size of the proposals that a leader or an observer master holds in memory for its learners.
+    /// The size of the proposals that a leader or an observer master holds in memory for its
+    /// learners.
     pub fn proposal_bytes(&self) -> usize {
         self.role.master().map_or(0, LearnerMaster::proposal_bytes)
     }

@@ -1,18 +1,21 @@
-//! Compares the members' trees, and decides who has to replace a tree that differs. Java has no counterpart.
+//! Compares the members' trees, and decides who has to replace a tree that differs. Java has no
+//! counterpart.
 //!
-//! The digest in a transaction cannot decide that. If the leader's tree is the wrong one, every follower sees a
-//! mismatch. And a mismatch may be false: Java logs wrong digests in some cases, and so does every leader after a
-//! parent's counter has ended. So the leader periodically names a zxid that no member has passed, and each reports
-//! the digest of the tree at that zxid. Only a quorum that agrees on a digest proves another tree wrong, and that
-//! quorum can serve without the wrong member. Java members are not asked, and so agree with nobody.
+//! The digest in a transaction cannot decide that. If the leader's tree is the wrong one, every
+//! follower sees a mismatch. And a mismatch may be false: Java logs wrong digests in some cases,
+//! and so does every leader after a parent's counter has ended. So the leader periodically names a
+//! zxid that no member has passed, and each reports the digest of the tree at that zxid. Only a
+//! quorum that agrees on a digest proves another tree wrong, and that quorum can serve without the
+//! wrong member. Java members are not asked, and so agree with nobody.
 //!
 //! ```text
 //! leader    Request ->             counts -> Tally ->           wrong: steps down, and is asked as a learner
 //! learner              Response ->                    compares  wrong: rejoins, for a snapshot if the leader is right
 //! ```
-//! A learner with a wrong tree serves neither clients nor observers. That learner still votes and acknowledges, because
-//! the log came from the leaders and may hold one of the copies of a committed transaction. Nothing here is durable:
-//! after a restart the next comparison finds the difference again.
+//! A learner with a wrong tree serves neither clients nor observers. That learner still votes and
+//! acknowledges, because the log came from the leaders and may hold one of the copies of a
+//! committed transaction. Nothing here is durable: after a restart the next comparison finds the
+//! difference again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +33,8 @@ const OUTVOTED: &str = "most members have another tree";
 /// The longest pause between two requests for a snapshot, if the snapshots are not installed.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
-/// What the comparisons have shown about this server's tree. A zxid is that of the first comparison with this result.
+/// What the comparisons have shown about this server's tree. A zxid is that of the first comparison
+/// with this result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TreeVerdict {
     /// No quorum has confirmed the tree in this role, and no other tree is known to differ.
@@ -40,7 +44,8 @@ pub enum TreeVerdict {
     Confirmed,
     /// The trees of the leader and a learner differ, and no quorum agrees on a tree.
     Disputed(Zxid),
-    /// A quorum agrees on another tree. Holds until a snapshot is installed, or a quorum confirms the tree.
+    /// A quorum agrees on another tree. Holds until a snapshot is installed, or a quorum confirms
+    /// the tree.
     Wrong(Zxid),
 }
 
@@ -54,7 +59,8 @@ pub(super) struct TreeChecker {
     /// Learner: a tally that may have arrived before this server has applied that zxid.
     tally: Option<(Zxid, Tally)>,
     may_repair: bool,
-    /// How many snapshots were requested since the last one was installed, and the earliest time for another.
+    /// How many snapshots were requested since the last one was installed, and the earliest time
+    /// for another.
     attempts: u32,
     next_attempt: PeerTime,
 }
@@ -118,8 +124,8 @@ impl Peer {
         self.trees.verdict
     }
 
-    /// Whether this server is a learner that must not serve, in spite of [`Output::Serve`]. A leader with a wrong tree
-    /// serves for as long as no other server can lead.
+    /// Whether this server is a learner that must not serve, in spite of [`Output::Serve`]. A
+    /// leader with a wrong tree serves for as long as no other server can lead.
     pub fn withholds_tree(&self) -> bool {
         self.trees.is_wrong() && self.status != Status::Leading
     }
@@ -138,7 +144,8 @@ impl Peer {
             && let Role::Leading(leader) = &self.role
             && self.trees.poll.is_none()
         {
-            // A partner may have applied early commits, and no member can measure a zxid that it has passed.
+            // A partner may have applied early commits, and no member can measure a zxid that it
+            // has passed.
             let zxid = committed.max(leader.last_commit_sent());
             self.trees.poll = Some(Poll {
                 zxid,
@@ -310,8 +317,8 @@ impl Peer {
             .collect()
     }
 
-    /// `None` unless this server serves. Before the first commit of an epoch, servers may know the same history by
-    /// different zxids, so the start of the epoch stands for all of them.
+    /// `None` unless this server serves. Before the first commit of an epoch, servers may know the
+    /// same history by different zxids, so the start of the epoch stands for all of them.
     fn commit_point(&self) -> Option<Zxid> {
         Some(self.disk.committed().max(Zxid::new(self.serving()?, 0)))
     }

@@ -1,21 +1,24 @@
-//! Members remember who has had data, so that a member that comes back empty, or with an old copy, does not vote.
+//! Members remember who has had data, so that a member that comes back empty, or with an old copy,
+//! does not vote.
 //!
-//! An empty member cannot tell a lost volume from a first start, but the others can. Every notification says whether
-//! its sender is empty, and lists the members that the sender knows to have had data. An empty member that finds its id
-//! in such a list stores that it has lost data, and is from then on treated like one under `db.autocreate=false`: it
-//! does not count towards a quorum until a leader has sent a snapshot. `election::lost_voters` has the rules for the
+//! An empty member cannot tell a lost volume from a first start, but the others can. Every
+//! notification says whether its sender is empty, and lists the members that the sender knows to
+//! have had data. An empty member that finds its id in such a list stores that it has lost data,
+//! and is from then on treated like one under `db.autocreate=false`: it does not count towards a
+//! quorum until a leader has sent a snapshot. `election::lost_voters` has the rules for the
 //! election. The list travels at the election port, because the leader may be a Java server.
 //!
-//! Imported and restored data count as none here, and so do files without a member record. If a member that has had
-//! data comes back with such data, that data may be as old as the day of the migration or the backup.
+//! Imported and restored data count as none here, and so do files without a member record. If a
+//! member that has had data comes back with such data, that data may be as old as the day of the
+//! migration or the backup.
 //!
-//! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
-//! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
-//! Java server.
+//! An id enters a list only after that member's history is durable, so a crash during the first
+//! synchronisation keeps nobody out. The price: a member that was down throughout another's life
+//! takes that other for new, and so does a Java server.
 //!
-//! Less data counts like none. The leader tells its learners which committed zxid each voter has acknowledged, and
-//! notifications repeat these positions. A member whose history ends before its position is **stale**, and its
-//! files count as a copy.
+//! Less data counts like none. The leader tells its learners which committed zxid each voter has
+//! acknowledged, and notifications repeat these positions. A member whose history ends before its
+//! position is **stale**, and its files count as a copy.
 
 use base::ids::{Epoch, ServerId};
 use proto::additions::identity::Trailer;
@@ -26,8 +29,8 @@ use crate::role::End;
 use crate::{Mark, Output, vote};
 
 impl Peer {
-    /// Merges what another member knows about who has had data into this member's record. If that shows this member to
-    /// be emptied or stale, the member gives up its vote and its role.
+    /// Merges what another member knows about who has had data into this member's record. If that
+    /// shows this member to be emptied or stale, the member gives up its vote and its role.
     pub(super) fn hear_who_had_data(
         &mut self,
         from: ServerId,
@@ -40,18 +43,20 @@ impl Peer {
         }
 
         let known = &trailer.record.had_data;
-        // The disk counts as empty until a current epoch is durable. While that write is in flight, this member already
-        // has the leader's complete history, and must not be marked as lost. Imported data brings its own epoch, which
-        // proves nothing.
+        // The disk counts as empty until a current epoch is durable. While that write is in flight,
+        // this member already has the leader's complete history, and must not be marked as lost.
+        // Imported data brings its own epoch, which proves nothing.
         let is_empty = self.disk.is_empty()
             && (self.disk.current_epoch() == Epoch(0) || self.disk.record().is_imported);
         let has_lost_data = is_empty && known.contains(&self.config.id);
-        // This says whether the member had the right to vote until now, so it is read before the record changes.
+        // This says whether the member had the right to vote until now, so it is read before the
+        // record changes.
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
-        // After a recovery, this member may lead with the support of empty voters. That must end once a quorum has its
-        // history, because the others may then commit writes without this member. The evidence is the sender's own
-        // history and the positions that it reports, not `had_data`.
+        // After a recovery, this member may lead with the support of empty voters. That must end
+        // once a quorum has its history, because the others may then commit writes without this
+        // member. The evidence is the sender's own history and the positions that it reports, not
+        // `had_data`.
         let is_recovered = self.has_history_reached_quorum(from, trailer);
 
         let configs = &self.configs;
@@ -73,10 +78,11 @@ impl Peer {
             format!("server {from} knows that this empty server has had data")
         } else if !is_empty && self.is_stale(from, trailer) {
             let mut record = self.disk.record().clone();
-            // The files become a copy of their ensemble, so they may still lead if no voter has a better history.
+            // The files become a copy of their ensemble, so they may still lead if no voter has a
+            // better history.
             record.copy_of = record.origin();
-            // Only one member's claim supports this, so a restart must undo it. The record, with any later changes,
-            // stays in memory until a leader's history replaces the data.
+            // Only one member's claim supports this, so a restart must undo it. The record, with
+            // any later changes, stays in memory until a leader's history replaces the data.
             self.disk.assume_data_lost(record);
             format!("server {from} knows that this server has had newer data")
         } else {
@@ -87,7 +93,8 @@ impl Peer {
         self.end_role(End::Look(reason), out);
     }
 
-    /// If so, the others may serve without this member, which must no longer count on empty voters after a recovery.
+    /// If so, the others may serve without this member, which must no longer count on empty voters
+    /// after a recovery.
     fn has_history_reached_quorum(&self, from: ServerId, said: &Trailer) -> bool {
         let has_history = !said.is_empty && !said.record.has_lost_data;
         let is_reached =
@@ -109,15 +116,16 @@ impl Peer {
         is_behind && could_witness_lead && self.serving().is_none()
     }
 
-    /// Spreads what a completed write has changed. Members that have a leader send no notifications otherwise.
-    /// `was_empty` applies to the time before the write.
+    /// Spreads what a completed write has changed. Members that have a leader send no notifications
+    /// otherwise. `was_empty` applies to the time before the write.
     pub(super) fn spread_who_had_data(
         &mut self,
         mark: Mark,
         was_empty: bool,
         out: &mut Vec<Output>,
     ) {
-        // A removed member's id is free for a new server. An edit of zoo.cfg takes effect with the next epoch.
+        // A removed member's id is free for a new server. An edit of zoo.cfg takes effect with the
+        // next epoch.
         if let Mark::CommittedConfig(_) | Mark::CurrentEpoch(_) = mark {
             let configs = &self.configs;
             self.disk.update_record(
@@ -143,7 +151,8 @@ impl Peer {
         self.election.voter_with_data()
     }
 
-    /// Whether a whole quorum had lost its data when the current leader was elected. Acknowledged writes may be gone.
+    /// Whether a whole quorum had lost its data when the current leader was elected. Acknowledged
+    /// writes may be gone.
     pub fn may_have_lost_writes(&self) -> bool {
         self.election.may_have_lost_writes()
     }

@@ -51,7 +51,8 @@ fn commit(script: &mut Script, counter: u32) {
     assert_eq!(script.peer.delivered(), zxid);
 }
 
-/// Repeats `input` while the other members stay in touch. Returns when the role ended, if within `limit`.
+/// Repeats `input` while the other members stay in touch. Returns when the role ended, if within
+/// `limit`.
 fn leaves_after(script: &mut Script, input: &Input, limit: Duration) -> Option<Duration> {
     let times = (1..).map(|step| millis(500) * step);
     times.take_while(|time| *time <= limit).find(|_| {

@@ -1,9 +1,9 @@
-//! Ensembles under seeded random faults: messages in any order that the links allow, slow disks, crashes that lose
-//! non-durable writes, broken connections and log purges.
+//! Ensembles under seeded random faults: messages in any order that the links allow, slow disks,
+//! crashes that lose non-durable writes, broken connections and log purges.
 //!
-//! The cluster checks continuously that the same transactions are delivered everywhere, that each is on the disks of a
-//! quorum, and that an epoch has one leader. At the end the faults stop, and a new transaction has to reach every
-//! server.
+//! The cluster checks continuously that the same transactions are delivered everywhere, that each
+//! is on the disks of a quorum, and that an epoch has one leader. At the end the faults stop, and a
+//! new transaction has to reach every server.
 
 use std::collections::BTreeSet;
 

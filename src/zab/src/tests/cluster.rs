@@ -1,6 +1,8 @@
-//! Peers with a zero-latency network and disks, and a clock that jumps from one deadline to the next.
+//! Peers with a zero-latency network and disks, and a clock that jumps from one deadline to the
+//! next.
 //!
-//! Events run in FIFO order. `chaos` runs them in any order that preserves the order of each link and each disk.
+//! Events run in FIFO order. `chaos` runs them in any order that preserves the order of each link
+//! and each disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -212,7 +214,8 @@ impl Cluster {
         let links: Vec<LinkId> = self.links.keys().copied().collect();
         for link in links {
             if self.links.get(&link).is_some_and(|(peer, _)| *peer == id) {
-                // During a snapshot the peer has no timeout: the driver notices that the transfer stalls.
+                // During a snapshot the peer has no timeout: the driver notices that the transfer
+                // stalls.
                 let owner = self.links[&self.links[&link].1].0;
                 if self.nodes[&owner].snapshots.contains_key(&link) {
                     self.push(owner, Channel::Link(link), Input::Down(link));

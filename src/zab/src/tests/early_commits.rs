@@ -165,7 +165,8 @@ fn follower_asks_only_with_the_setting() {
     }
 }
 
-/// A partner that has an early commit of (2, 1) and a sync response behind it, before its own fsync.
+/// A partner that has an early commit of (2, 1) and a sync response behind it, before its own
+/// fsync.
 fn waiting_partner() -> Script {
     let mut script = Script::serving(used(3, 3));
     assert_eq!(script.up(PacketKind::SYNC, z(2, 1)), NONE);

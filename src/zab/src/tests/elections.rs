@@ -7,7 +7,8 @@ use base::rng::Rng;
 use super::cluster::Cluster;
 use super::*;
 
-/// The network loses notifications until this time. Afterwards all servers have to agree on a leader.
+/// The network loses notifications until this time. Afterwards all servers have to agree on a
+/// leader.
 const FAULTS_END: PeerTime = PeerTime::from_millis(15_000);
 const END: PeerTime = PeerTime::from_millis(200_000);
 
@@ -16,8 +17,8 @@ enum Scheduled {
     Notification(i64, Input),
 }
 
-/// Starts servers with random histories at random times, and runs until all have the same leader. Returns the leader, the
-/// time, and the number of notifications.
+/// Starts servers with random histories at random times, and runs until all have the same leader.
+/// Returns the leader, the time, and the number of notifications.
 fn elect(seed: u64, voters: i64, observers: i64) -> (i64, PeerTime, usize) {
     let mut rng = Rng::new(seed);
     let mut cluster = Cluster::new(&members(voters, observers));
@@ -85,8 +86,8 @@ fn common_leader(cluster: &Cluster, voters: i64) -> Option<i64> {
     cluster.nodes.keys().all(agrees).then_some(leader)
 }
 
-/// Each winner's history must be at least as recent as those of a quorum. Otherwise the winner would roll back
-/// transactions that a quorum has.
+/// Each winner's history must be at least as recent as those of a quorum. Otherwise the winner
+/// would roll back transactions that a quorum has.
 fn check_choices(cluster: &Cluster, histories: &BTreeMap<i64, (Epoch, Zxid)>, voters: i64) {
     for (id, node) in &cluster.nodes {
         for note in &node.notes {

@@ -151,7 +151,8 @@ fn time_to_rejoin(cluster: &mut Cluster) -> Duration {
     cluster.now - began
 }
 
-/// One cluster for each heartbeat of a tick, because the leader also counts its followers once a tick.
+/// One cluster for each heartbeat of a tick, because the leader also counts its followers once a
+/// tick.
 fn clusters_in_every_phase() -> impl Iterator<Item = Cluster> {
     (0..10).map(|heartbeats| {
         let mut cluster = cluster(3);
@@ -418,7 +419,8 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     script.now += millis(70);
     let out = script.from(4, PacketKind::PING, z(1, 3));
     assert_eq!(out, ["4 upward PING"]);
-    // The observer's touches go with this server's second response, so only a lease for that response covers them.
+    // The observer's touches go with this server's second response, so only a lease for that
+    // response covers them.
     for (own_responses, responses) in [(1, 0), (2, 1)] {
         script.now += millis(100);
         script.up(PacketKind::PING, z(2, 0));

@@ -112,8 +112,9 @@ fn zookeeper_3104_newleader_follows_snapshot_and_its_txns() {
     assert_eq!(out, expected, "the tree has what is delivered");
 }
 
-/// Java learners keep their log when they get a snapshot, and on restart replay the entries above the snapshot's zxid.
-/// That zxid is above all entries of earlier epochs only if the leader is serving.
+/// Java learners keep their log when they get a snapshot, and on restart replay the entries above
+/// the snapshot's zxid. That zxid is above all entries of earlier epochs only if the leader is
+/// serving.
 #[test]
 fn leader_not_yet_serving_truncates_tail_of_later_epoch() {
     let entered = || Durable {
@@ -141,8 +142,8 @@ fn leader_not_yet_serving_truncates_tail_of_later_epoch() {
     assert_eq!(script.ack_epoch(4, 2, z(2, 1)), ["4 <- snapshot"]);
 }
 
-/// A fuzzy snapshot contains parts of the transactions applied while it is sent. A learner that served without the rest
-/// would expose half a transaction.
+/// A fuzzy snapshot contains parts of the transactions applied while it is sent. A learner that
+/// served without the rest would expose half a transaction.
 #[test]
 fn txns_committed_during_snapshot_precede_newleader() {
     let mut script = Script::leading_two(used(3, 3));
@@ -254,7 +255,8 @@ fn what_is_committed_and_not_durable_here_is_sent_from_memory() {
     assert_eq!(script.persist(), NONE);
 }
 
-/// The leader's own disk lags. What a quorum of followers has is committed, and a follower must keep it.
+/// The leader's own disk lags. What a quorum of followers has is committed, and a follower must
+/// keep it.
 #[test]
 fn a_follower_keeps_what_is_committed_without_this_server() {
     let mut script = Script::leading_two(used(3, 3));
@@ -309,8 +311,8 @@ fn acks_are_cumulative_and_unproposed_ack_disconnects() {
     assert_eq!(script.from(2, PacketKind::ACK, z(2, 4)), ["2 close"]);
 }
 
-/// Such a zxid sorts between the history and the first proposal, so a quorum of these ACKs would commit an entry that
-/// does not exist.
+/// Such a zxid sorts between the history and the first proposal, so a quorum of these ACKs would
+/// commit an entry that does not exist.
 #[test]
 fn ack_of_unknown_zxid_of_earlier_epoch_closes_the_link() {
     let mut script = Script::leading_two(used(3, 3));
@@ -328,8 +330,8 @@ fn acks_from_before_reconnect_do_not_count() {
     script.from(1, PacketKind::ACK, z(2, 1));
     script.step(Input::Down(LinkId(1)));
     script.greet(1, 2);
-    // The follower has to drop what it acknowledged, because that is not committed. The entry is in a later epoch than
-    // the commit point, so the leader sends a snapshot.
+    // The follower has to drop what it acknowledged, because that is not committed. The entry is in
+    // a later epoch than the commit point, so the leader sends a snapshot.
     assert_eq!(script.ack_epoch(1, -1, z(2, 1)), ["1 <- snapshot"]);
     assert_eq!(script.persist(), NONE, "nobody else has it now");
 }
@@ -603,7 +605,8 @@ fn joining_observers_do_not_extend_wait_for_quorum() {
     assert!(out.contains(&"became Looking".to_owned()), "{out:?}");
 }
 
-/// A large tree on a slow network may take longer than initLimit, and the next leader would have to send it again.
+/// A large tree on a slow network may take longer than initLimit, and the next leader would have to
+/// send it again.
 #[test]
 fn leader_waits_for_voter_that_is_receiving_history() {
     let mut script = Script::leading(used(3, 3));

@@ -138,7 +138,8 @@ fn uptodate_does_not_activate_uncommitted_config() {
     }
 }
 
-/// Otherwise the log would end in an epoch that this server never accepted, and the server could not restart.
+/// Otherwise the log would end in an epoch that this server never accepted, and the server could
+/// not restart.
 #[test]
 fn data_from_epoch_above_leaders_is_rejected() {
     let mut joining = Script::asking(used(3, 3), 2);
@@ -206,7 +207,8 @@ fn a_restored_server_takes_a_snapshot() {
     assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
 }
 
-/// The leader that was going to send the snapshot has to be re-elected, and may need this ACKEPOCH for its quorum.
+/// The leader that was going to send the snapshot has to be re-elected, and may need this ACKEPOCH
+/// for its quorum.
 #[test]
 fn learner_wanting_snapshot_still_counts_for_new_epoch() {
     let mut script = Script::asking(used(3, 3), 3);
@@ -262,8 +264,8 @@ fn server_without_its_tree_neither_votes_nor_delivers() {
     assert_eq!(script.step(Input::WasCommitted(z(1, 4))), ["deliver 1.4"]);
 }
 
-/// The snapshot is older than this server's log, which has the transactions after it. Installing the snapshot would
-/// leave committed transactions without a quorum until they are written again.
+/// The snapshot is older than this server's log, which has the transactions after it. Installing
+/// the snapshot would leave committed transactions without a quorum until they are written again.
 #[test]
 fn snapshot_does_not_discard_entries_shared_with_leader() {
     let mut script = Script::asking(used(5, 2), 3);
@@ -388,7 +390,8 @@ fn impossible_trunc_triggers_snapshot_request() {
     }
 }
 
-/// If the leader failed after the truncation, this server would vote without transactions that it has acknowledged.
+/// If the leader failed after the truncation, this server would vote without transactions that it
+/// has acknowledged.
 #[test]
 fn whole_log_is_not_truncated_even_if_nothing_is_delivered() {
     let durable = Durable {
@@ -484,8 +487,8 @@ fn sync_response_waits_neither_for_the_disk_nor_for_proposals() {
     assert_eq!(script.up(PacketKind::SYNC, Zxid::ZERO), ["9 upward SYNC"]);
 }
 
-/// A client may have pipelined a write after its sync, so the sync response has to go out before that write is
-/// delivered.
+/// A client may have pipelined a write after its sync, so the sync response has to go out before
+/// that write is delivered.
 #[test]
 fn sync_response_precedes_later_commits() {
     let mut script = Script::serving(used(3, 3));
@@ -637,7 +640,8 @@ fn a_server_whose_log_has_outgrown_its_disk_gets_a_snapshot() {
     assert_eq!(script.up_proposal(z(2, 8))[0], "write snapshot 2.7");
 }
 
-/// Commits may depend on this server's ACKs, and the leader may fail before it has resent those transactions.
+/// Commits may depend on this server's ACKs, and the leader may fail before it has resent those
+/// transactions.
 #[test]
 fn interrupted_sync_keeps_log_that_is_out_of_space() {
     let mut script = outgrown();
@@ -805,7 +809,8 @@ fn a_configuration_with_another_leader_ends_the_role_and_names_the_next() {
     );
 }
 
-/// Seed 747918 of the simulated operator: the sender did not resend its vote, because it kept hearing from others.
+/// Seed 747918 of the simulated operator: the sender did not resend its vote, because it kept
+/// hearing from others.
 #[test]
 fn the_vote_that_brings_a_newer_configuration_counts() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));

@@ -1,5 +1,5 @@
-//! Operator-configured limits for leaders, and for followers that serve observers. Learner N is on link N. Learners
-//! above 3 are observers.
+//! Operator-configured limits for leaders, and for followers that serve observers. Learner N is on
+//! link N. Learners above 3 are observers.
 
 use proto::quorum::PacketKind;
 
@@ -18,7 +18,8 @@ fn force_snapshot_sync_applies_to_every_learner() {
     assert_eq!(script.ack_epoch(1, 1, z(1, 3))[2..], ["1 <- snapshot"]);
 }
 
-/// Server 3 is the serving leader, with follower 1. One learner at a time may get a snapshot, and one a DIFF.
+/// Server 3 is the serving leader, with follower 1. One learner at a time may get a snapshot, and
+/// one a DIFF.
 fn limited() -> Script {
     let mut config = config(3, members(3, 3));
     config.snapshot_syncs_max = 1;
@@ -179,7 +180,8 @@ fn leader_gives_up_early_when_vote_is_withdrawn() {
     assert_eq!(leads_for(2, 1, true), long, "another voter has come");
 }
 
-/// Server 1 votes but cannot reach the quorum port, so it withdraws each vote. Server 2 is slow to connect.
+/// Server 1 votes but cannot reach the quorum port, so it withdraws each vote. Server 2 is slow to
+/// connect.
 #[test]
 fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     let config = config(3, members(3, 0));
@@ -211,7 +213,8 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     }
 }
 
-/// A Java leader keeps proposing after designating a successor, so the old leader's log is the longer one.
+/// A Java leader keeps proposing after designating a successor, so the old leader's log is the
+/// longer one.
 #[test]
 fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
     let leads_for = |ahead: i64, is_joined: bool| {

@@ -140,7 +140,8 @@ fn set_back(cluster: &mut Cluster, id: i64) {
     };
 }
 
-/// Three stopped voters, restored from copies that were taken in this order, with four to six transactions.
+/// Three stopped voters, restored from copies that were taken in this order, with four to six
+/// transactions.
 fn restored(order: [i64; 3], set_back_ids: &[i64]) -> Cluster {
     let mut cluster = running(3, 0);
     let copies = order.map(|id| {
@@ -374,7 +375,8 @@ fn late_copy_does_not_displace_the_writes_since_a_restore() {
     assert_eq!(cluster.nodes[&1].store.tree.last(), Some(&written));
 }
 
-/// Only member 3 runs. It is stale, but has six transactions. The others have since been restored, with four and five.
+/// Only member 3 runs. It is stale, but has six transactions. The others have since been restored,
+/// with four and five.
 fn restored_one_by_one() -> Cluster {
     let mut cluster = running(3, 0);
     let [first, second, newest] = [1, 2, 3].map(|id| {
@@ -743,7 +745,8 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     assert!(has_lost_data(&cluster, 2));
 }
 
-/// A restored member must install the leader's snapshot, even one that ends before the member's own log.
+/// A restored member must install the leader's snapshot, even one that ends before the member's own
+/// log.
 #[test]
 fn member_with_a_shortened_history_does_not_vote() {
     let mut cluster = running(3, 0);
@@ -769,7 +772,8 @@ fn member_with_a_shortened_history_does_not_vote() {
     assert!(!has_lost_data(&cluster, 1));
 }
 
-/// The observer has missed the proposal, so the leader waits for a voter that connects as an observer.
+/// The observer has missed the proposal, so the leader waits for a voter that connects as an
+/// observer.
 #[test]
 fn all_voters_include_an_observer_that_a_proposed_configuration_promotes() {
     let mut cluster = running(2, 1);

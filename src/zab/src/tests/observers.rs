@@ -7,7 +7,8 @@ use super::*;
 
 const NONE: [&str; 0] = [];
 
-/// Server 1 of three voters, configured to serve observers. It has learned that server 2 is the leader.
+/// Server 1 of three voters, configured to serve observers. It has learned that server 2 is the
+/// leader.
 fn following(durable: Durable) -> Script {
     let mut config = config(1, members(3, 1));
     config.serves_observers = true;
@@ -108,7 +109,8 @@ fn txns_committed_during_sync_follow_uptodate() {
     );
 }
 
-/// Java would skip these transactions, because they were proposed before the follower started serving observers.
+/// Java would skip these transactions, because they were proposed before the follower started
+/// serving observers.
 #[test]
 fn observers_are_accepted_once_earlier_proposals_are_readable_from_log() {
     let mut script = following(used(3, 3));
@@ -248,7 +250,8 @@ fn committed_config_is_forwarded_as_informandactivate() {
     );
 }
 
-/// The observer got the old configuration in NEWLEADER, and the packets after UPTODATE do not change that.
+/// The observer got the old configuration in NEWLEADER, and the packets after UPTODATE do not
+/// change that.
 #[test]
 fn observer_joining_during_reconfig_is_disconnected() {
     let mut script = master();
@@ -258,7 +261,8 @@ fn observer_joining_during_reconfig_is_disconnected() {
     assert!(out.contains(&"4 close".to_owned()), "{out:?}");
 }
 
-/// Java observers activate the configuration in NEWLEADER, and pass it to voters in the next election.
+/// Java observers activate the configuration in NEWLEADER, and pass it to voters in the next
+/// election.
 #[test]
 fn joining_observer_gets_committed_config() {
     let mut script = master();

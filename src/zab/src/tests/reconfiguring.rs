@@ -65,7 +65,8 @@ fn grown() -> Script {
     script
 }
 
-/// If the leader died before its commit arrived, an old member would be elected, and 2.2 would be truncated.
+/// If the leader died before its commit arrived, an old member would be elected, and 2.2 would be
+/// truncated.
 #[test]
 fn what_was_proposed_during_a_reconfiguration_needs_the_old_members_as_well() {
     let out = grown().from(2, PacketKind::ACK, z(2, 2));
@@ -82,8 +83,8 @@ fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
     assert_eq!(out.last().map(String::as_str), Some("deliver 2.3"));
 }
 
-/// A follower that becomes an observer disconnects at the commit, and never acknowledges the writes that were in
-/// flight.
+/// A follower that becomes an observer disconnects at the commit, and never acknowledges the writes
+/// that were in flight.
 #[test]
 fn old_member_reconnecting_with_new_config_is_not_awaited() {
     let delivers = |serverid, config_version| {
@@ -145,8 +146,8 @@ fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
     assert!(!looks(script), "nothing waits for them");
 }
 
-/// The followers switch to the next leader immediately. But a local client that removed this server still waits for its
-/// response.
+/// The followers switch to the next leader immediately. But a local client that removed this server
+/// still waits for its response.
 #[test]
 fn outgoing_leader_applies_commits_before_handover() {
     let mut script = Script::leading_two(used(3, 3));
@@ -178,7 +179,8 @@ fn synced_followers_are_reported_on_change() {
     assert_eq!(left, [[ServerId(2)]]);
 }
 
-/// Seed 3079 of the simulated operator: UPTODATE made a joining server activate a configuration that no quorum had yet.
+/// Seed 3079 of the simulated operator: UPTODATE made a joining server activate a configuration
+/// that no quorum had yet.
 #[test]
 fn learner_joining_during_reconfig_gets_committed_config() {
     let mut script = Script::leading_two(used(3, 3));
@@ -200,8 +202,8 @@ fn learner_joining_during_reconfig_gets_committed_config() {
     assert_eq!(told.unwrap(), in_force.to_string());
 }
 
-/// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that is an observer until
-/// the configuration is active.
+/// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that
+/// is an observer until the configuration is active.
 #[test]
 fn promoted_observer_counts_towards_new_quorum() {
     let mut config = config(3, members(3, 1));

@@ -1,4 +1,5 @@
-//! One peer. The test plays the disk, the network and all other servers. Outputs are compared as text.
+//! One peer. The test plays the disk, the network and all other servers. Outputs are compared as
+//! text.
 
 use proto::additions::identity::Trailer;
 use proto::additions::lease::Lease;
@@ -20,7 +21,8 @@ pub(super) struct Script {
     pub(super) takes_early_commits: Vec<i64>,
 }
 
-/// The other servers of a script send no trailers, like Java's. Among them an identity stays tentative.
+/// The other servers of a script send no trailers, like Java's. Among them an identity stays
+/// tentative.
 fn tentative() -> MemberRecord {
     MemberRecord::decode("identity=7").unwrap()
 }
@@ -165,7 +167,8 @@ impl Script {
         script
     }
 
-    /// A leader serving in the epoch after the accepted one. Followers 1 and 2 are on links 1 and 2.
+    /// A leader serving in the epoch after the accepted one. Followers 1 and 2 are on links 1
+    /// and 2.
     pub(super) fn leading_two(durable: Durable) -> Script {
         Script::leading_two_with(config(3, members(3, 0)), durable)
     }

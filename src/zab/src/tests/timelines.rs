@@ -10,8 +10,9 @@ use crate::identity::Exclusion;
 /// Longer than every timeout, and than the election's backoff.
 const LONG: Duration = Duration::from_secs(200);
 
-/// Members 1 and 2 are restored to the first three transactions, and serve. Before that, the ensemble has held
-/// `elections` elections, and has then committed `writes` transactions. The other members have those, and are stopped.
+/// Members 1 and 2 are restored to the first three transactions, and serve. Before that, the
+/// ensemble has held `elections` elections, and has then committed `writes` transactions. The other
+/// members have those, and are stopped.
 fn restored_majority(observers: i64, elections: u32, writes: u32) -> Cluster {
     let all = Vec::from_iter(1..=3 + observers);
     let mut cluster = Cluster::new(&members(3, observers));
@@ -41,7 +42,8 @@ fn restored_majority(observers: i64, elections: u32, writes: u32) -> Cluster {
     cluster
 }
 
-/// The member has not joined, has kept its log, and knows that the histories part after the first epoch.
+/// The member has not joined, has kept its log, and knows that the histories part after the first
+/// epoch.
 #[track_caller]
 fn assert_stays_out(cluster: &mut Cluster, id: i64) {
     let log = cluster.nodes[&id].store.log.clone();
@@ -103,7 +105,8 @@ fn epochs_without_transactions_keep_nobody_out() {
     cluster.until_served_by(&[1, 2, 3]);
 }
 
-/// Member 3 has entered another epoch 2, which is empty. It may join once the majority has written in epoch 3.
+/// Member 3 has entered another epoch 2, which is empty. It may join once the majority has written
+/// in epoch 3.
 #[test]
 fn crash_at_any_moment_of_a_sync_makes_nobody_foreign() {
     let mut ended_in_epoch_two = 0;

@@ -23,7 +23,8 @@ fn receive(script: &mut Script, link: LinkId, check: TreeCheck) -> Vec<String> {
     script.step(Input::Packet(link, check.to_packet(start())))
 }
 
-/// Server 3 leads in epoch 2. Of the followers 1 and 2, those in `ferrokeepers` have sent a trailer.
+/// Server 3 leads in epoch 2. Of the followers 1 and 2, those in `ferrokeepers` have sent a
+/// trailer.
 fn leading(ferrokeepers: &[i64]) -> Script {
     let mut script = Script::leading(used(3, 3));
     for id in [1, 2] {

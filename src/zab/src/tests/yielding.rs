@@ -3,7 +3,8 @@
 use super::cluster::Cluster;
 use super::*;
 
-/// Three stopped servers with the same history. Server 3 would win an election, and is behind a firewall.
+/// Three stopped servers with the same history. Server 3 would win an election, and is behind a
+/// firewall.
 fn firewalled(prepare: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::new(&members(3, 0));
     cluster.start_all();

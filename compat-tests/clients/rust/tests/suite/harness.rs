@@ -1,4 +1,5 @@
-//! Servers that tests start and kill, a relay that can be cut, and short names for what the tests say often.
+//! Servers that tests start and kill, a relay that can be cut, and short names for what the tests
+//! say often.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -12,7 +13,8 @@ use zookeeper_client::{
     WatchedEvent,
 };
 
-/// How long a test waits for something that has to happen. Only a broken server or client reaches it.
+/// How long a test waits for something that has to happen. Only a broken server or client reaches
+/// it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) const ALL: Acls<'static> = Acls::anyone_all();
@@ -40,7 +42,8 @@ impl Server {
         }
     }
 
-    /// Starts on the directory, new or used before, and returns once it serves. Port 0 is a free port.
+    /// Starts on the directory, new or used before, and returns once it serves. Port 0 is a free
+    /// port.
     fn run(directory: &PathBuf, port: u16) -> (Child, u16) {
         let mut process = Command::new(variable("SERVER_COMMAND"))
             .arg("serve")
@@ -82,7 +85,8 @@ fn variable(name: &str) -> String {
     std::env::var(name).expect("test_rust_client.py starts this suite")
 }
 
-/// The port of the server shared by all tests that do not stop theirs. The pytest harness kills it at the end.
+/// The port of the server shared by all tests that do not stop theirs. The pytest harness kills it
+/// at the end.
 pub(crate) fn shared() -> u16 {
     static SERVER: OnceLock<Mutex<Server>> = OnceLock::new();
     SERVER

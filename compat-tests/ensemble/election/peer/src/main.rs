@@ -1,7 +1,8 @@
 //! Takes part in the leader elections of an ensemble, and accepts neither clients nor learners.
 //!
-//! `election-peer ID FILE EPOCH ZXID`, with the members in FILE. Prints a line for each notification
-//! (`heard FROM STATE LEADER`) and one for the outcome (`decided STATUS`), and runs until it is killed.
+//! `election-peer ID FILE EPOCH ZXID`, with the members in FILE. Prints a line for each
+//! notification (`heard FROM STATE LEADER`) and one for the outcome (`decided STATUS`), and runs
+//! until it is killed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Generates scripts that mix extended and ordinary requests. All requests are well-formed and hit a few znodes.
+//! Generates scripts that mix extended and ordinary requests. All requests are well-formed and hit
+//! a few znodes.
 
 use super::*;
 use crate::generate::{DIGEST_IDS, create, entry};

@@ -1,6 +1,7 @@
-//! ClickHouse Keeper's extensions. The Java server does not have them, so a model sits in front of the left server: the
-//! model translates each extended request into ordinary requests, and their responses into the extended response.
-//! Stats, zxids, notifications and the tree still come from that server.
+//! ClickHouse Keeper's extensions. The Java server does not have them, so a model sits in front of
+//! the left server: the model translates each extended request into ordinary requests, and their
+//! responses into the extended response. Stats, zxids, notifications and the tree still come from
+//! that server.
 
 mod generate;
 mod reads;
@@ -44,8 +45,8 @@ const DATA_LENGTH: usize = 8;
 const CHILDREN: usize = 9;
 const PZXID: usize = 10;
 
-/// A response body or an error code. Functions return `None` instead if a request or the server's response cannot be
-/// decoded.
+/// A response body or an error code. Functions return `None` instead if a request or the server's
+/// response cannot be decoded.
 type Answer = Result<Vec<u8>, i32>;
 
 pub(crate) struct Model<'a> {

@@ -1,5 +1,5 @@
-//! Emulates extended reads znode by znode in the client's session, so that the server checks the ACLs and keeps the
-//! watches.
+//! Emulates extended reads znode by znode in the client's session, so that the server checks the
+//! ACLs and keeps the watches.
 
 use std::collections::VecDeque;
 

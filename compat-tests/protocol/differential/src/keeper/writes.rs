@@ -1,4 +1,5 @@
-//! Extended writes and conditions. Each request becomes exactly one ordinary multi, so both servers use the same zxids.
+//! Extended writes and conditions. Each request becomes exactly one ordinary multi, so both servers
+//! use the same zxids.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +51,8 @@ impl Model<'_> {
 
     fn transaction(&mut self, parts: &[Request]) -> Option<Outcome> {
         let mut tree = self.tree()?;
-        // For each ordinary request: the index of the original operation, and the error code if the model rejects that
-        // operation.
+        // For each ordinary request: the index of the original operation, and the error code if the
+        // model rejects that operation.
         let mut ordinary = Vec::new();
         let mut origins = Vec::new();
         for (at, part) in parts.iter().enumerate() {
@@ -141,7 +142,8 @@ impl Tree {
         })
     }
 
-    /// The znode's Stat, if the znode exists. Fails if the znode exists and the client lacks `perm`.
+    /// The znode's Stat, if the znode exists. Fails if the znode exists and the client lacks
+    /// `perm`.
     fn stat(&self, path: &str, perm: i32) -> Result<Option<&Stat>, i32> {
         match self.nodes.get(path) {
             Some(node) if node.perms & perm == 0 => Err(NO_AUTH),
@@ -196,8 +198,8 @@ impl Tree {
         }
     }
 
-    /// Applies an ordinary request, assuming success. If the server rejects the request, the later operations do not
-    /// matter.
+    /// Applies an ordinary request, assuming success. If the server rejects the request, the later
+    /// operations do not matter.
     fn apply(&mut self, request: &Request) -> Option<()> {
         let path = path_of(request)?;
         let body = encoded(&request.fields[1..]);

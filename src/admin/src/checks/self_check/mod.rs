@@ -1,10 +1,11 @@
-//! Looks for faults that sleep until the next restart: a member that serves on old connections may be unable to open
-//! new ones, or to start from today's files. Only observes, and has no counterpart in Java.
+//! Looks for faults that sleep until the next restart: a member that serves on old connections may
+//! be unable to open new ones, or to start from today's files. Only observes, and has no
+//! counterpart in Java.
 //!
 //! A serving member rereads its files, probes each voter, and puts the result into its report.
-//! `diagnoses::ensemble::restarts` judges the reports of all members. The responses to the probes are such reports, so the
-//! leader can raise the alarm. The other members cannot, because they cannot tell a voter that is down from one that only
-//! refuses new connections.
+//! `diagnoses::ensemble::restarts` judges the reports of all members. The responses to the probes
+//! are such reports, so the leader can raise the alarm. The other members cannot, because they
+//! cannot tell a voter that is down from one that only refuses new connections.
 
 mod probes;
 
@@ -29,16 +30,19 @@ use crate::status::self_check::{Progress, SelfCheckState};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The leader's interval while it sees a risk.
 const INTERVAL_AT_RISK: Duration = Duration::from_secs(10);
-/// How long a risk must last to raise the alarm. A pause, or the replacement of several files, is over sooner.
+/// How long a risk must last to raise the alarm. A pause, or the replacement of several files, is
+/// over sooner.
 const GRACE: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Anybody can ask for a rehearsal, so those share the files that were read this recently.
 const READ_REUSE: Duration = Duration::from_millis(250);
 
-/// The settings with which the member would dial and accept others after a restart, or why there are none.
+/// The settings with which the member would dial and accept others after a restart, or why there
+/// are none.
 pub type NextSettings = Result<Arc<ElectionNetConfig>, Finding>;
 
-/// What a member finds on its own machine. The fields other than `settings` become those of its [`Check`].
+/// What a member finds on its own machine. The fields other than `settings` become those of its
+/// [`Check`].
 #[derive(Clone)]
 pub struct NextStart {
     pub settings: NextSettings,
@@ -65,7 +69,8 @@ impl NextStart {
     }
 }
 
-/// Stands for a finding in the report. The finding's own text is only logged, because it may name files and values.
+/// Stands for a finding in the report. The finding's own text is only logged, because it may name
+/// files and values.
 fn summary(impact: Impact) -> &'static str {
     match impact {
         Impact::Unchecked => "only a new process can try its Kerberos settings",
@@ -185,7 +190,8 @@ impl Checker {
         let settings = next.settings.clone().ok();
         let mut check = next.into_check();
 
-        // The voters that are known to accept probes go first, because their reports tell which of the others do.
+        // The voters that are known to accept probes go first, because their reports tell which of
+        // the others do.
         let others = running.committed.voter_ids().filter(|id| *id != running.id);
         let offers = self.member.probe_offers();
         let is_certain = |id: &ServerId| offers.contains(id) && net.is_connected(*id);
@@ -213,7 +219,8 @@ impl Checker {
         }
 
         if self.status.role() == Some(Role::Observer) {
-            // Nobody probes an observer's own port, which the voters with higher ids dial, or `observerMasterPort`.
+            // Nobody probes an observer's own port, which the voters with higher ids dial, or
+            // `observerMasterPort`.
             let has_masters = self.status.config.ensemble.observer_master_port.is_some();
             let voters = check.probes.iter().map(|probe| probe.voter);
             check
@@ -255,8 +262,9 @@ impl Checker {
         next
     }
 
-    /// Whether the voter has offered probes to this member, or to one that has just responded. Not all members exchange
-    /// notifications, and an observer does not hear that Java has replaced a voter.
+    /// Whether the voter has offered probes to this member, or to one that has just responded. Not
+    /// all members exchange notifications, and an observer does not hear that Java has replaced a
+    /// voter.
     fn accepts_probes(&self, voter: ServerId) -> bool {
         let reports = self.reports.values();
         let mut reports = reports.filter_map(|report| report.member.self_check.as_ref());

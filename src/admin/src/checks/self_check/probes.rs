@@ -23,7 +23,8 @@ impl Target {
         running: Arc<ElectionNetConfig>,
         next: Option<Arc<ElectionNetConfig>>,
     ) -> (Probe, Option<Report>) {
-        // A changed line makes the outlook unknown. Its address may work only after the voter's own restart.
+        // A changed line makes the outlook unknown. Its address may work only after the voter's own
+        // restart.
         let next = next.filter(|next| self.addresses(next) == self.addresses(&running));
         let ((now, report), after_own_restart, rehearsal) = tokio::join!(
             self.dial(&running),

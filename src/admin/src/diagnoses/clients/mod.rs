@@ -1,4 +1,5 @@
-//! Lists the connected clients with their counters: ranked across all members for the dashboard, and in full for [`top`].
+//! Lists the connected clients with their counters: ranked across all members for the dashboard,
+//! and in full for [`top`].
 
 pub mod top;
 
@@ -36,7 +37,8 @@ pub struct ClientRow {
     /// `None` if the reader may not know the users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<Vec<String>>,
-    /// The schemes of the client's identities. Empty if the reader may not know the users, or the member does not tell.
+    /// The schemes of the client's identities. Empty if the reader may not know the users, or the
+    /// member does not tell.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub schemes: BTreeSet<String>,
     pub secure: bool,
@@ -106,7 +108,8 @@ pub(crate) fn gather(
     Ok(page(rankings, order, offset.into()))
 }
 
-/// What anybody may see: this member's clients without their users, as in the AdminServer's `connections`.
+/// What anybody may see: this member's clients without their users, as in the AdminServer's
+/// `connections`.
 pub(crate) fn public_page(status: &Status, order: &str, offset: u16) -> Page {
     let mut own = ranking(status, order, offset.into());
     for row in &mut own.rows {

@@ -1,5 +1,5 @@
-//! Lists the connections with their counters, and the busiest paths. The tool derives the connections' rates from two
-//! listings, so the server keeps no state for the tool.
+//! Lists the connections with their counters, and the busiest paths. The tool derives the
+//! connections' rates from two listings, so the server keeps no state for the tool.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Works out each member's client address from what the servers report. Knows no network.
 //!
-//! The tools log in at these addresses, so **each host is one that the operator or a `server.N` line names.** A member's
-//! announcement only adds the port, because anybody who reaches an open election port can forge one. No other host is even
-//! asked for a report, which could name further members.
+//! The tools log in at these addresses, so **each host is one that the operator or a `server.N`
+//! line names.** A member's announcement only adds the port, because anybody who reaches an open
+//! election port can forge one. No other host is even asked for a report, which could name further
+//! members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +18,8 @@ use crate::report::Report;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {
     pub membership: Option<Membership>,
-    /// A member's own file often has a wildcard in place of the member's host, so hosts come from all memberships.
+    /// A member's own file often has a wildcard in place of the member's host, so hosts come from
+    /// all memberships.
     hosts: BTreeMap<ServerId, String>,
     announced: BTreeMap<ServerId, ClientAddresses>,
     /// The given addresses at which a Java member has told its id.
@@ -32,7 +34,8 @@ pub(super) struct Directory {
 pub(super) struct Location {
     pub address: Address,
     pub is_guessed: bool,
-    /// The announced host is in neither `--server` nor the member's line. Often it is just the named host's IP address.
+    /// The announced host is in neither `--server` nor the member's line. Often it is just the
+    /// named host's IP address.
     pub may_be_elsewhere: bool,
 }
 
@@ -88,8 +91,9 @@ impl Directory {
         self.membership = Some(membership.clone());
     }
 
-    /// For a Java member that the operator named. The address itself may be a load balancer's, behind which another
-    /// member would pass for this one. So the host counts only if no other is known.
+    /// For a Java member that the operator named. The address itself may be a load balancer's,
+    /// behind which another member would pass for this one. So the host counts only if no other is
+    /// known.
     pub(crate) fn learn_java(&mut self, id: ServerId, address: &Address) {
         self.identified_java.insert(address.clone());
         self.hosts.entry(id).or_insert_with(|| address.host.clone());
@@ -111,7 +115,8 @@ impl Directory {
     pub(crate) fn locate(&self, id: ServerId) -> Option<Location> {
         let host = self.hosts.get(&id);
         let Some(listen) = self.listen_address(id) else {
-            // Members on different machines nearly always use the same port, and on one machine they cannot.
+            // Members on different machines nearly always use the same port, and on one machine
+            // they cannot.
             let is_shared = self
                 .ids()
                 .any(|other| other != id && self.hosts.get(&other) == host);
@@ -176,7 +181,8 @@ impl Directory {
             .or(announced.and_then(|addresses| addresses.secure.as_ref()));
 
         if self.uses_tls {
-            // The plain port may take TLS too. But a Java member's line usually omits a secure port that exists.
+            // The plain port may take TLS too. But a Java member's line usually omits a secure port
+            // that exists.
             secure.or(plain.filter(|plain| announced.is_some() || plain.port == self.given_port))
         } else {
             // A secure port at least yields an error that says what to do.

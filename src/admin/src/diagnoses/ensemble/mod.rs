@@ -1,5 +1,6 @@
-//! Finds the members of an ensemble, and judges the ensemble's health by their reports. The tools and the dashboard share
-//! this code, which knows no network: the tools ask on the client port, and the dashboard on the election port.
+//! Finds the members of an ensemble, and judges the ensemble's health by their reports. The tools
+//! and the dashboard share this code, which knows no network: the tools ask on the client port, and
+//! the dashboard on the election port.
 
 mod directory;
 pub mod protections;
@@ -26,7 +27,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the order.
+/// Runs `work` for each item on a thread of its own, so that slow members do not add up. Keeps the
+/// order.
 pub fn in_parallel<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,

@@ -1,7 +1,8 @@
 //! Finds the members that lack a protection which other members have. Pure.
 //!
-//! A client may connect to any member, so the ensemble is as open as its weakest member. Yet a difference is only a
-//! warning, and changes neither the verdict nor who may stop: each rolling change that adds a protection has one.
+//! A client may connect to any member, so the ensemble is as open as its weakest member. Yet a
+//! difference is only a warning, and changes neither the verdict nor who may stop: each rolling
+//! change that adds a protection has one.
 
 use base::ids::ServerId;
 

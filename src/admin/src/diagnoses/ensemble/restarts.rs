@@ -1,9 +1,10 @@
 //! Predicts from the members' self-checks what each member's restart would lead to. Pure.
 //!
-//! A member **may stop** if the others would form a quorum without it, and it would come back. Only new connections
-//! count. When a follower stops, the leader stays. When the leader stops, any voter may succeed it, so all must be able
-//! to. A connection that nobody can probe, as with a Java member, is assumed to work. Anything else for which the
-//! checks have no evidence makes the outlook **unknown**, which forbids the stop and raises no alarm.
+//! A member **may stop** if the others would form a quorum without it, and it would come back. Only
+//! new connections count. When a follower stops, the leader stays. When the leader stops, any voter
+//! may succeed it, so all must be able to. A connection that nobody can probe, as with a Java
+//! member, is assumed to work. Anything else for which the checks have no evidence makes the
+//! outlook **unknown**, which forbids the stop and raises no alarm.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +20,8 @@ base::named_enum! {
     /// What a member's restart would lead to.
     pub enum Outlook {
         MayStop = "may stop",
-        /// The member does not check itself, or only in part, and nothing is known against its restart.
+        /// The member does not check itself, or only in part, and nothing is known against its
+        /// restart.
         Unchecked = "unchecked",
         /// The quorum needs the member even without any fault, as with one or two voters.
         Essential = "essential",
@@ -97,7 +99,8 @@ impl Survey {
         }
     }
 
-    /// This survey without the members that the stop of `stopping` need not wait for. A voter needs no observer.
+    /// This survey without the members that the stop of `stopping` need not wait for. A voter needs
+    /// no observer.
     pub fn relevant_to(&self, stopping: Option<ServerId>) -> Survey {
         let mut survey = self.clone();
         let is_voter_stopping = stopping
@@ -111,7 +114,8 @@ impl Survey {
         survey
     }
 
-    /// The members whose self-check a prediction still needs. A check must have begun within `slack` before `since`, or later.
+    /// The members whose self-check a prediction still needs. A check must have begun within
+    /// `slack` before `since`, or later.
     pub fn awaited_checks(&self, since: Instant, slack: Duration) -> Vec<ServerId> {
         let Some(checks) = Checks::of(self) else {
             return Vec::new();
@@ -231,8 +235,8 @@ impl<'a> Checks<'a> {
         (!doubts.is_empty()).then(|| doubts.join(", and "))
     }
 
-    /// A follower's quorum port is closed, so a refusal there normally shows that packets arrive. It shows nothing to a
-    /// member that is also refused at the leader's open port.
+    /// A follower's quorum port is closed, so a refusal there normally shows that packets arrive.
+    /// It shows nothing to a member that is also refused at the leader's open port.
     fn is_refused_by_leader(&self, member: ServerId) -> bool {
         let ports = self.ports(member, self.leader, None);
         ports.is_some_and(|ports| ports.quorum.as_deref() == Some(REFUSED))
@@ -289,14 +293,16 @@ impl<'a> Checks<'a> {
         self.is_complete(member) && self.quorum.voters().iter().all(|id| self.is_complete(*id))
     }
 
-    /// Among Java members, a member may have nobody to probe, or may not know that another checks itself.
+    /// Among Java members, a member may have nobody to probe, or may not know that another checks
+    /// itself.
     fn has_checked_all(&self, member: ServerId) -> bool {
         let is_exempt = |id| !self.reports.contains_key(id);
         self.check(member)
             .is_some_and(|check| !check.probes.is_empty() && check.skipped.iter().all(is_exempt))
     }
 
-    /// Names the faults on each machine, and then at most one for each direction between two members.
+    /// Names the faults on each machine, and then at most one for each direction between two
+    /// members.
     fn faults(&self) -> Vec<(ServerId, String)> {
         let mut starts = Vec::new();
         let mut connections = Vec::new();

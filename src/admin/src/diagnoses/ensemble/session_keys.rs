@@ -1,7 +1,9 @@
-//! Judges whether clients keep their sessions when they move between members, given the members' session keys. Pure.
+//! Judges whether clients keep their sessions when they move between members, given the members'
+//! session keys. Pure.
 //!
-//! A client holds the password that its last member issued. So the rule is that **every member must accept what every
-//! member issues.** For a restart, the rule must hold for the old and the new process together.
+//! A client holds the password that its last member issued. So the rule is that **every member must
+//! accept what every member issues.** For a restart, the rule must hold for the old and the new
+//! process together.
 
 use base::ids::ServerId;
 
@@ -37,8 +39,8 @@ impl Survey {
         }
     }
 
-    /// Whether the member's restart would break the rule. If the rule is broken already, only restarts repair that, so this
-    /// is false for each restart that may be the repair.
+    /// Whether the member's restart would break the rule. If the rule is broken already, only
+    /// restarts repair that, so this is false for each restart that may be the repair.
     fn restart_expires_sessions(&self, id: ServerId) -> bool {
         let Some(next) = self.member(id).and_then(Member::next_session_keys) else {
             return self.should_await_repair(id);
@@ -48,8 +50,9 @@ impl Survey {
             && self.incompatible_members().is_none()
     }
 
-    /// Whether the member has the keys of the majority, and its clients could move to a member with incompatible ones.
-    /// The minority may stop even without a visible change, because a container gets its files only when it starts.
+    /// Whether the member has the keys of the majority, and its clients could move to a member with
+    /// incompatible ones. The minority may stop even without a visible change, because a container
+    /// gets its files only when it starts.
     fn should_await_repair(&self, id: ServerId) -> bool {
         let Some(own) = self.member(id).and_then(Member::session_keys) else {
             return false;
@@ -59,7 +62,8 @@ impl Survey {
         same > all.len() / 2 && all.iter().any(|keys| !keys.is_compatible_with(own))
     }
 
-    /// Describes the member's keys, unless all members have the same single key, and would keep it in a restart.
+    /// Describes the member's keys, unless all members have the same single key, and would keep it
+    /// in a restart.
     pub fn session_key_warning(&self, member: &Member) -> Option<String> {
         let own = member.session_keys()?;
         let mut all = self.members.iter().flat_map(|one| {

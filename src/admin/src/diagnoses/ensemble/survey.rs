@@ -1,4 +1,5 @@
-//! Finds all members from any one, and asks each for its report, in parallel. Needs neither a session nor a quorum.
+//! Finds all members from any one, and asks each for its report, in parallel. Needs neither a
+//! session nor a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::report::{RelayedReport, Report, Role, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The given member names the others, and those may know of addresses or members that the first has missed.
+/// The given member names the others, and those may know of addresses or members that the first has
+/// missed.
 const WAVES_MAX: usize = 4;
 /// A server must not make the tool start any number of threads.
 const ADDRESSES_MAX: usize = 512;
@@ -75,7 +77,8 @@ pub trait Probe: Sync {
 
     fn report(&self, address: &Address) -> Result<Report, NoReport>;
 
-    /// Has a member ask the others. `None` if that member cannot, or if the caller must reach each member itself.
+    /// Has a member ask the others. `None` if that member cannot, or if the caller must reach each
+    /// member itself.
     fn relayed_reports(&self, address: &Address) -> Option<Vec<RelayedReport>>;
 
     /// The id and the membership of a serving Java member.
@@ -112,7 +115,8 @@ pub struct Member {
     pub report: Result<Report, NoReport>,
     /// The member that has passed the report on, because `address` is out of reach from here.
     pub relayed_by: Option<ServerId>,
-    /// The member leads or follows in another epoch than the latest leader, and has not noticed yet.
+    /// The member leads or follows in another epoch than the latest leader, and has not noticed
+    /// yet.
     pub is_stale: bool,
     /// How many transactions the member is behind the leader.
     pub lag: Option<u64>,
@@ -154,8 +158,8 @@ impl Member {
         !self.is_stale && self.reported().is_some_and(Report::is_in_quorum)
     }
 
-    /// For how long the member has been waiting for its disk, if that counts as lag. The tree keeps up without the disk,
-    /// but the acknowledgements do not.
+    /// For how long the member has been waiting for its disk, if that counts as lag. The tree keeps
+    /// up without the disk, but the acknowledgements do not.
     pub(crate) fn disk_lag(&self) -> Option<Duration> {
         let wait = self.reported()?.process.log_wait.0;
         (wait > INTERVAL).then_some(wait)
@@ -203,8 +207,8 @@ impl Survey {
         Survey::round(probe, directory)
     }
 
-    /// Waits until a second has passed, and takes the next round, which has rates. The given member may be gone by
-    /// then.
+    /// Waits until a second has passed, and takes the next round, which has rates. The given member
+    /// may be gone by then.
     pub fn again(&self, probe: &impl Probe) -> Survey {
         let latest = self.reports().filter_map(|report| report.received_at).max();
         thread::sleep(latest.map_or(INTERVAL, |at| INTERVAL.saturating_sub(at.elapsed())));
@@ -380,8 +384,9 @@ impl Survey {
             let is_same =
                 |other: &&Member| other.id == member.id && other.address == member.address;
             let before = earlier.members.iter().find(is_same);
-            // Servers count the probe's own commands too. Java gets `srvr`, Ferrokeeper also `rprt`, and the member that
-            // relays also `mbrs`. A member whose report was relayed gets none.
+            // Servers count the probe's own commands too. Java gets `srvr`, Ferrokeeper also
+            // `rprt`, and the member that relays also `mbrs`. A member whose report was relayed
+            // gets none.
             let own_requests = match relay {
                 _ if now.is_java => 1,
                 Some(_) if member.relayed_by.is_some() => 0,
@@ -394,8 +399,9 @@ impl Survey {
     }
 }
 
-/// An address may have been reused, or guessed wrongly. The given member defines which ensemble is meant, unless that
-/// member does not serve: then the given member may be the one with foreign data.
+/// An address may have been reused, or guessed wrongly. The given member defines which ensemble is
+/// meant, unless that member does not serve: then the given member may be the one with foreign
+/// data.
 fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     let identity = |report: &Result<Report, NoReport>| match report {
         Ok(report) if report.is_in_quorum() => report.member.ensemble,
@@ -453,10 +459,11 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
     }
 }
 
-/// Asks a given member for the reports of the others, if none of those is in reach, as through a forwarded port.
+/// Asks a given member for the reports of the others, if none of those is in reach, as through a
+/// forwarded port.
 ///
-/// If another member responds, the members' addresses work from here, and so a silent client port is a fault. The same holds
-/// for an address that the operator gave.
+/// If another member responds, the members' addresses work from here, and so a silent client port
+/// is a fault. The same holds for an address that the operator gave.
 fn add_relayed_reports(
     members: &mut [Member],
     responses: &Responses,

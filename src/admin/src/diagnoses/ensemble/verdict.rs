@@ -13,19 +13,22 @@ use crate::report::{Alarm, Role, ServerState};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Several times what the most distant zones cost, and more than a busy machine keeps up for seconds.
+/// Several times what the most distant zones cost, and more than a busy machine keeps up for
+/// seconds.
 const SLOW_WRITE_US: u64 = 1_000_000;
-/// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write slow.
+/// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write
+/// slow.
 const SLOW_FSYNC_US: u64 = SLOW_WRITE_US / 4;
 
 base::named_enum! {
     /// From the best to the worst.
     pub enum Health {
-        /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a critical alarm. No
-        /// voter's restart is known to fail, and the session keys are compatible.
+        /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a
+        /// critical alarm. No voter's restart is known to fail, and the session keys are
+        /// compatible.
         Healthy = "healthy",
-        /// Healthy, but some member's clients wait long for their writes. A slow disk that no client waits for is not
-        /// enough.
+        /// Healthy, but some member's clients wait long for their writes. A slow disk that no
+        /// client waits for is not enough.
         Slow = "slow",
         Degraded = "degraded",
         /// No quorum serves, or nobody responds.
@@ -118,10 +121,10 @@ impl Survey {
         ))
     }
 
-    /// Whether the ensemble was healthy in both rounds, and nothing has restarted or changed roles in between. One
-    /// round is not enough: a member that was just told to stop may not have noticed yet. Slow writes are no
-    /// obstacle: they do not endanger the quorum, and a rolling restart may be their cure. The caller judges
-    /// [`Survey::restarts`].
+    /// Whether the ensemble was healthy in both rounds, and nothing has restarted or changed roles
+    /// in between. One round is not enough: a member that was just told to stop may not have
+    /// noticed yet. Slow writes are no obstacle: they do not endanger the quorum, and a rolling
+    /// restart may be their cure. The caller judges [`Survey::restarts`].
     pub fn has_settled_since(&self, earlier: &Survey) -> bool {
         let marks = |survey: &Survey| {
             Vec::from_iter(survey.members.iter().map(|member| {
@@ -137,7 +140,8 @@ impl Survey {
         is_healthy(earlier) && is_healthy(self) && marks(earlier) == marks(self)
     }
 
-    /// Whether a member serves although no quorum is seen. The others are out of reach, or have only just crashed.
+    /// Whether a member serves although no quorum is seen. The others are out of reach, or have
+    /// only just crashed.
     pub fn lacks_visible_quorum(&self) -> bool {
         let lacks_quorum = |membership| !Quorum::new(membership).met(|id| self.serves(id));
         self.members.iter().any(Member::is_in_quorum)
@@ -185,7 +189,8 @@ impl Survey {
             return (health, format!("{counts} serve.{risk}"));
         }
 
-        // A member serves only while it has contact with a quorum, which the tool may be unable to reach.
+        // A member serves only while it has contact with a quorum, which the tool may be unable to
+        // reach.
         let witness = self.serving().next();
         let is_possible = quorum.met(|id| serves(id) || is_unreachable(id))
             && quorum.voters().iter().any(|id| is_unreachable(*id));
@@ -288,8 +293,9 @@ mod tests {
     use super::*;
     use crate::report::{ProcessReport, Report};
 
-    /// One letter per member: Leader, Follower, Observer; lagging (b), drained, alarmed, syncing, quitting, without
-    /// contact (n), following a former leader (x), deposed (y), unreachable (-). Members from `voters` on observe.
+    /// One letter per member: Leader, Follower, Observer; lagging (b), drained, alarmed, syncing,
+    /// quitting, without contact (n), following a former leader (x), deposed (y), unreachable (-).
+    /// Members from `voters` on observe.
     fn survey_of(letters: &str, voters: usize, groups: &str) -> Survey {
         let role = |id| {
             if id > voters {

@@ -1,8 +1,9 @@
-//! Explains why a session ended, and whose it was. Each member searches its client log, and [`explain`] judges the
-//! entries of all members. Java has no counterpart.
+//! Explains why a session ended, and whose it was. Each member searches its client log, and
+//! [`explain`] judges the entries of all members. Java has no counterpart.
 //!
-//! A question takes two rounds, because only the members that had a session's connections know its address and users:
-//! the first yields session ids, and the second what each member knows about those sessions.
+//! A question takes two rounds, because only the members that had a session's connections know its
+//! address and users: the first yields session ids, and the second what each member knows about
+//! those sessions.
 
 mod report;
 #[cfg(test)]
@@ -98,7 +99,8 @@ fn is_match(entry: &ClientLogEntry, who: &str) -> bool {
     !entry.is_tool && (is_address || entry.users.iter().any(is_user))
 }
 
-/// The entries of these sessions and of the server, without the paths that these identities could not discover.
+/// The entries of these sessions and of the server, without the paths that these identities could
+/// not discover.
 pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Vec<ClientLogEntry> {
     let sessions = &sessions[..sessions.len().min(SESSIONS_MAX)];
     let mut by_session = BTreeMap::<SessionId, BTreeSet<ClientLogEntry>>::new();
@@ -130,7 +132,8 @@ pub(crate) fn entries(status: &Status, sessions: &[SessionId], ids: &[Id]) -> Ve
     entries
 }
 
-/// The client log, and entries for the present: the server's start, its connections, and those of `sessions` that live.
+/// The client log, and entries for the present: the server's start, its connections, and those of
+/// `sessions` that live.
 fn scan(status: &Status, sessions: &[SessionId]) -> impl Iterator<Item = ClientLogEntry> + use<> {
     let now = status.context.now();
     let started_at = WallTime::now() - (now - SessionTime::ZERO);

@@ -1,4 +1,5 @@
-//! Merges the members' entries into the history of one session, as the command and the dashboard show it.
+//! Merges the members' entries into the history of one session, as the command and the dashboard
+//! show it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,8 @@ pub struct HistoryLine {
     pub text: String,
 }
 
-/// Tells the history of a session, and judges its end. With `is_partial`, the entries of some members are missing.
+/// Tells the history of a session, and judges its end. With `is_partial`, the entries of some
+/// members are missing.
 pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> SessionReport {
     let of = |session| all.iter().filter(move |one| one.record.session == session);
     let records = of(session).filter_map(|one| match &one.record.event {

@@ -1,4 +1,5 @@
-//! Says whose fault the end of a session probably was. Where the facts fit several causes, the sentence names them all.
+//! Says whose fault the end of a session probably was. Where the facts fit several causes, the
+//! sentence names them all.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use telemetry::client_log::{ClientEvent, ConnectionRecord, ConnectionState, Outa
 use super::report::Evidence;
 use crate::diagnoses::ensemble::survey::server_name;
 
-/// How long a server may take to notice an event: a closed socket after an outage, or a session's deadline.
+/// How long a server may take to notice an event: a closed socket after an outage, or a session's
+/// deadline.
 const SLACK: Duration = Duration::from_secs(2);
 const NOT_IN_TIME: &str = "and the client did not reconnect in time";
 
@@ -101,7 +103,8 @@ fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     (start.record.time > last.record.time).then_some(("member_stopped", text))
 }
 
-/// An outage is to blame if the connection was lost in the outage, and late enough for a client to give up.
+/// An outage is to blame if the connection was lost in the outage, and late enough for a client to
+/// give up.
 fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -> Option<Verdict> {
     use ConnectionState::{Closed, NoQuorum, Reset};
     let lost_at = last.record.time.min(facts.ended_at);

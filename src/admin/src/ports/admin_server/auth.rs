@@ -1,4 +1,5 @@
-//! Authenticates a command by its `Authorization` header. Corresponds to Java's `Commands.handleAuthentication`.
+//! Authenticates a command by its `Authorization` header. Corresponds to Java's
+//! `Commands.handleAuthentication`.
 
 use std::net::IpAddr;
 
@@ -41,7 +42,8 @@ impl Denied {
 /// The user of an HTTP request.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Viewer {
-    /// The user's address, which only decides whose turn it is in a pool. An `ip` identity is among `ids`.
+    /// The user's address, which only decides whose turn it is in a pool. An `ip` identity is among
+    /// `ids`.
     pub remote: IpAddr,
     has_certificate: bool,
     pub ids: Vec<Id>,
@@ -70,7 +72,8 @@ impl Viewer {
         }
     }
 
-    /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
+    /// Whether this user could connect to a client port. No one else may read or write data over
+    /// HTTP.
     pub(super) fn could_use_client_port(&self, status: &Status) -> bool {
         let [plain_port, _] = status.client_ports();
         let only_tls = status.config.client_tls.as_ref().filter(|_| plain_port < 0);
@@ -129,14 +132,16 @@ fn parts(given: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if configured.
+/// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if
+/// configured.
 fn address(request: &HttpRequest, trusts_forwarded_for: bool) -> IpAddr {
     let remote = request.remote.ip();
     if !trusts_forwarded_for {
         return remote;
     }
 
-    // The proxy appends an entry, either to the existing header or as a new header, so the last entry is the proxy's.
+    // The proxy appends an entry, either to the existing header or as a new header, so the last
+    // entry is the proxy's.
     let forwarded = request.head.headers.get_all("x-forwarded-for");
     forwarded
         .iter()

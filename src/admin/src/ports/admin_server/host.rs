@@ -1,7 +1,8 @@
-//! Validates the `Host` header, against DNS rebinding. A malicious page in a browser that can reach this server can
-//! point its own domain at this server's address, and then send same-origin requests. But those requests still carry
-//! the page's domain. So only hosts that such a page cannot have are accepted: an IP address, a name that cannot be
-//! registered, or one of this server's names.
+//! Validates the `Host` header, against DNS rebinding. A malicious page in a browser that can reach
+//! this server can point its own domain at this server's address, and then send same-origin
+//! requests. But those requests still carry the page's domain. So only hosts that such a page
+//! cannot have are accepted: an IP address, a name that cannot be registered, or one of this
+//! server's names.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! The AdminServer: routes, authorizes and executes the commands. Also serves the `/live` and `/ready` probes for
-//! orchestrators. Client requests do not pass through here.
+//! The AdminServer: routes, authorizes and executes the commands. Also serves the `/live` and
+//! `/ready` probes for orchestrators. Client requests do not pass through here.
 //!
 //! Corresponds to Java's `JettyAdminServer`.
 
@@ -58,8 +58,8 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server on which the
-    /// AdminServer was enabled explicitly.
+    /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server
+    /// on which the AdminServer was enabled explicitly.
     pub fn open(
         context: Option<Arc<TlsContext>>,
         status: &Arc<Status>,
@@ -158,8 +158,8 @@ impl AdminServer {
         }
     }
 
-    /// Whether this server should get clients. Alarms do not count: all members may share a full disk or a full
-    /// memory, and deletes must still arrive.
+    /// Whether this server should get clients. Alarms do not count: all members may share a full
+    /// disk or a full memory, and deletes must still arrive.
     fn readiness(&self) -> Response {
         let context = &self.status.context;
         let why = match self.status.role() {
@@ -283,7 +283,8 @@ impl AdminServer {
         }
 
         let streaming = is_streaming(request);
-        // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
+        // Take the slot before writing the file, which may need the disk space of the evicted
+        // snapshot.
         let slot = if streaming {
             self.sent.enter(request.remote.ip())
         } else {
@@ -299,7 +300,8 @@ impl AdminServer {
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
 
         if streaming {
-            // The file may have protected znodes that were created since the first check, and even deleted again.
+            // The file may have protected znodes that were created since the first check, and even
+            // deleted again.
             let mut allowed = self.authorize(request, Right::ReadTree).await;
             if released() != released_before {
                 allowed = self.authorize(request, Right::ReadHistory).await;

@@ -1,5 +1,5 @@
-//! The `shed_connections` command: closes a percentage of client connections, so that their sessions move to other
-//! members. Corresponds to Java's `Commands.ShedConnectionsCommand`.
+//! The `shed_connections` command: closes a percentage of client connections, so that their
+//! sessions move to other members. Corresponds to Java's `Commands.ShedConnectionsCommand`.
 
 use connection::Connections;
 use net::http::Body;

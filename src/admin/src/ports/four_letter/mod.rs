@@ -1,6 +1,7 @@
 //! Four-letter commands: the whitelist, and the pool in which each command runs.
 //!
-//! The connection reads the command and writes the response. Corresponds to Java's `server.command`.
+//! The connection reads the command and writes the response. Corresponds to Java's
+//! `server.command`.
 
 mod render;
 #[cfg(test)]

@@ -60,7 +60,8 @@ pub(super) fn reply(
         Isro if !serves => out.write_str("null"),
         Isro if role == Some(Role::ReadOnly) => out.write_str("ro"),
         Isro => out.write_str("rw"),
-        // These also work on a leader that serves no clients. The responses are ClickHouse Keeper's.
+        // These also work on a leader that serves no clients. The responses are ClickHouse
+        // Keeper's.
         Rqld if matches!(role, Some(Role::Leader | Role::Follower)) => {
             hand_over(Some(status.server_id()));
             out.write_str("Sent leadership request to leader.")
@@ -114,7 +115,8 @@ pub(super) fn reply(
     }
 }
 
-/// A command of its own, because scripts search the response to `srvr` for words that an alarm may contain.
+/// A command of its own, because scripts search the response to `srvr` for words that an alarm may
+/// contain.
 fn alarms(status: &Status, out: &mut String) -> fmt::Result {
     if let Some(why) = status.outage() {
         writeln!(out, "Not serving: {why}")?;

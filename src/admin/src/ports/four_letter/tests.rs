@@ -381,7 +381,8 @@ fn mntr() {
             "{line}"
         );
     }
-    // A monitoring agent that parses lines with a regex stops at the first line that does not match.
+    // A monitoring agent that parses lines with a regex stops at the first line that does not
+    // match.
     for line in text.lines() {
         let (key, value) = line.split_once('\t').unwrap();
         assert!(
@@ -433,7 +434,8 @@ fn envi() {
 
 #[test]
 fn version_string_has_the_format_that_clients_parse() {
-    // Clients check the major and minor version; monitoring agents split the text at ", " and at the first hyphen.
+    // Clients check the major and minor version; monitoring agents split the text at ", " and at
+    // the first hyphen.
     let (version, built) = version::FULL.split_once(", built on ").unwrap();
     let (numbers, revision) = version.split_once('-').unwrap();
     let numbers: Vec<u32> = numbers.split('.').map(|n| n.parse().unwrap()).collect();

@@ -1,5 +1,5 @@
-//! The Prometheus `/metrics` endpoint: all metrics under the names that ZooKeeper dashboards expect, plus some that
-//! only Ferrokeeper has. Without scrapes, metrics cost only their updates.
+//! The Prometheus `/metrics` endpoint: all metrics under the names that ZooKeeper dashboards
+//! expect, plus some that only Ferrokeeper has. Without scrapes, metrics cost only their updates.
 //!
 //! Corresponds to Java's `PrometheusMetricsProvider`.
 

@@ -1,6 +1,6 @@
-//! The JVM and process metrics of the Prometheus Java client, for dashboards and alerts that depend on them. Values
-//! that make sense without a JVM are real. The rest are constants, because a missing series would break a dashboard or
-//! an alert.
+//! The JVM and process metrics of the Prometheus Java client, for dashboards and alerts that depend
+//! on them. Values that make sense without a JVM are real. The rest are constants, because a
+//! missing series would break a dashboard or an alert.
 //!
 //! Corresponds to Java's `DefaultExports`.
 

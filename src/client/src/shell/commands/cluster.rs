@@ -118,7 +118,8 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
     Ok(call.with_stat(json!({ "config": config }), &stat))
 }
 
-/// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the message's beginning.
+/// Adds the reason to zkCli.sh's message, in the place of the path "null". Scripts may match the
+/// message's beginning.
 fn explained(call: &Call<'_>, change: Change<'_>, code: ErrorCode) -> Failed {
     let reason = || {
         if code == ErrorCode::RECONFIG_DISABLED && call.out.is_for_human() {

@@ -1,4 +1,5 @@
-//! The commands that send requests, one function each. Corresponds to Java's `org.apache.zookeeper.cli`.
+//! The commands that send requests, one function each. Corresponds to Java's
+//! `org.apache.zookeeper.cli`.
 
 mod access;
 mod cluster;

@@ -1,5 +1,5 @@
-//! Quota commands. Quotas are znodes under `/zookeeper/quota`, which only clients create. Corresponds to Java's
-//! `SetQuotaCommand`, `ListQuotaCommand`, `DelQuotaCommand` and `StatsTrack`.
+//! Quota commands. Quotas are znodes under `/zookeeper/quota`, which only clients create.
+//! Corresponds to Java's `SetQuotaCommand`, `ListQuotaCommand`, `DelQuotaCommand` and `StatsTrack`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -44,7 +44,8 @@ impl Filter {
     }
 }
 
-/// Whether a filtered list must visit every child and check its ACL, regardless of the response size.
+/// Whether a filtered list must visit every child and check its ACL, regardless of the response
+/// size.
 pub(crate) fn looks_at_children(body: &[u8]) -> bool {
     jute::from_slice::<FilteredListRequest<'_>>(body)
         .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
@@ -59,7 +60,8 @@ pub(crate) fn filtered(
     names(ctx, path, request.watch, Filter::of(request.filter)?, out)
 }
 
-/// Appends the child names and the parent's stat. Without a filter, the client needs no permission on the children.
+/// Appends the child names and the parent's stat. Without a filter, the client needs no permission
+/// on the children.
 fn names(
     ctx: &mut ReadContext<'_>,
     path: &str,
@@ -143,8 +145,8 @@ pub(crate) fn with_stats_and_data(
     Ok(())
 }
 
-/// Appends the names of the children that pass `filter` and the parent's stat, and returns those children. The whole
-/// request fails if the client may not read one of the children.
+/// Appends the names of the children that pass `filter` and the parent's stat, and returns those
+/// children. The whole request fails if the client may not read one of the children.
 fn list<'t>(
     ctx: &mut ReadContext<'t>,
     path: &str,
@@ -182,7 +184,8 @@ fn list<'t>(
     Ok(nodes)
 }
 
-/// Lists all descendants breadth-first. A znode that the client may not read is omitted along with its subtree.
+/// Lists all descendants breadth-first. A znode that the client may not read is omitted along with
+/// its subtree.
 pub(crate) fn recursive(
     ctx: &ReadContext<'_>,
     request: &ListRecursiveRequest<'_>,

@@ -1,5 +1,5 @@
-//! ClickHouse Keeper's protocol extensions: checks, removals and listings that ZooKeeper lacks. Writes become ordinary
-//! ZooKeeper transactions, so Java members can still follow.
+//! ClickHouse Keeper's protocol extensions: checks, removals and listings that ZooKeeper lacks.
+//! Writes become ordinary ZooKeeper transactions, so Java members can still follow.
 
 mod lists;
 mod multi_read;
@@ -18,8 +18,9 @@ pub(super) use writes::{ExtendedRequest, check};
 
 use super::Rules;
 
-/// Size limit for a multiRead request, unless `jute.maxbuffer` is larger. ClickHouse reads a whole block of rows or a
-/// whole queue in one multiRead, and cannot split the request. A multiRead is never forwarded or logged.
+/// Size limit for a multiRead request, unless `jute.maxbuffer` is larger. ClickHouse reads a whole
+/// block of rows or a whole queue in one multiRead, and cannot split the request. A multiRead is
+/// never forwarded or logged.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Whether clients can use the extensions.
@@ -29,8 +30,8 @@ pub struct Extensions {
     reach: AtomicU8,
     /// The other members have `extendedTypesEnabled`.
     others_have_ttl: AtomicBool,
-    /// This leader has never heard from some member. That does not limit `reach`, because the member may be down for a
-    /// long time.
+    /// This leader has never heard from some member. That does not limit `reach`, because the
+    /// member may be down for a long time.
     has_unknown_members: AtomicBool,
 }
 
@@ -46,7 +47,8 @@ pub enum Reach {
 }
 
 impl Reach {
-    /// Decodes a member's announcement. A member that announces nothing does not support the extensions.
+    /// Decodes a member's announcement. A member that announces nothing does not support the
+    /// extensions.
     pub fn of(told: u8) -> Reach {
         match told {
             1 => Reach::Here,

@@ -1,4 +1,5 @@
-//! multiRead for ClickHouse clients: accepts more read types than Java, with watches, and far more operations.
+//! multiRead for ClickHouse clients: accepts more read types than Java, with watches, and far more
+//! operations.
 
 use proto::ErrorCode;
 use proto::client::{
@@ -45,11 +46,12 @@ pub(crate) fn multi_read(
             if err == LIMIT_EXCEEDED {
                 return Err(err);
             }
-            // A listing may fail at its last child, after the work is done, so discarded bytes count too.
+            // A listing may fail at its last child, after the work is done, so discarded bytes
+            // count too.
             dropped_bytes += out.len() - start;
             out.truncate(start);
-            // Java responds with an error record. ClickHouse expects the operation's own type, with the error in the
-            // header.
+            // Java responds with an error record. ClickHouse expects the operation's own type, with
+            // the error in the header.
             let failed = MultiHeader {
                 err,
                 ..MultiHeader::success(header.op)
@@ -64,8 +66,8 @@ pub(crate) fn multi_read(
     }
 }
 
-/// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too many or one is
-/// malformed. Also handles ZooKeeper's multiRead, which has the same records.
+/// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too
+/// many or one is malformed. Also handles ZooKeeper's multiRead, which has the same records.
 pub(crate) fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
     let mut bytes = 0;

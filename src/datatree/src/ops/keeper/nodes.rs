@@ -1,5 +1,5 @@
-//! Virtual znodes that advertise the server's extensions. They are not in the tree, so `ls /` and the digest match
-//! Java's. A real `/keeper` znode hides them.
+//! Virtual znodes that advertise the server's extensions. They are not in the tree, so `ls /` and
+//! the digest match Java's. A real `/keeper` znode hides them.
 
 use std::sync::atomic::Ordering;
 
@@ -15,10 +15,11 @@ const NAMES: [&str; 2] = ["api_version", "feature_flags"];
 /// One extension. If the flag is set, clients rely on the whole feature.
 ///
 /// Two of Keeper's flags are absent for that reason:
-/// - 4, recursive removal. The request is served, but only for a subtree that fits into one transaction. ClickHouse
-///   would leave a larger subtree behind, and without the flag deletes znode by znode.
-/// - 14, the size limit of requests. Clients apply one limit to all requests, and here a multiRead may be larger than a
-///   write.
+/// - 4, recursive removal. The request is served, but only for a subtree that fits into one
+///   transaction. ClickHouse would leave a larger subtree behind, and without the flag deletes
+///   znode by znode.
+/// - 14, the size limit of requests. Clients apply one limit to all requests, and here a multiRead
+///   may be larger than a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
     FilteredList = 0,
@@ -81,7 +82,8 @@ pub(crate) fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
     is_inside && ctx.rules.extensions.are_advertised() && ctx.node(TOP).is_err()
 }
 
-/// The data of a virtual znode. Reading the feature flags marks the client as aware of the extensions.
+/// The data of a virtual znode. Reading the feature flags marks the client as aware of the
+/// extensions.
 pub(crate) fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let data = content(ctx, path)?;
     if path == Flag::PATH {
@@ -113,8 +115,8 @@ pub(crate) fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     })
 }
 
-/// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does not exist, and
-/// `/keeper` must really be created before it can have children.
+/// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does
+/// not exist, and `/keeper` must really be created before it can have children.
 pub(crate) fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     if path == TOP {
         return None;

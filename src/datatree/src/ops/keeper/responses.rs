@@ -1,4 +1,5 @@
-//! Responses to extension requests, whose transaction may contain more and different operations than the request.
+//! Responses to extension requests, whose transaction may contain more and different operations
+//! than the request.
 
 use proto::OpCode;
 
@@ -16,8 +17,8 @@ pub fn is_extended(op: OpCode, body: &[u8]) -> bool {
     }
 }
 
-/// Builds one result per operation of the request, from its transaction `txn`. `None` if the transaction's results are
-/// already the response.
+/// Builds one result per operation of the request, from its transaction `txn`. `None` if the
+/// transaction's results are already the response.
 pub fn answer<'a>(
     op: OpCode,
     body: &'a [u8],

@@ -59,9 +59,9 @@ impl<'a> ExtendedRequest<'a> {
     }
 }
 
-/// Appends the request's sub-transactions and returns their count. Only the last one has the request's path, which lets
-/// `responses` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
-/// far.
+/// Appends the request's sub-transactions and returns their count. Only the last one has the
+/// request's path, which lets `responses` map them back to the request. A no-op is encoded as a
+/// check. `bytes_before` is the size of the multi so far.
 pub(crate) fn check(
     ctx: &mut WriteContext<'_>,
     request: &ExtendedRequest<'_>,
@@ -153,12 +153,12 @@ fn matches(stat: &Stat, expected: &Stat) -> bool {
 const PART_BYTES: usize = 12;
 const REST_BYTES: usize = 64;
 
-/// The most znodes that one recursive removal may delete. Validating them blocks other writes, even if the removal is
-/// then rejected.
+/// The most znodes that one recursive removal may delete. Validating them blocks other writes, even
+/// if the removal is then rejected.
 const REMOVED_MAX: usize = 10_000;
 
-/// Deletes a subtree, children first. Deletes nothing if the subtree has more than `limit` or [`REMOVED_MAX`] znodes,
-/// or does not fit in the transaction.
+/// Deletes a subtree, children first. Deletes nothing if the subtree has more than `limit` or
+/// [`REMOVED_MAX`] znodes, or does not fit in the transaction.
 fn remove(
     ctx: &mut WriteContext<'_>,
     top: &str,

@@ -1,4 +1,5 @@
-//! Automatic removal of container and TTL znodes, including znodes that changed after they were selected.
+//! Automatic removal of container and TTL znodes, including znodes that changed after they were
+//! selected.
 
 use proto::client::CreateTtlRequest;
 

@@ -6,7 +6,8 @@ use crate::ops::write_context::DIGEST_BYTES;
 
 type Request = (OpCode, Vec<u8>);
 
-/// A follower that gets its digests from another tree, which stands for the outstanding changes of a Java leader.
+/// A follower that gets its digests from another tree, which stands for the outstanding changes of
+/// a Java leader.
 struct Pair {
     follower: Server,
     predictor: Server,
@@ -20,7 +21,8 @@ impl Pair {
         }
     }
 
-    /// Applies `real` with the digest of `predicted`, and returns whether the follower sees a difference.
+    /// Applies `real` with the digest of `predicted`, and returns whether the follower sees a
+    /// difference.
     fn differs(&mut self, real: &Request, predicted: &Request) -> bool {
         self.follower.submit(1, real.0, &real.1);
         self.predictor.submit(1, predicted.0, &predicted.1);

@@ -260,7 +260,8 @@ fn removal_exceeding_txn_size_deletes_nothing() {
     assert_eq!(server.tree.get("/a").unwrap().child_count(), 100);
 }
 
-/// NotEmpty is Keeper's error for too large a subtree. After MarshallingError, its clients close the session.
+/// NotEmpty is Keeper's error for too large a subtree. After MarshallingError, its clients close
+/// the session.
 #[test]
 fn removal_exceeding_remaining_multi_size_fails_with_not_empty() {
     let mut server = Server::of(&["/a", "/b"]);
@@ -277,7 +278,8 @@ fn removal_exceeding_remaining_multi_size_fails_with_not_empty() {
     assert_eq!(outcome, Ok(vec![ErrorCode::OK]));
 }
 
-/// Each operation sees the outstanding changes of the earlier ones, just as it may see those of other clients.
+/// Each operation sees the outstanding changes of the earlier ones, just as it may see those of
+/// other clients.
 #[test]
 fn unrelated_outstanding_changes_do_not_fail_removals() {
     let paths: Vec<_> = (0..3000).map(|n| format!("/{n}")).collect();

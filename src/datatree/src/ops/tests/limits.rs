@@ -78,7 +78,8 @@ fn oversized_txn_is_rejected_and_rolled_back() {
     assert!(server.pending.is_empty());
     assert_eq!(server.pending.digest(&server.tree), digest);
 
-    // The first create fits alone. The znode does not exist yet, because the rejected multi changed nothing.
+    // The first create fits alone. The znode does not exist yet, because the rejected multi changed
+    // nothing.
     let txn = submit_as(&mut server, &ids, parts[0].0, &parts[0].1);
     apply(&mut server.tree, &txn, &mut Unwatched).unwrap();
     assert!(server.tree.get("/node-0").is_some());

@@ -1,4 +1,5 @@
-//! Compares the digest that prep predicts with the digest of the tree when the transactions are applied later.
+//! Compares the digest that prep predicts with the digest of the tree when the transactions are
+//! applied later.
 
 #![allow(clippy::unwrap_used)]
 
@@ -445,7 +446,8 @@ mod reconfig {
         assert_eq!(leader.code(&leaving("3")), 0);
     }
 
-    /// Followers do not report their observers to such a leader, and one of those observers may be a Java server.
+    /// Followers do not report their observers to such a leader, and one of those observers may be
+    /// a Java server.
     #[test]
     fn a_leader_without_the_extensions_refuses_the_first_secure_port() {
         let request = ReconfigRequest {

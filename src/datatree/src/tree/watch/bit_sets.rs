@@ -1,6 +1,7 @@
 //! The two sparse bit sets of the watch table. Both store only the words that have a bit.
 //!
-//! Unlike a roaring bitmap, each knows its memory without a scan, and a path's only watcher needs no allocation.
+//! Unlike a roaring bitmap, each knows its memory without a scan, and a path's only watcher needs
+//! no allocation.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,7 +12,8 @@ use smallvec::SmallVec;
 use super::Modes;
 use crate::tree::size_class::allocated;
 
-/// The watchers of one path, with their modes. A sorted vector is enough, because 64,000 watchers are 1,000 blocks.
+/// The watchers of one path, with their modes. A sorted vector is enough, because 64,000 watchers
+/// are 1,000 blocks.
 #[derive(Default)]
 pub(super) struct WatcherSet(SmallVec<[Block; 1]>);
 

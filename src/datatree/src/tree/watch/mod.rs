@@ -1,7 +1,9 @@
-//! The watch table. Corresponds to Java's `WatchManagerOptimized`, with the data and child tables merged.
+//! The watch table. Corresponds to Java's `WatchManagerOptimized`, with the data and child tables
+//! merged.
 //!
-//! Watched paths and watching connections have dense numbers. Each path has a bit set of connections, and each
-//! connection a bit set of paths. So a path is stored once, and a watch that many sessions share takes a few bits.
+//! Watched paths and watching connections have dense numbers. Each path has a bit set of
+//! connections, and each connection a bit set of paths. So a path is stored once, and a watch that
+//! many sessions share takes a few bits.
 //!
 //! Connections are known only by id. The caller sends the notifications.
 
@@ -84,12 +86,13 @@ struct Watcher {
     conn: ConnId,
     paths: PathSet,
     count: u32,
-    /// What the watches would take if no other connection shared their paths. Decides who is refused or evicted.
+    /// What the watches would take if no other connection shared their paths. Decides who is
+    /// refused or evicted.
     unshared_bytes: usize,
 }
 
-/// The result of a search for one connection's watch on one path. `number` is the connection's number and `at` the path's,
-/// if the table has them.
+/// The result of a search for one connection's watch on one path. `number` is the connection's
+/// number and `at` the path's, if the table has them.
 struct Lookup<'a> {
     conn: ConnId,
     number: Option<u32>,
@@ -99,8 +102,8 @@ struct Lookup<'a> {
     modes: Modes,
 }
 
-/// A connection may hold this multiple of the budget that is still free. One connection thus gets at most four fifths,
-/// and those with few watches can add more until almost nothing is left.
+/// A connection may hold this multiple of the budget that is still free. One connection thus gets
+/// at most four fifths, and those with few watches can add more until almost nothing is left.
 const TIMES_FREE_MAX: usize = 4;
 /// The budget counts as exhausted when less than 1/`EXHAUSTED_PART` is free.
 const EXHAUSTED_PART: usize = 32;
@@ -110,8 +113,8 @@ const INDEXED_BYTES: usize = 12;
 const PREFIX_BYTES: usize = 56;
 /// An entry of [`Watches::by_conn`], and the smallest [`PathSet`].
 const WATCHER_BYTES: usize = 128;
-/// Batch size for removing a closed connection's watches, and for listing watches (rounded up to a whole path). Bounds
-/// how long notifications are blocked.
+/// Batch size for removing a closed connection's watches, and for listing watches (rounded up to a
+/// whole path). Bounds how long notifications are blocked.
 const BATCH_WATCHES: usize = 4096;
 /// A removal batch ends early once its paths total this many bytes.
 const BATCH_PATH_BYTES: usize = 256 << 10;
@@ -126,8 +129,8 @@ fn unshared_bytes(path: &str, modes: Modes) -> usize {
     exact + usize::from(is_prefix(path, modes)) * prefix_bytes(path)
 }
 
-/// Whether a watch belongs in the index of recursive watches. Clients may watch any string, but only one that starts
-/// with a slash can be an ancestor.
+/// Whether a watch belongs in the index of recursive watches. Clients may watch any string, but
+/// only one that starts with a slash can be an ancestor.
 fn is_prefix(path: &str, modes: Modes) -> bool {
     modes.intersects(Modes::RECURSIVE) && path.starts_with('/')
 }
@@ -140,7 +143,8 @@ fn prefix_bytes(path: &str) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full;
 
-/// The watches of all connections. All large tables are chunked or sharded, so growing never copies much at once.
+/// The watches of all connections. All large tables are chunked or sharded, so growing never copies
+/// much at once.
 pub struct Watches {
     /// The watchers of each path. The name of a slot is the path.
     paths: Slots<WatcherSet>,
@@ -157,8 +161,8 @@ pub struct Watches {
     charge: Reservation,
 }
 
-/// Caches the connections with recursive watches on a path or its ancestors. Consecutive changes often have the same
-/// parent, which thousands of connections may watch.
+/// Caches the connections with recursive watches on a path or its ancestors. Consecutive changes
+/// often have the same parent, which thousands of connections may watch.
 #[derive(Default)]
 struct RecursiveCache {
     path: String,
@@ -168,8 +172,8 @@ struct RecursiveCache {
     is_known: bool,
 }
 
-/// Caches the connections that the last event triggered on its exact path, until any watch changes. Consecutive changes
-/// often hit the same node.
+/// Caches the connections that the last event triggered on its exact path, until any watch changes.
+/// Consecutive changes often hit the same node.
 #[derive(Default)]
 struct ExactCache {
     /// The cache key: path number and table.
@@ -221,8 +225,8 @@ impl Watches {
         Ok(())
     }
 
-    /// Whether [`Watches::add`] refuses nobody until the table has grown by `growth`. No connection holds more than the
-    /// whole table, so that is certain while half of the budget stays free.
+    /// Whether [`Watches::add`] refuses nobody until the table has grown by `growth`. No connection
+    /// holds more than the whole table, so that is certain while half of the budget stays free.
     #[inline]
     pub fn is_sure_to_admit(account: &Account, growth: usize) -> bool {
         let needed = 2 * (account.used() + STEP_BYTES + growth);
@@ -265,8 +269,8 @@ impl Watches {
             .collect()
     }
 
-    /// Removes one batch of a closed connection's watches. Returns true if more remain; the caller should then yield to
-    /// other requests and call again.
+    /// Removes one batch of a closed connection's watches. Returns true if more remain; the caller
+    /// should then yield to other requests and call again.
     pub fn remove_some(&mut self, conn: ConnId) -> bool {
         let Some(&number) = self.by_conn.get(&conn) else {
             return false;
@@ -309,8 +313,9 @@ impl Watches {
         has_more
     }
 
-    /// Collects the connections to notify of an event on `path` in `table`, and removes the triggered one-shot watches.
-    /// `above` receives those with a recursive watch on an ancestor, `here` the others. Both are sorted.
+    /// Collects the connections to notify of an event on `path` in `table`, and removes the
+    /// triggered one-shot watches. `above` receives those with a recursive watch on an ancestor,
+    /// `here` the others. Both are sorted.
     pub fn trigger(
         &mut self,
         path: &str,
@@ -487,7 +492,8 @@ impl Watches {
         self.heap_bytes -= WATCHER_BYTES;
     }
 
-    /// Changes a watcher's modes on a path. Forgets the watcher and the path if they have no watches left.
+    /// Changes a watcher's modes on a path. Forgets the watcher and the path if they have no
+    /// watches left.
     fn change(&mut self, at: u32, number: u32, before: Modes, after: Modes) {
         let (path, is_watched) = self.change_path(at, number, before, after);
         let bytes_before = unshared_bytes(path, before);
@@ -515,7 +521,8 @@ impl Watches {
         self.charge.resize_in_steps(self.bytes());
     }
 
-    /// The part of [`Watches::change`] that updates the path's entry. Returns the path, and whether it is still watched.
+    /// The part of [`Watches::change`] that updates the path's entry. Returns the path, and whether
+    /// it is still watched.
     #[inline(always)]
     fn change_path(&mut self, at: u32, number: u32, before: Modes, after: Modes) -> (&str, bool) {
         let (path, watchers) = self.paths.get_mut(at);
@@ -550,8 +557,9 @@ impl Watches {
         self.charge.account().limit().saturating_sub(self.bytes())
     }
 
-    /// The connections to close and the bytes that each holds, if the budget is exhausted and those hold far more than
-    /// they could get now. A growing tree lowers the limit, and would otherwise leave no watches for anybody else.
+    /// The connections to close and the bytes that each holds, if the budget is exhausted and those
+    /// hold far more than they could get now. A growing tree lowers the limit, and would otherwise
+    /// leave no watches for anybody else.
     pub fn to_evict(&self) -> Vec<(ConnId, usize)> {
         let limit = self.charge.account().limit();
         let mut excess = (self.bytes() + limit / EXHAUSTED_PART).saturating_sub(limit);
@@ -600,8 +608,9 @@ impl Watches {
         Some(&self.watchers[*self.by_conn.get(&conn)?])
     }
 
-    /// Returns the next batch of paths, each with the connections that watch its data, or `None` at the end. Batching
-    /// avoids blocking notifications for the whole listing. `next` is the cursor, and starts at 0.
+    /// Returns the next batch of paths, each with the connections that watch its data, or `None` at
+    /// the end. Batching avoids blocking notifications for the whole listing. `next` is the cursor,
+    /// and starts at 0.
     pub fn data_watches(
         &self,
         next: &mut u32,

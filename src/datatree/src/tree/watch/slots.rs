@@ -1,7 +1,8 @@
 //! A slab that numbers its entries densely, and returns memory as they go.
 //!
-//! A client may leave, and with it most entries. The others must not pin that client's memory, neither in the slab nor in
-//! the allocator's pages. So a chunk packs its entries and their names into one vector each, and shrinks both.
+//! A client may leave, and with it most entries. The others must not pin that client's memory,
+//! neither in the slab nor in the allocator's pages. So a chunk packs its entries and their names
+//! into one vector each, and shrinks both.
 
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut, Range};
@@ -10,12 +11,12 @@ use crate::tree::size_class::allocated;
 
 /// The number of places in a chunk, chosen so that a place fits into a byte.
 const PLACES: usize = 256;
-/// A chunk with this many bytes of names is full, which bounds the time to repack the chunk. The last name
-/// usually still fits into an allocation of 64 KiB.
+/// A chunk with this many bytes of names is full, which bounds the time to repack the chunk. The
+/// last name usually still fits into an allocation of 64 KiB.
 const NAMES_BYTES_MAX: usize = 60 << 10;
 
-/// A slab of numbered entries. Each entry has a name, which may be empty. A new entry goes into the first chunk that
-/// has space.
+/// A slab of numbered entries. Each entry has a name, which may be empty. A new entry goes into the
+/// first chunk that has space.
 pub(super) struct Slots<T> {
     chunks: Vec<Option<Box<Chunk<T>>>>,
     /// The chunks that are not full.
@@ -30,7 +31,8 @@ struct Chunk<T> {
     places: [u8; PLACES],
     /// The inverse of `places`.
     positions: [u8; PLACES],
-    /// The entries' names, concatenated. Also has the names of removed entries, until the chunk is repacked.
+    /// The entries' names, concatenated. Also has the names of removed entries, until the chunk is
+    /// repacked.
     names: String,
     names_len: usize,
 }

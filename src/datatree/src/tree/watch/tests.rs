@@ -96,7 +96,8 @@ fn recursive_watch_fires_once_for_descendants_and_not_for_child_events() {
     assert_eq!(fired(&mut w, "/a/b", Table::Data), [1]);
 }
 
-/// Strings like "xa" hash like "/a", so every change under "/a" would be compared with each of them.
+/// Strings like "xa" hash like "/a", so every change under "/a" would be compared with each of
+/// them.
 #[test]
 fn non_path_is_not_indexed_as_recursive() {
     let mut w = Watches::default();

@@ -50,7 +50,8 @@ pub(super) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Parses comma-separated directives. Several commas may follow one another, because a list may have empty elements.
+/// Parses comma-separated directives. Several commas may follow one another, because a list may
+/// have empty elements.
 fn list(text: &str) -> IResult<&str, Vec<(String, String)>> {
     let gap = || take_while(|c| ", \t\r\n".contains(c));
     let directives = separated_list1((blank, char(','), gap()), directive);

@@ -8,8 +8,8 @@
 //! Reply::check
 //! ```
 //!
-//! Each exchange has its own nonce, and a client gets only one attempt per nonce. Corresponds to the JDK's
-//! `DigestMD5Server` and `DigestMD5Client`, down to the field order.
+//! Each exchange has its own nonce, and a client gets only one attempt per nonce. Corresponds to
+//! the JDK's `DigestMD5Server` and `DigestMD5Client`, down to the field order.
 
 mod directives;
 
@@ -269,8 +269,8 @@ struct Secret<'a> {
 }
 
 impl Secret<'_> {
-    /// Computes the digest that proves knowledge of the password. `method` is AUTHENTICATE for the client's digest and
-    /// empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
+    /// Computes the digest that proves knowledge of the password. `method` is AUTHENTICATE for the
+    /// client's digest and empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
     fn proof(&self, method: &str) -> String {
         let Secret { nonce, cnonce, .. } = self;
         // Each part is hashed in ISO 8859-1 if possible, even if it was sent in UTF-8.
@@ -301,7 +301,8 @@ fn constant_time_eq(given: &str, expected: &str) -> bool {
     verify_slices_are_equal(given.as_bytes(), expected.as_bytes()).is_ok()
 }
 
-/// Decodes a token as text, unless it is too long. Text that is not valid UTF-8 is read as ISO 8859-1.
+/// Decodes a token as text, unless it is too long. Text that is not valid UTF-8 is read as ISO
+/// 8859-1.
 fn bounded(token: &[u8], bytes_max: usize) -> Result<String, Refusal> {
     if token.len() > bytes_max {
         return Err(Refusal::TooLong(token.len()));

@@ -1,5 +1,6 @@
-//! A client connection: one task reads what the socket has, handles all complete frames, and writes once. There is no
-//! channel and no second task. A read allocates nothing, and an idle connection holds no buffer.
+//! A client connection: one task reads what the socket has, handles all complete frames, and writes
+//! once. There is no channel and no second task. A read allocates nothing, and an idle connection
+//! holds no buffer.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -44,7 +45,8 @@ fn with_scratch<T>(read: impl FnOnce(&mut [u8]) -> T) -> T {
     })
 }
 
-/// Frees the buffers that this thread keeps for its connections. The next request allocates new ones.
+/// Frees the buffers that this thread keeps for its connections. The next request allocates new
+/// ones.
 pub(crate) fn free_thread_buffers() {
     SCRATCH.set(Vec::new());
     security::tls::session::free_read_buffer();
@@ -56,7 +58,8 @@ struct Connection {
     client: Arc<Client>,
     pipeline: Arc<Pipeline>,
     commands: Arc<dyn FourLetterHandler>,
-    /// Receive buffer: a partial frame, or complete frames that cannot be handled yet, as after a handshake.
+    /// Receive buffer: a partial frame, or complete frames that cannot be handled yet, as after a
+    /// handshake.
     receive_buffer: Vec<u8>,
     /// `receive_buffer` is handled once this many bytes are buffered.
     wanted: usize,
@@ -69,9 +72,11 @@ struct Connection {
     handshake_timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// Serves a connection until closed. `tls_ids` holds the client's identities from the TLS handshake.
+/// Serves a connection until closed. `tls_ids` holds the client's identities from the TLS
+/// handshake.
 ///
-/// Not an `async fn`: that future would store each argument twice, and there are many idle connections.
+/// Not an `async fn`: that future would store each argument twice, and there are many idle
+/// connections.
 pub(crate) fn serve(
     socket: Socket,
     remote: SocketAddr,
@@ -93,7 +98,8 @@ pub(crate) fn serve(
     }
 }
 
-/// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow work.
+/// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow
+/// work.
 async fn remove_watches(pipeline: &Pipeline, client: &Client) {
     let connections = pipeline.connections();
     let scheduler = &client.outbox().scheduler;
@@ -121,8 +127,9 @@ impl Connection {
         }
     }
 
-    /// Ends the connection, and returns the removal of its watches as a future, if it has any. The removal may wait for
-    /// seconds, so this first releases the permits and buffers, and shuts down the socket's write side.
+    /// Ends the connection, and returns the removal of its watches as a future, if it has any. The
+    /// removal may wait for seconds, so this first releases the permits and buffers, and shuts down
+    /// the socket's write side.
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let pipeline = self.pipeline;
         let client = self.client;
@@ -151,7 +158,8 @@ impl Connection {
         ))
     }
 
-    /// The task's loop: flush the output, wait until flow control lets the next request run, and handle one batch.
+    /// The task's loop: flush the output, wait until flow control lets the next request run, and
+    /// handle one batch.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut steps_left = STEPS_PER_POLL;
         loop {
@@ -191,8 +199,8 @@ impl Connection {
                 return Poll::Ready(());
             }
 
-            // Requests are left over after a whole time slice, or after large responses. Yield then, because the socket
-            // may accept such responses immediately, again and again.
+            // Requests are left over after a whole time slice, or after large responses. Yield
+            // then, because the socket may accept such responses immediately, again and again.
             steps_left = if self.has_request() {
                 0
             } else {
@@ -201,8 +209,8 @@ impl Connection {
         }
     }
 
-    /// Flushes the send buffer. Pending while the connection is blocked by its own output or requests, and `Break` once
-    /// the connection has ended.
+    /// Flushes the send buffer. Pending while the connection is blocked by its own output or
+    /// requests, and `Break` once the connection has ended.
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
             self.client.flush();
@@ -247,8 +255,9 @@ impl Connection {
                 }
             }
 
-            // A connection in a wait queue must keep polling that queue, or the waiters behind would stall. Leaving the
-            // queue is no option: a client with frequent watch events would never reach the front.
+            // A connection in a wait queue must keep polling that queue, or the waiters behind
+            // would stall. Leaving the queue is no option: a client with frequent watch events
+            // would never reach the front.
             if self.pacer.is_waiting() {
                 return Poll::Ready(Continue(()));
             }
@@ -360,8 +369,8 @@ impl Connection {
         })
     }
 
-    /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets a request's wait
-    /// time count from its arrival, not from the end of the previous request.
+    /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets
+    /// a request's wait time count from its arrival, not from the end of the previous request.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.receive_buffer.len();
         let bytes_max = self.pipeline.connections().limits.input.read_ahead_bytes();

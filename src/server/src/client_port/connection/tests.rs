@@ -38,7 +38,8 @@ fn this_thread() -> String {
     format!("{:?}", std::thread::current().id())
 }
 
-/// Returns the client end of a connection and the future that serves it. The server's send buffer is small.
+/// Returns the client end of a connection and the future that serves it. The server's send buffer
+/// is small.
 fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()> + Send + use<>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

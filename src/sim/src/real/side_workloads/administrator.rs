@@ -16,7 +16,8 @@ use crate::real::{
 use crate::requests::{self, PERSISTENT};
 use crate::workload::{LARGE_BYTES, Request};
 
-/// Increments a counter in a znode while taking backups. Then restores a random point in time for a new server.
+/// Increments a counter in a znode while taking backups. Then restores a random point in time for a
+/// new server.
 pub(crate) fn backs_up(mut context: ScriptContext) -> Outcome {
     const PATH: &str = "/counter";
     let config = servers::load(&context.dir)?;
@@ -139,7 +140,8 @@ pub(crate) fn freezes_during_ttl_cleanup(mut context: ScriptContext) -> Outcome 
     Ok(())
 }
 
-/// Creates many TTL znodes that expire immediately, and waits until the server starts deleting them.
+/// Creates many TTL znodes that expire immediately, and waits until the server starts deleting
+/// them.
 fn await_removals(context: &ScriptContext) -> Outcome {
     let mut session = Session::open(context, "the client with outdated nodes")?;
     session.try_ask(OpCode::CREATE, requests::create("/old", b"", PERSISTENT))?;
@@ -194,8 +196,8 @@ fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>>
     }
 }
 
-/// Writes until the server rejects writes. A new session must then be able to delete. Finally fills the disk
-/// completely, and the server must still start.
+/// Writes until the server rejects writes. A new session must then be able to delete. Finally fills
+/// the disk completely, and the server must still start.
 pub(crate) fn fills_the_disk(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the client that fills the disk")?;
     let data: Vec<u8> = (0..200_000).map(|_| context.rng.next_u64() as u8).collect();

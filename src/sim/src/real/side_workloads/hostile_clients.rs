@@ -1,4 +1,5 @@
-//! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be served.
+//! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be
+//! served.
 
 use base::ids::Zxid;
 use proto::{ErrorCode, OpCode};
@@ -157,8 +158,8 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
     Ok(())
 }
 
-/// Resumes a session after it has seen a zxid that this server lacks. Ordinary clients rarely do, because a revalidation
-/// lets the server catch up.
+/// Resumes a session after it has seen a zxid that this server lacks. Ordinary clients rarely do,
+/// because a revalidation lets the server catch up.
 fn comes_from_a_newer_member(context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "a client that is ahead")?;
     session.stream = context.connect()?;
@@ -211,7 +212,8 @@ pub(crate) fn writes_a_burst(context: ScriptContext) -> Outcome {
     session.ask(OpCode::CLOSE_SESSION, Vec::new()).map(drop)
 }
 
-/// Stalls the server's disk for up to 7 s, on the write of a connection that has been the only writer for a while.
+/// Stalls the server's disk for up to 7 s, on the write of a connection that has been the only
+/// writer for a while.
 pub(crate) fn stalls_the_disk(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the lone writer")?;
     let path = format!("/lone-{}", session.id);

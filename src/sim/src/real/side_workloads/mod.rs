@@ -1,5 +1,6 @@
-//! Side workloads: short scripts that each run against one server, on their own thread and with blocking sockets. In a
-//! calm scenario every script must succeed. When faults are injected, the scripts only add stress.
+//! Side workloads: short scripts that each run against one server, on their own thread and with
+//! blocking sockets. In a calm scenario every script must succeed. When faults are injected, the
+//! scripts only add stress.
 
 pub(crate) mod administrator;
 pub(crate) mod hostile_clients;
@@ -68,7 +69,8 @@ impl World {
     }
 }
 
-/// Keeps more silent connections open to the server's election port than the port has connection slots.
+/// Keeps more silent connections open to the server's election port than the port has connection
+/// slots.
 pub(crate) fn flood_election_port(server: usize) {
     const CONNECTIONS: usize = 130;
     let address = sockets::address(server, ELECTION_PORT);

@@ -1,4 +1,5 @@
-//! Clocks and random bytes. All clocks follow the scheduler's time. Each server's wall clock can be skewed.
+//! Clocks and random bytes. All clocks follow the scheduler's time. Each server's wall clock can be
+//! skewed.
 
 use std::ffi::{c_int, c_uint, c_void};
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,5 +1,5 @@
-//! Simulated disks. The files are real. This module decides how long an fsync takes, whether it fails, and how much
-//! space is free. `media` decides which data survives a power failure.
+//! Simulated disks. The files are real. This module decides how long an fsync takes, whether it
+//! fails, and how much space is free. `media` decides which data survives a power failure.
 
 use std::ffi::{c_char, c_int};
 use std::os::unix::fs::MetadataExt;
@@ -29,7 +29,8 @@ pub(crate) struct Disk {
     pub has_failed: bool,
     /// Space used by other programs.
     pub others_bytes: u64,
-    /// The server's files count as used space only if their directory is set here, because summing their sizes is slow.
+    /// The server's files count as used space only if their directory is set here, because summing
+    /// their sizes is slow.
     pub counted: Option<PathBuf>,
 }
 
@@ -52,8 +53,8 @@ impl Disk {
         self.others_bytes += self.free_bytes().unwrap_or(0).saturating_sub(left_bytes);
     }
 
-    /// Call at a start. A power failure may have undone deletions, and a file system reuses blocks only once their deletion
-    /// is durable, so other programs cannot have kept that space.
+    /// Call at a start. A power failure may have undone deletions, and a file system reuses blocks
+    /// only once their deletion is durable, so other programs cannot have kept that space.
     pub(crate) fn reclaim_undeleted(&mut self) {
         let own_bytes = self.counted.clone().map_or(0, bytes_below);
         self.others_bytes = self.others_bytes.min(DISK_BYTES.saturating_sub(own_bytes));

@@ -1,11 +1,13 @@
 //! Tracks what is on the simulated disks' media, and so what a power failure leaves.
 //!
-//! A sync of a file stores its bytes, and a sync of a directory stores its names. Nothing else is certain to survive:
-//! unsynced sectors reach the medium in any order or not at all, and unsynced creations, renames and deletions may be
-//! undone. A sector is never torn, but a file may end at any unsynced byte.
+//! A sync of a file stores its bytes, and a sync of a directory stores its names. Nothing else is
+//! certain to survive: unsynced sectors reach the medium in any order or not at all, and unsynced
+//! creations, renames and deletions may be undone. A sector is never torn, but a file may end at
+//! any unsynced byte.
 //!
-//! Directories are independent of each other, which is harsher than a journal: until both directories are synced, a file
-//! that has moved between them may have both names, or neither. All names of a file have the same bytes.
+//! Directories are independent of each other, which is harsher than a journal: until both
+//! directories are synced, a file that has moved between them may have both names, or neither. All
+//! names of a file have the same bytes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -34,7 +36,8 @@ pub(crate) struct Media {
     ids: BTreeMap<Inode, Id>,
     synced: Vec<Content>,
     syncs_begun: u64,
-    /// The number of each file's newest complete sync. Syncs can overlap, and the older one may end last.
+    /// The number of each file's newest complete sync. Syncs can overlap, and the older one may end
+    /// last.
     newest_sync: BTreeMap<Id, u64>,
 }
 
@@ -80,7 +83,8 @@ impl Media {
         }
     }
 
-    /// Copies a directory as a killed process leaves it. What is unsynced in the original is unsynced in the copy.
+    /// Copies a directory as a killed process leaves it. What is unsynced in the original is
+    /// unsynced in the copy.
     pub(crate) fn copy(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let mut current = BTreeMap::new();
         let root = self.read_all(from, &mut current)?;
@@ -126,7 +130,8 @@ impl Media {
         Ok(())
     }
 
-    /// The synced content of `id`, with names that lead to copies. An entry whose deletion is unsynced has none yet.
+    /// The synced content of `id`, with names that lead to copies. An entry whose deletion is
+    /// unsynced has none yet.
     fn copy_synced(&mut self, id: Id, copies: &mut BTreeMap<Id, Id>) -> Content {
         let mut content = self.synced[id.0].clone();
         if let Content::Directory(entries) = &mut content {
@@ -190,8 +195,8 @@ impl Media {
     }
 }
 
-/// Keeps the file system from giving this inode's number to a later file. A mapping does that without taking one of the
-/// servers' descriptors, but a directory cannot be mapped.
+/// Keeps the file system from giving this inode's number to a later file. A mapping does that
+/// without taking one of the servers' descriptors, but a directory cannot be mapped.
 fn reserve_inode(file: File) {
     let anywhere = std::ptr::null_mut();
     // SAFETY: the mapping replaces no other, and is never accessed.
@@ -210,8 +215,8 @@ fn reserve_inode(file: File) {
     }
 }
 
-/// Creates `id` and all below it at `to`, and records their `paths`. Hard links are kept, or the copy would take more
-/// space than the original.
+/// Creates `id` and all below it at `to`, and records their `paths`. Hard links are kept, or the
+/// copy would take more space than the original.
 fn write_all(
     id: Id,
     to: &Path,
@@ -253,7 +258,8 @@ impl Image {
 
     /// This synced image, with some sectors of `current`, and a length between the two.
     fn torn(&self, current: &Image, rng: &mut Rng) -> Image {
-        // File sizes depend on the machine's paths and host name, and must not change the draws for other files.
+        // File sizes depend on the machine's paths and host name, and must not change the draws for
+        // other files.
         let mut rng = rng.fork();
         let between = rng.between(
             self.len.min(current.len) as u64,

@@ -1,8 +1,10 @@
-//! The simulated operating system. A server reaches clocks, random bytes, threads, sockets and disks through the C
-//! library, and so do tokio and RocksDB. This module interposes those functions: the linker prefers the definitions
-//! here. Calls from a world's threads are simulated, and calls from any other thread go to the C library.
+//! The simulated operating system. A server reaches clocks, random bytes, threads, sockets and
+//! disks through the C library, and so do tokio and RocksDB. This module interposes those
+//! functions: the linker prefers the definitions here. Calls from a world's threads are simulated,
+//! and calls from any other thread go to the C library.
 //!
-//! Each function has the contract of its man page, and relies on the caller to uphold that contract.
+//! Each function has the contract of its man page, and relies on the caller to uphold that
+//! contract.
 
 /// Replaces functions of the C library for the threads of a world. `real::NAME` calls the original.
 macro_rules! replace {
@@ -49,7 +51,8 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 
 pub(crate) const SERVERS_MAX: usize = 8;
 
-/// A function of the C library. Resolved without a lock, because the locking functions are interposed too.
+/// A function of the C library. Resolved without a lock, because the locking functions are
+/// interposed too.
 struct Original {
     name: &'static str,
     address: AtomicPtr<c_void>,
@@ -68,7 +71,8 @@ impl Original {
             let name = self.name.as_ptr().cast();
             // SAFETY: both strings end with a NUL.
             unsafe {
-                // Condition variables exist in two versions, and an old `dlsym` finds the obsolete one.
+                // Condition variables exist in two versions, and an old `dlsym` finds the obsolete
+                // one.
                 if self.name.starts_with("pthread_cond_") {
                     address = libc::dlvsym(libc::RTLD_NEXT, name, c"GLIBC_2.3.2".as_ptr());
                 }

@@ -1,6 +1,6 @@
-//! Simulated sockets. Each TCP socket of a world is a Unix socket with a name private to this process. The kernel
-//! delivers their bytes immediately and uses no timers, so they behave the same in every run. A connection between two
-//! servers is split in two, and the world relays the bytes.
+//! Simulated sockets. Each TCP socket of a world is a Unix socket with a name private to this
+//! process. The kernel delivers their bytes immediately and uses no timers, so they behave the same
+//! in every run. A connection between two servers is split in two, and the world relays the bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{c_int, c_void};
@@ -64,8 +64,8 @@ pub(crate) fn take_opened() -> Vec<Opened> {
     std::mem::take(&mut NETWORK.lock().opened)
 }
 
-/// Closes the sockets of a dead process. The descriptor numbers stay allocated, because the process's memory still
-/// refers to them.
+/// Closes the sockets of a dead process. The descriptor numbers stay allocated, because the
+/// process's memory still refers to them.
 pub(crate) fn close_all(server: usize) -> io::Result<()> {
     let mut network = NETWORK.lock();
     let owned = network.owners.extract_if(.., |_, owner| *owner == server);
@@ -86,7 +86,8 @@ pub(crate) fn close_all(server: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// A socket owned by the world. Never blocks, and a read makes no system call unless data has arrived.
+/// A socket owned by the world. Never blocks, and a read makes no system call unless data has
+/// arrived.
 pub(crate) struct Stream(Socket);
 
 impl Stream {
@@ -102,7 +103,8 @@ impl Stream {
         Stream(socket)
     }
 
-    /// Appends the available data, up to about `bytes_max`. Returns false at the end of the connection.
+    /// Appends the available data, up to about `bytes_max`. Returns false at the end of the
+    /// connection.
     pub(crate) fn read(&self, into: &mut Vec<u8>, bytes_max: usize) -> bool {
         let fd = self.0.as_raw_fd();
         while into.len() < bytes_max && threads::is_readable(fd) {

@@ -1,6 +1,7 @@
-//! The scheduler. A world's threads are real threads, but only one runs at a time. When that thread blocks, the seed
-//! chooses the next one. When all threads are blocked, the clock jumps to the earliest deadline. So waiting takes no
-//! real time, and computation takes only the simulated time that the server charges (`base::hooks::charge`).
+//! The scheduler. A world's threads are real threads, but only one runs at a time. When that thread
+//! blocks, the seed chooses the next one. When all threads are blocked, the clock jumps to the
+//! earliest deadline. So waiting takes no real time, and computation takes only the simulated time
+//! that the server charges (`base::hooks::charge`).
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
@@ -37,8 +38,8 @@ pub(crate) enum Key {
 pub(crate) const NEVER: Time = Time::MAX;
 /// The longest time for which a thread is preempted.
 const PREEMPTED_MAX: Time = 8 * MS;
-/// How many times less likely a preemption is at any other point than before a lock. A server passes so many of those
-/// points that it would otherwise be preempted most of the time.
+/// How many times less likely a preemption is at any other point than before a lock. A server
+/// passes so many of those points that it would otherwise be preempted most of the time.
 const RARER_THAN_AT_LOCKS: u64 = 8;
 const DESCRIPTORS_MAX: usize = 8192;
 
@@ -85,7 +86,8 @@ fn scheduler() -> MutexGuard<'static, Scheduler> {
     SCHEDULER.try_lock().expect("one thread runs at a time")
 }
 
-/// Makes the calling thread the first thread of a world. All threads that it spawns belong to the world too.
+/// Makes the calling thread the first thread of a world. All threads that it spawns belong to the
+/// world too.
 pub(crate) fn begin(rng: Rng, preemptions: u64) {
     prepare_process();
     let baton = Baton::new();
@@ -97,10 +99,11 @@ pub(crate) fn begin(rng: Rng, preemptions: u64) {
     ME.set(Some((Owner::World, baton)));
 }
 
-/// Handing over between threads is fastest on a single CPU, and if the woken thread does not preempt the thread that is
-/// about to block.
+/// Handing over between threads is fastest on a single CPU, and if the woken thread does not
+/// preempt the thread that is about to block.
 fn prepare_process() {
-    // SAFETY: all zeros is a valid value of each struct, and the calls only use the structs passed to them.
+    // SAFETY: all zeros is a valid value of each struct, and the calls only use the structs passed
+    // to them.
     unsafe {
         let mut one: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(libc::sched_getcpu().max(0) as usize, &mut one);
@@ -168,8 +171,8 @@ pub(super) fn enter(owner: Owner, baton: &'static Baton) {
     ME.set(Some((owner, baton)));
 }
 
-/// The last call of a thread. Never returns, because the thread's destructors would run concurrently with the next
-/// thread.
+/// The last call of a thread. Never returns, because the thread's destructors would run
+/// concurrently with the next thread.
 pub(super) fn leave() {
     let handle = scheduler().me().handle;
     wake(Key::End(handle), usize::MAX);
@@ -180,7 +183,8 @@ pub(super) fn is_alive(handle: libc::pthread_t) -> bool {
     scheduler().threads.iter().any(|t| t.handle == handle)
 }
 
-/// Stops the server's threads permanently, wherever they are. Does not return if the caller is one of those threads.
+/// Stops the server's threads permanently, wherever they are. Does not return if the caller is one
+/// of those threads.
 pub(crate) fn kill(server: usize) {
     freeze(server, 0);
     remove(|thread| thread.owner == Owner::Server(server));
@@ -200,7 +204,8 @@ pub(crate) fn freeze(server: usize, until: Time) {
     scheduler().frozen_until[server] = until;
 }
 
-/// Lets other threads run until one wakes this key, or until the deadline. Returns whether the caller was woken.
+/// Lets other threads run until one wakes this key, or until the deadline. Returns whether the
+/// caller was woken.
 pub(super) fn wait(key: Option<Key>, until: Time) -> bool {
     let mut before = scheduler();
     let me = before.me();
@@ -242,7 +247,8 @@ pub(super) fn watch(fd: c_int) {
         events: (libc::EPOLLIN | libc::EPOLLET) as u32,
         u64: fd as u64,
     };
-    // SAFETY: the call only reads the struct. Adding a descriptor that is already watched is harmless.
+    // SAFETY: the call only reads the struct. Adding a descriptor that is already watched is
+    // harmless.
     unsafe { libc::epoll_ctl(scheduler().epoll, libc::EPOLL_CTL_ADD, fd, &mut event) };
 }
 
@@ -299,7 +305,8 @@ impl Scheduler {
         baton
     }
 
-    /// The earliest time at which any thread is runnable, and a random thread that is runnable then.
+    /// The earliest time at which any thread is runnable, and a random thread that is runnable
+    /// then.
     fn first(&mut self) -> (Time, &'static Baton) {
         let now = now();
         let mut first = NEVER;

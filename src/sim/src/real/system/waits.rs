@@ -1,5 +1,5 @@
-//! The calls that spawn, block and wake threads. Rust's locks and channels use futexes, RocksDB uses pthreads, and
-//! tokio waits in epoll. All of these calls go to the scheduler.
+//! The calls that spawn, block and wake threads. Rust's locks and channels use futexes, RocksDB
+//! uses pthreads, and tokio waits in epoll. All of these calls go to the scheduler.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
@@ -43,7 +43,8 @@ replace! {
         0
     }
 
-    /// The original is variadic. On x86-64 and aarch64, Linux passes variadic arguments like fixed ones.
+    /// The original is variadic. On x86-64 and aarch64, Linux passes variadic arguments like fixed
+    /// ones.
     fn syscall(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
         match number {
             libc::SYS_futex => futex(a as *mut u32, b as c_int, c as u32, d as *const timespec).into(),

@@ -1,7 +1,7 @@
 //! Both ends of the control port: a POST whose body is an [`Action`] and its argument.
 //!
-//! Any web page can make a browser send a POST to the loopback. So the URL contains a secret, which also keeps other
-//! users out, and a request with a browser's `Origin` header is refused.
+//! Any web page can make a browser send a POST to the loopback. So the URL contains a secret, which
+//! also keeps other users out, and a request with a browser's `Origin` header is refused.
 
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

@@ -1,6 +1,7 @@
 //! `--detach`: runs the same command again in the background, and returns once the members serve.
 //!
-//! The background process is ready when it closes its stdout. Until then, its errors go to the caller's stderr.
+//! The background process is ready when it closes its stdout. Until then, its errors go to the
+//! caller's stderr.
 
 use std::fs::File;
 use std::process::{Command, Stdio};

@@ -178,7 +178,8 @@ impl Ensemble {
         running.count() > voters.count() / 2
     }
 
-    /// Waits until all running members serve under one of them. `None` if they are no majority of the voters.
+    /// Waits until all running members serve under one of them. `None` if they are no majority of
+    /// the voters.
     pub(super) async fn settle(&mut self) -> Result<Option<Term>> {
         if !self.has_majority() {
             return Ok(None);

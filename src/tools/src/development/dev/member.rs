@@ -80,7 +80,8 @@ impl Member {
         format!("http://127.0.0.1:{}/", self.ports[1])
     }
 
-    /// Without the client address: Curator would read that from /zookeeper/config, and bypass the proxy.
+    /// Without the client address: Curator would read that from /zookeeper/config, and bypass the
+    /// proxy.
     pub(super) fn server_line(&self) -> String {
         let [.., quorum, election] = self.ports;
         format!("server.{}=127.0.0.1:{quorum}:{election}\n", self.id)
@@ -123,7 +124,8 @@ impl Member {
         Ok(())
     }
 
-    /// Returns whether the process has ended since the last call. If so, the member's port is closed.
+    /// Returns whether the process has ended since the last call. If so, the member's port is
+    /// closed.
     pub(super) async fn reap(&mut self) -> io::Result<bool> {
         if let Some((child, listener)) = &mut self.process
             && child.try_wait()?.is_some()

@@ -1,5 +1,6 @@
-//! `ferrokeeper dev`: a throwaway ensemble on one machine, with faults on demand. Corresponds to Java's
-//! `ControllerService`, but the servers know nothing of the faults: they are ordinary processes behind a proxy.
+//! `ferrokeeper dev`: a throwaway ensemble on one machine, with faults on demand. Corresponds to
+//! Java's `ControllerService`, but the servers know nothing of the faults: they are ordinary
+//! processes behind a proxy.
 //!
 //! ```text
 //! client -> 127.0.0.1:PORT  proxy -> 127.0.0.2:PORT  member
@@ -44,7 +45,8 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Has the messages of a detached `dev`.
 const LOG_FILE: &str = "dev.log";
 
-/// The limits of ZooKeeper's sample configuration, with a shorter tick so that a session can be as short as a second.
+/// The limits of ZooKeeper's sample configuration, with a shorter tick so that a session can be as
+/// short as a second.
 const DEFAULT_SETTINGS: &str = "\
 tickTime=500
 initLimit=40
@@ -74,7 +76,8 @@ pub struct DevArgs {
     /// [default: 2181 if that is free, otherwise 0]
     #[arg(long, value_parser = value_parser!(u16).range(..=65_500))]
     port: Option<u16>,
-    /// Elect as ZooKeeper does: an election disconnects all clients, and a frozen leader stays for 10 s
+    /// Elect as ZooKeeper does: an election disconnects all clients, and a frozen leader stays for
+    /// 10 s
     #[arg(long)]
     zookeeper_elections: bool,
     /// A line for each member's zoo.cfg. May be repeated

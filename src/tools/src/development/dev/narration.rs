@@ -1,5 +1,5 @@
-//! Reports faults and their effects on stderr while `dev` runs. Every figure is observed from outside, at the members'
-//! client ports and in the proxy.
+//! Reports faults and their effects on stderr while `dev` runs. Every figure is observed from
+//! outside, at the members' client ports and in the proxy.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -35,7 +35,8 @@ impl Baseline {
         format!("{event} after {} ms", self.at.elapsed().as_millis())
     }
 
-    /// `50 of 53 connections kept`: those that are still open at a running member. `None` if there was no connection.
+    /// `50 of 53 connections kept`: those that are still open at a running member. `None` if there
+    /// was no connection.
     pub(super) fn connections_kept(&self, proxy: &Proxy, members: &[Member]) -> Option<String> {
         let is_kept = |key: &&(u16, SocketAddr)| {
             let runs = |member: &Member| member.id == key.0 && member.is_running();

@@ -14,10 +14,11 @@ pub(super) const DEFAULT_PORT: u16 = 2181;
 
 pub(super) struct Port {
     pub number: u16,
-    /// Keeps the kernel from assigning the port. The socket does not listen, so `SO_REUSEADDR` still lets the member
-    /// and the proxy listen there.
+    /// Keeps the kernel from assigning the port. The socket does not listen, so `SO_REUSEADDR`
+    /// still lets the member and the proxy listen there.
     _socket: TcpSocket,
-    /// Keeps out another `dev`, which `SO_REUSEADDR` would let in too. An abstract name has the scope of a port.
+    /// Keeps out another `dev`, which `SO_REUSEADDR` would let in too. An abstract name has the
+    /// scope of a port.
     _claim: UnixDatagram,
 }
 

@@ -1,4 +1,5 @@
-//! The proxy before the client ports. Delays, holds back or drops frames, and never changes or invents one.
+//! The proxy before the client ports. Delays, holds back or drops frames, and never changes or
+//! invents one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,7 +35,8 @@ pub(super) struct ProxyState {
     pub delay: Duration,
     /// Each waits for a write at or below its path.
     pub losses: Vec<(Loss, String)>,
-    /// The sessions for which nothing passes, not even the client's closing of a connection, and until when.
+    /// The sessions for which nothing passes, not even the client's closing of a connection, and
+    /// until when.
     pub cut_until: BTreeMap<SessionId, Instant>,
     /// All sessions that have used the proxy.
     pub seen: BTreeSet<SessionId>,
@@ -217,7 +219,8 @@ impl Relay<'_> {
         tokio::try_join!(receive, send).map(drop)
     }
 
-    /// Takes the oldest pending loss that applies to this request. A connection suffers at most one.
+    /// Takes the oldest pending loss that applies to this request. A connection suffers at most
+    /// one.
     fn take_loss(&self, mut request: &[u8]) -> Option<Loss> {
         let header: RequestHeader = jute::read(&mut request).ok()?;
         let write = Write::of(header.op)?;
@@ -238,7 +241,8 @@ impl Relay<'_> {
     }
 }
 
-/// A frame with its length prefix. Four bytes that are no valid length are returned alone, for the member to judge.
+/// A frame with its length prefix. Four bytes that are no valid length are returned alone, for the
+/// member to judge.
 async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; HEADER_LEN];
     from.read_exact(&mut bytes).await?;

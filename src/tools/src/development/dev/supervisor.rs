@@ -1,5 +1,5 @@
-//! Executes the actions of `dev`, such as `kill` and `cut`. Each returns once its effect is complete, so that a test
-//! needs no sleep.
+//! Executes the actions of `dev`, such as `kill` and `cut`. Each returns once its effect is
+//! complete, so that a test needs no sleep.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

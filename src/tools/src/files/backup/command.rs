@@ -37,16 +37,19 @@ Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help back
     after_help = EXAMPLES
 )]
 pub struct BackupArgs {
-    /// The backup's directory. To read the files of a server on this machine, put its configuration file first
+    /// The backup's directory. To read the files of a server on this machine, put its configuration
+    /// file first
     #[arg(value_name = "DIR", required = true, num_args = 1..=2)]
     paths: Vec<PathBuf>,
-    /// Keep every time of this period restorable, and delete older files: 7d, 12h. By default nothing is deleted
+    /// Keep every time of this period restorable, and delete older files: 7d, 12h. By default
+    /// nothing is deleted
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     keep: Option<Duration>,
     /// Save the whole tree again, so that a restore has less of the log to replay
     #[arg(long)]
     full: bool,
-    /// If the server has another history, as after a recovery that lost writes, rename the backup to DIR.1 (or .2, ...) and start a new one
+    /// If the server has another history, as after a recovery that lost writes, rename the backup
+    /// to DIR.1 (or .2, ...) and start a new one
     #[arg(long)]
     rotate: bool,
     #[command(flatten)]
@@ -122,7 +125,8 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
     arguments.remote.output.print(text, json(&summary, deleted))
 }
 
-/// The TLS options, if the server has no plaintext port. Unusable options do not prevent a backup from files.
+/// The TLS options, if the server has no plaintext port. Unusable options do not prevent a backup
+/// from files.
 fn client_tls(
     config: &Config,
     options: &RemoteArgs,

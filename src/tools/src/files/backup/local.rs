@@ -1,5 +1,5 @@
-//! A server's stores as the source of a backup, whether the server runs or not. The stores are read directly, and a
-//! running server is only asked for its zxid and mode.
+//! A server's stores as the source of a backup, whether the server runs or not. The stores are read
+//! directly, and a running server is only asked for its zxid and mode.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -42,7 +42,8 @@ impl LocalServer<'_> {
         owner: Owner,
     ) -> Result<LocalServer<'a>> {
         let _progress = Progress::new("opening the stores", 0);
-        // Query the server before opening the stores, so that the view includes everything applied by now.
+        // Query the server before opening the stores, so that the view includes everything applied
+        // by now.
         let asked_at = WallTime::now();
         let served = served(config, tls);
 
@@ -83,8 +84,8 @@ impl LocalServer<'_> {
     }
 }
 
-/// Waits for the log to reach `applied`, because a member's tree may be ahead of its disk. After `syncLimit` the backup
-/// takes what is there.
+/// Waits for the log to reach `applied`, because a member's tree may be ahead of its disk. After
+/// `syncLimit` the backup takes what is there.
 fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     const POLL: Duration = Duration::from_millis(100);
     let storage = StorageConfig {
@@ -166,7 +167,8 @@ impl Source for LocalServer<'_> {
             match has_more {
                 Ok(true) => {}
                 Ok(false) => break,
-                // A view is only known to be intact after its marker. A new snapshot makes up for the rest.
+                // A view is only known to be intact after its marker. A new snapshot makes up for
+                // the rest.
                 Err(error) => {
                     let damage = error.damage().filter(|_| last < self.view.marker());
                     note(format!("warning: {}", damage.ok_or(error)?));
@@ -200,7 +202,8 @@ impl Source for LocalServer<'_> {
         Ok(Snapshot {
             zxid,
             nodes: tree.node_count(),
-            // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
+            // The local clock may be behind. The timestamp must not precede the snapshot's last
+            // transaction.
             taken_at: self.opened_at.max(last_time.unwrap_or_default()),
         })
     }
@@ -214,8 +217,8 @@ impl Source for LocalServer<'_> {
     }
 }
 
-/// Adds the next transactions up to `up_to` to `batch`, and returns whether more may follow. Changing the user for each
-/// transaction would be slow.
+/// Adds the next transactions up to `up_to` to `batch`, and returns whether more may follow.
+/// Changing the user for each transaction would be slow.
 fn read_batch(
     reader: &mut LogReader<'_>,
     up_to: Zxid,
@@ -235,7 +238,8 @@ fn read_batch(
     Ok(false)
 }
 
-/// Queries the configured server with `srvr`. A failure of TLS is only a warning, because the files are still readable.
+/// Queries the configured server with `srvr`. A failure of TLS is only a warning, because the files
+/// are still readable.
 fn served(config: &Config, tls: Option<&ClientTls>) -> Option<Report> {
     let warn = |why: &dyn Display| {
         // The whole log of a standalone server is committed.

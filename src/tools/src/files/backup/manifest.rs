@@ -1,4 +1,5 @@
-//! The manifest of a backup: one line per backup file, and a final line with a checksum of the preceding lines.
+//! The manifest of a backup: one line per backup file, and a final line with a checksum of the
+//! preceding lines.
 //!
 //! ```text
 //! ferrokeeper-backup 1
@@ -144,8 +145,8 @@ impl Manifest {
         }
     }
 
-    /// The zxid and time of the last transaction reachable through contiguous segments from the snapshot at `zxid`. The
-    /// time is 0 if there is no such segment.
+    /// The zxid and time of the last transaction reachable through contiguous segments from the
+    /// snapshot at `zxid`. The time is 0 if there is no such segment.
     pub(crate) fn reached(&self, zxid: Zxid) -> (Zxid, WallTime) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);

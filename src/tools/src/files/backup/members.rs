@@ -1,7 +1,8 @@
-//! Backs up from several members: the next one is asked if a member lacks the log since the last run, or fails.
+//! Backs up from several members: the next one is asked if a member lacks the log since the last
+//! run, or fails.
 //!
-//! A run that ends early leaves a valid backup, which the next member continues. A gap is accepted only after all members
-//! have been asked. The first member decides which ensemble is meant.
+//! A run that ends early leaves a valid backup, which the next member continues. A gap is accepted
+//! only after all members have been asked. The first member decides which ensemble is meant.
 
 use std::path::Path;
 
@@ -75,7 +76,8 @@ fn of_ensemble<S: Source>(member: Result<S>, identity: Option<EnsembleId>) -> Re
 
 fn warn(error: &Error) {
     match error {
-        // The error's own advice would be wrong, because another member may still continue the backup.
+        // The error's own advice would be wrong, because another member may still continue the
+        // backup.
         Error::OtherHistory(why) => note(format!("warning: passing over a member: {why}")),
         _ => note(format!("warning: passing over a member: {error}")),
     }

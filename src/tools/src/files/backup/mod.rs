@@ -1,9 +1,11 @@
-//! Online and offline backups. A backup is a directory of snapshots and logs in Java's formats, from which a Java
-//! server could also start, plus a manifest with their checksums. The data comes from a server's stores or client port.
+//! Online and offline backups. A backup is a directory of snapshots and logs in Java's formats,
+//! from which a Java server could also start, plus a manifest with their checksums. The data comes
+//! from a server's stores or client port.
 //!
-//! The first backup into a directory writes a full snapshot and the log after it. Later backups are incremental and add
-//! only the new log entries, unless the server has purged some of them. `restore` creates a new server's data from a
-//! backup, as of any transaction in the backup. Java has no such tool: operators copy the files by hand.
+//! The first backup into a directory writes a full snapshot and the log after it. Later backups are
+//! incremental and add only the new log entries, unless the server has purged some of them.
+//! `restore` creates a new server's data from a backup, as of any transaction in the backup. Java
+//! has no such tool: operators copy the files by hand.
 
 pub(crate) mod command;
 mod local;
@@ -58,10 +60,12 @@ pub struct BackupSummary {
     pub base: Option<(Zxid, usize)>,
     pub txns: u64,
     pub last: Zxid,
-    /// A new snapshot was needed, because the server has purged part of the log since the last backup.
+    /// A new snapshot was needed, because the server has purged part of the log since the last
+    /// backup.
     pub gap: bool,
-    /// The number of transactions at the end of the log that are left out, because a member that is not serving does
-    /// not know whether they are committed. A serving member will know in a moment, so the next backup adds them.
+    /// The number of transactions at the end of the log that are left out, because a member that is
+    /// not serving does not know whether they are committed. A serving member will know in a
+    /// moment, so the next backup adds them.
     pub left_out: u64,
 }
 
@@ -89,8 +93,8 @@ impl std::fmt::Display for BackupSummary {
     }
 }
 
-/// Adds the changes since the last run to the backup in `dir`, from the stores of a server on this machine. With
-/// `whole`, also writes a full snapshot.
+/// Adds the changes since the last run to the backup in `dir`, from the stores of a server on this
+/// machine. With `whole`, also writes a full snapshot.
 pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary> {
     take_local(
         &LocalServer::open(config, None, Owner::default())?,
@@ -112,7 +116,8 @@ fn take_local(server: &LocalServer<'_>, dir: &Path, options: RunOptions) -> Resu
 struct RunOptions {
     /// Also writes a full snapshot.
     whole: bool,
-    /// Renames a backup that the server's history does not continue, instead of ending with [`Error::OtherHistory`].
+    /// Renames a backup that the server's history does not continue, instead of ending with
+    /// [`Error::OtherHistory`].
     may_rotate: bool,
     on_gap: OnGap,
 }
@@ -162,7 +167,8 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
     let had = (!run.manifest.bases.is_empty()).then(|| run.manifest.last_zxid());
     let extent = source.extent()?;
     if let Some(had) = had {
-        // Without a common transaction only the identities could be compared, and a recovery changes those.
+        // Without a common transaction only the identities could be compared, and a recovery
+        // changes those.
         if had < extent.purged && on_gap == OnGap::Fail {
             return Err(Error::LogPurged);
         }
@@ -201,12 +207,14 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         let after = if had.is_some() && !gap {
             last
         } else if source.extent()?.purged < zxid {
-            // Include the snapshot's last transaction, which the next run uses to compare histories.
+            // Include the snapshot's last transaction, which the next run uses to compare
+            // histories.
             zxid.previous()
         } else {
             zxid
         };
-        // Even without the rest of the log, the snapshot has all that was committed when this run began.
+        // Even without the rest of the log, the snapshot has all that was committed when this run
+        // began.
         gap |= !run.add_log(staging, after)? && had.is_some();
     }
 
@@ -219,7 +227,8 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
     })
 }
 
-/// Renames a backup that the server's history does not continue, so that a new backup can start in `dir`.
+/// Renames a backup that the server's history does not continue, so that a new backup can start in
+/// `dir`.
 fn rotate(dir: &Path, why: &str) -> Result<()> {
     let renamed = rename_to_next_number(dir).map_err(|error| {
         format!(
@@ -237,7 +246,8 @@ fn rotate(dir: &Path, why: &str) -> Result<()> {
     Ok(())
 }
 
-/// Renames `DIR` to `DIR.N`, with a higher number than any beside it, and creates `DIR` again, to which a link may point.
+/// Renames `DIR` to `DIR.N`, with a higher number than any beside it, and creates `DIR` again, to
+/// which a link may point.
 fn rename_to_next_number(dir: &Path) -> io::Result<PathBuf> {
     let dir = dir.canonicalize()?;
     let mut highest = 0;
@@ -269,7 +279,8 @@ struct Run<'a> {
 impl Run<'_> {
     /// Returns the snapshot's zxid and node count.
     fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize)> {
-        // Keep an existing file: if this run replaced it and were then interrupted, the manifest would no longer match.
+        // Keep an existing file: if this run replaced it and were then interrupted, the manifest
+        // would no longer match.
         let has = |zxid: Zxid| {
             let had = self.manifest.bases.iter().find(|base| base.zxid == zxid);
             had.is_some_and(|base| base.file.verify(self.dir).is_ok())
@@ -287,8 +298,8 @@ impl Run<'_> {
         Ok((snapshot.zxid, snapshot.nodes))
     }
 
-    /// Stages the committed transactions after `after`, and makes all that is staged part of the backup. Returns false
-    /// if the server purged some of the transactions first.
+    /// Stages the committed transactions after `after`, and makes all that is staged part of the
+    /// backup. Returns false if the server purged some of the transactions first.
     fn add_log(&mut self, staging: Staging, after: Zxid) -> Result<bool> {
         let extent = self.source.extent()?;
         let is_complete = self.stage_segment(&staging, after, extent.committed)?;
@@ -366,7 +377,8 @@ fn count_after(log: &LogHandle, zxid: Zxid) -> Result<u64> {
     Ok(count)
 }
 
-/// Rejects a server's data directory as a target. The server would take the backup's files for its own.
+/// Rejects a server's data directory as a target. The server would take the backup's files for its
+/// own.
 fn check_place(dir: &Path) -> Result<()> {
     let stores = dir.join("ferrokeeper");
     if stores.join("state").exists() || stores.join("log").exists() {
@@ -382,13 +394,14 @@ struct BackupLock(File);
 
 impl Drop for BackupLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child process that another thread is spawning holds a copy of the descriptor.
+        // Closing is not enough: a child process that another thread is spawning holds a copy of
+        // the descriptor.
         let _ = self.0.unlock();
     }
 }
 
-/// Allows one run at a time, because concurrent runs would write the same file names. The lock is released when the
-/// process exits.
+/// Allows one run at a time, because concurrent runs would write the same file names. The lock is
+/// released when the process exits.
 fn lock_directory(dir: &Path) -> Result<BackupLock> {
     let path = dir.join("LOCK");
     let lock = File::options()
@@ -405,9 +418,9 @@ fn lock_directory(dir: &Path) -> Result<BackupLock> {
     }
 }
 
-/// Checks that the server still has the backup's last transaction. If not, the backup is from another server, or this
-/// server was restored to an earlier point. A member's known commit point may be lower than at the last backup, which
-/// only means that there is nothing new.
+/// Checks that the server still has the backup's last transaction. If not, the backup is from
+/// another server, or this server was restored to an earlier point. A member's known commit point
+/// may be lower than at the last backup, which only means that there is nothing new.
 fn check_same_history(
     source: &dyn Source,
     extent: Extent,
@@ -427,8 +440,8 @@ fn check_same_history(
         return Err(Error::OtherHistory(why));
     }
 
-    // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
-    // instead.
+    // The log starts exactly where the backup ends, so there is no common transaction to compare.
+    // Compare the trees instead.
     let log_starts_at_backup_end = had > Zxid::ZERO && had == extent.purged;
     if log_starts_at_backup_end && leads_to_another_tree(source, extent, dir, had)? {
         return Err(Error::OtherHistory(format!(
@@ -457,8 +470,8 @@ fn check_same_history(
     let is_readable = source.read_log(had.previous(), had.next(), &mut |zxid, txn| {
         is_compared = true;
         is_same |= zxid == had && last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
-        // A leader's snapshot from the start of its epoch corresponds to no transaction. This member has the same
-        // epoch.
+        // A leader's snapshot from the start of its epoch corresponds to no transaction. This
+        // member has the same epoch.
         is_same |= zxid == had.next() && had.counter() == 0 && last.is_none();
         Ok(())
     })?;
@@ -481,8 +494,8 @@ fn read_identity(dir: &Path) -> Result<Option<EnsembleId>> {
     parsed.transpose().map_err(in_file(&path))
 }
 
-/// Whether the backup up to `had`, followed by the server's log, yields a different tree from the server's. Only one
-/// tree is in memory at a time.
+/// Whether the backup up to `had`, followed by the server's log, yields a different tree from the
+/// server's. Only one tree is in memory at a time.
 fn leads_to_another_tree(
     source: &dyn Source,
     extent: Extent,
@@ -621,7 +634,8 @@ mod tests {
         assert!(back_up(4, 2, 9, 8).unwrap().gap);
     }
 
-    /// After a restart, a member does not know how much of the log is committed until there is a leader.
+    /// After a restart, a member does not know how much of the log is committed until there is a
+    /// leader.
     #[test]
     fn restarted_member_with_lower_commit_point_adds_nothing() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -828,7 +842,8 @@ mod tests {
         assert!(staging.dir().starts_with(files(to.path())));
     }
 
-    /// No manifest would list the snapshot, and it would permanently use the space that the next one needs.
+    /// No manifest would list the snapshot, and it would permanently use the space that the next
+    /// one needs.
     #[test]
     #[ignore = "needs a mount namespace"]
     fn backup_whose_log_does_not_fit_leaves_no_snapshot() {

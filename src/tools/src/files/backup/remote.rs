@@ -1,4 +1,5 @@
-//! A running server as the source of a backup, through its client port. Nothing is held in memory but one chunk.
+//! A running server as the source of a backup, through its client port. Nothing is held in memory
+//! but one chunk.
 
 use std::fs::File;
 use std::io::Write;
@@ -36,8 +37,8 @@ pub(super) struct RemoteServer {
 }
 
 impl RemoteServer {
-    /// The first of the given servers that can be backed up, and an iterator that connects to those after it. Any may be
-    /// down, or be a Java server.
+    /// The first of the given servers that can be backed up, and an iterator that connects to those
+    /// after it. Any may be down, or be a Java server.
     pub(crate) fn connect(
         remote: &Remote,
     ) -> Result<(RemoteServer, impl Iterator<Item = Result<RemoteServer>>)> {
@@ -217,7 +218,8 @@ impl Source for RemoteServer {
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
 
-        // This machine's clock may be behind. The time must not precede the snapshot's last transaction.
+        // This machine's clock may be behind. The time must not precede the snapshot's last
+        // transaction.
         let mut taken_at = WallTime::now();
         self.read_log(zxid.previous(), zxid, &mut |_, txn| {
             taken_at = taken_at.max(TxnHeader::time_of(txn).unwrap_or_default());

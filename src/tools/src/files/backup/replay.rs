@@ -20,7 +20,8 @@ pub struct Summary {
     pub nodes: usize,
     /// Transactions after the snapshot.
     pub txns: u64,
-    /// The number of digests, in transactions or in the snapshot, that differ from the rebuilt tree's digest.
+    /// The number of digests, in transactions or in the snapshot, that differ from the rebuilt
+    /// tree's digest.
     pub mismatches: u64,
 }
 
@@ -94,8 +95,8 @@ pub(crate) fn replay(
         bail!("there is no transaction {up_to}: the last one before it is {last}");
     }
 
-    // If the snapshot contains parts of the next transaction, the snapshot's digest may not cover them. In that case
-    // the next transaction's digest decides.
+    // If the snapshot contains parts of the next transaction, the snapshot's digest may not cover
+    // them. In that case the next transaction's digest decides.
     summary.mismatches = u64::from(differs && !tree.is_digest_confirmed())
         + tree.digest().map_or(0, |digest| digest.mismatches());
     Ok((tree, summary))
@@ -118,7 +119,8 @@ mod tests {
     use crate::files::common::data::FOREIGN_LIMITS;
     use crate::testing::tree_of;
 
-    /// Replays the golden log onto a snapshot that was begun after `begun` transactions, and ended after `ended`.
+    /// Replays the golden log onto a snapshot that was begun after `begun` transactions, and ended
+    /// after `ended`.
     fn replayed(begun: usize, ended: usize, sum: u64, up_to: Zxid) -> Result<Summary> {
         let dir = tempfile::tempdir().unwrap();
         let txns = golden_txns();
@@ -133,7 +135,8 @@ mod tests {
         Ok(replay(snapshot, log, up_to)?.1)
     }
 
-    /// Java records the digest after a transaction, and by then the snapshot may contain parts of the next one.
+    /// Java records the digest after a transaction, and by then the snapshot may contain parts of
+    /// the next one.
     #[test]
     fn digest_older_than_snapshot_content_is_no_mismatch() {
         let txns = golden_txns();

@@ -1,6 +1,7 @@
 //! `--keep`: deletes the files that no restore to a time within the period needs.
 //!
-//! A restore starts from a snapshot, so the log can only be deleted up to one, and new snapshots fall due regularly.
+//! A restore starts from a snapshot, so the log can only be deleted up to one, and new snapshots
+//! fall due regularly.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,10 +17,11 @@ use super::manifest::{Base, Manifest};
 use crate::common::error::{Result, bail, in_file};
 use crate::common::progress::Progress;
 
-/// More snapshots per period would cost their own space, and save that of the log before the period.
+/// More snapshots per period would cost their own space, and save that of the log before the
+/// period.
 const SNAPSHOTS_PER_PERIOD: u32 = 2;
-/// The manifest from before a deletion, until the deletion is complete. Only files that a manifest once listed are
-/// ever deleted, because the directory may hold files of others.
+/// The manifest from before a deletion, until the deletion is complete. Only files that a manifest
+/// once listed are ever deleted, because the directory may hold files of others.
 const PREVIOUS: &str = "MANIFEST.previous";
 
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +43,8 @@ impl Retention {
         outdated.is_some_and(|base| self.now >= base.taken_at + self.period / SNAPSHOTS_PER_PERIOD)
     }
 
-    /// The snapshot that a restore to the beginning of the period starts from. Restores to later times start from this
-    /// one or a later one.
+    /// The snapshot that a restore to the beginning of the period starts from. Restores to later
+    /// times start from this one or a later one.
     fn oldest_needed(self, manifest: &Manifest) -> Option<&Base> {
         // While backups make no progress, as on a member without a quorum, nothing more expires.
         let begin = self.now.min(manifest.reached_at()) - self.period;
@@ -50,13 +52,15 @@ impl Retention {
         before.max_by_key(|base| base.zxid)
     }
 
-    /// After a crash at any point the manifest lists only files that exist, and the next call finishes the work.
+    /// After a crash at any point the manifest lists only files that exist, and the next call
+    /// finishes the work.
     pub(crate) fn prune(self, dir: &Path) -> Result<Deleted> {
         let _lock = lock_directory(dir)?;
         let _progress = Progress::new("deleting old files", 0);
         let manifest = Manifest::read(dir)?.unwrap_or_default();
 
-        // Finish the deletion of an interrupted run first, because this run may replace the previous manifest.
+        // Finish the deletion of an interrupted run first, because this run may replace the
+        // previous manifest.
         let mut deleted = Deleted::default();
         delete_unlisted(dir, &manifest, &mut deleted)?;
 
@@ -80,8 +84,8 @@ impl Retention {
     }
 }
 
-/// The part of a backup from the snapshot at `zxid` on. The snapshot's own last transaction stays, because the next run
-/// may compare histories by that transaction.
+/// The part of a backup from the snapshot at `zxid` on. The snapshot's own last transaction stays,
+/// because the next run may compare histories by that transaction.
 fn from_snapshot(manifest: &Manifest, zxid: Zxid) -> Manifest {
     let mut kept = manifest.clone();
     kept.bases.retain(|base| base.zxid >= zxid);
@@ -89,7 +93,8 @@ fn from_snapshot(manifest: &Manifest, zxid: Zxid) -> Manifest {
     kept
 }
 
-/// Deletes the files that the previous manifest lists and `current` does not, and then the previous manifest.
+/// Deletes the files that the previous manifest lists and `current` does not, and then the previous
+/// manifest.
 fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Result<()> {
     let previous_path = dir.join(PREVIOUS);
     let Some(previous) = Manifest::read_file(&previous_path)? else {
@@ -123,7 +128,8 @@ mod tests {
     use super::super::manifest::{SealedFile, Segment};
     use super::*;
 
-    /// A transaction every ten milliseconds, a segment every five transactions, and a snapshot at 10, 22 and 30.
+    /// A transaction every ten milliseconds, a segment every five transactions, and a snapshot at
+    /// 10, 22 and 30.
     fn backup(dir: &Path) -> Manifest {
         fs::create_dir(super::super::files(dir)).unwrap();
         let file = |kind, zxid: i64| {

@@ -1,5 +1,5 @@
-//! The interface to the source of a backup: a server's stores on this machine (`local`), or a server's client port
-//! (`remote`).
+//! The interface to the source of a backup: a server's stores on this machine (`local`), or a
+//! server's client port (`remote`).
 
 use std::path::Path;
 
@@ -16,7 +16,8 @@ pub(super) trait Source {
     /// What the server has now. A remote server moves on between two calls.
     fn extent(&self) -> Result<Extent>;
 
-    /// Whether an extent includes all that the ensemble had committed. A member's files may lag behind.
+    /// Whether an extent includes all that the ensemble had committed. A member's files may lag
+    /// behind.
     fn is_synced(&self) -> bool {
         false
     }
@@ -24,16 +25,19 @@ pub(super) trait Source {
     /// Whether the log reaches back to `zxid`.
     fn has_log_after(&self, zxid: Zxid) -> Result<bool>;
 
-    /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server no longer has them all.
+    /// Passes on the transactions after `after`, up to `up_to`. Returns false if the server no
+    /// longer has them all.
     fn read_log(&self, after: Zxid, up_to: Zxid, each: EachTxn<'_>) -> Result<bool>;
 
     /// The digest of the tree at some zxid that the log reaches, if the server has one.
     fn digest(&self) -> Result<Option<(Zxid, u64)>>;
 
-    /// Durably writes `version-2/snapshot.<zxid>` below `to`, unless the backup `has` a snapshot at that zxid.
+    /// Durably writes `version-2/snapshot.<zxid>` below `to`, unless the backup `has` a snapshot at
+    /// that zxid.
     fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot>;
 
-    /// A backup must not use disk space that the server needs. A remote server's directories are unknown.
+    /// A backup must not use disk space that the server needs. A remote server's directories are
+    /// unknown.
     fn check_space(&self, _dir: &Path, _bytes: u64, _what: &str) -> Result<()> {
         Ok(())
     }

@@ -61,7 +61,8 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
     Ok((View::salvage(&storage)?, locks))
 }
 
-/// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open log.
+/// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open
+/// log.
 pub(crate) fn lock(config: &Config) -> Result<Locks> {
     let locks = Locks::take(&storage_config(config))?;
     if base::hooks::shares_process() {
@@ -78,7 +79,8 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
     Ok(locks)
 }
 
-/// Like [`lock`], and also fails if a client port is in use. A Java server has no open log until its first write.
+/// Like [`lock`], and also fails if a client port is in use. A Java server has no open log until
+/// its first write.
 pub(crate) fn lock_to_empty(config: &Config) -> Result<Locks> {
     let locks = lock(config)?;
     as_root(|| check_ports_are_free(config))?;

@@ -1,7 +1,9 @@
-//! Gives a stopped server a tree that may lack writes which clients have seen: a restored tree, or a salvaged one.
+//! Gives a stopped server a tree that may lack writes which clients have seen: a restored tree, or
+//! a salvaged one.
 //!
-//! All sessions end, the zxids continue in an epoch that no client has seen, and a member does not vote if another
-//! member remembers that the member has had data. Java starts from whatever it can read, without any of this.
+//! All sessions end, the zxids continue in an epoch that no client has seen, and a member does not
+//! vote if another member remembers that the member has had data. Java starts from whatever it can
+//! read, without any of this.
 
 use std::time::Duration;
 
@@ -45,7 +47,8 @@ pub(crate) fn restored(
     Ok(epochs.set_current(epoch)?)
 }
 
-/// Opens the server's storage. If `view` is salvaged, its data replaces the files, which go into the quarantine.
+/// Opens the server's storage. If `view` is salvaged, its data replaces the files, which go into
+/// the quarantine.
 pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     let storage = StorageConfig {
         autocreate: true,
@@ -72,14 +75,16 @@ pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
     epochs.set_restored(config.is_distributed())?;
     raise_accepted(epochs, epoch)?;
 
-    // After a crash between these steps, neither tree may stand for election with the later of the two epochs.
+    // After a crash between these steps, neither tree may stand for election with the later of the
+    // two epochs.
     epochs.set_current(epoch.min(epochs.current().unwrap_or(Epoch::ZERO)))?;
     install.switch(&mut store.log, &store.state)?;
     epochs.set_current(epoch)?;
     Ok(store)
 }
 
-/// Ends a tool's use of intact files like a clean stop, because opening them has removed the stop mark.
+/// Ends a tool's use of intact files like a clean stop, because opening them has removed the stop
+/// mark.
 pub(crate) fn renew_final_snapshot(config: &Config, store: &Storage, tree: &Tree) -> Result<()> {
     if config.files.snapshot_at_stop && store.files.are_covered_by(tree) {
         store.files.stage_final(tree)?.add()?;
@@ -97,7 +102,8 @@ pub(crate) fn check_tree(config: &Config, tree: &Tree) -> Result<()> {
     })
 }
 
-/// The log will be empty. Other members may have reused the last zxids, so no learner may sync from the middle.
+/// The log will be empty. Other members may have reused the last zxids, so no learner may sync from
+/// the middle.
 fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Result<Install> {
     check_tree(config, tree)?;
     if config.is_distributed() {
@@ -128,8 +134,9 @@ fn record(config: &Config) -> MemberRecord {
     }
 }
 
-/// Makes the next leader's epoch one that no client has seen. The history stays unchanged, because members with a
-/// newer one must win the election. An observer cannot lead, and with a raised epoch could not follow either.
+/// Makes the next leader's epoch one that no client has seen. The history stays unchanged, because
+/// members with a newer one must win the election. An observer cannot lead, and with a raised epoch
+/// could not follow either.
 pub(crate) fn accept_unseen_epoch(config: &Config, epochs: &mut Epochs, seen: Zxid) -> Result<()> {
     let own = config.member_id();
     if own.is_some_and(|own| config.membership.is_voter(own)) {
@@ -142,13 +149,15 @@ fn raise_accepted(epochs: &mut Epochs, epoch: Epoch) -> Result<()> {
     Ok(epochs.set_accepted(epochs.accepted().unwrap_or(Epoch::ZERO).max(epoch))?)
 }
 
-/// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may have used epochs
-/// beyond the backup's end, so the epoch also grows with wall-clock time, faster than servers elect leaders.
+/// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may
+/// have used epochs beyond the backup's end, so the epoch also grows with wall-clock time, faster
+/// than servers elect leaders.
 pub(crate) fn unseen_epoch(seen: Zxid, now: WallTime) -> Epoch {
     /// No ensemble sustains a higher election rate.
     const EPOCH_LENGTH: Duration = Duration::from_secs(1);
     const YEAR_2020: WallTime = WallTime::from_millis(1_577_836_800_000);
-    /// Java's epochs have 31 bits. Half of the range is left for elections, whatever the clock says.
+    /// Java's epochs have 31 bits. Half of the range is left for elections, whatever the clock
+    /// says.
     const BY_TIME_MAX: i64 = 1 << 30;
     let by_time = (now.millis_since(YEAR_2020) / EPOCH_LENGTH.millis_i64()).min(BY_TIME_MAX);
     Epoch(by_time.max(seen.epoch().next().0))

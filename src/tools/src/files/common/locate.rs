@@ -1,8 +1,8 @@
 //! Finds the files that `history` and `tree` read, also for a user who knows no file's name.
 //!
-//! The **local server** is that of the `zoo.cfg` which `zkServer.sh` would use in the image, or else the server without a
-//! configuration file, which keeps its data in `./data`. Only commands that read use this module. A command that changes
-//! files must be told which.
+//! The **local server** is that of the `zoo.cfg` which `zkServer.sh` would use in the image, or
+//! else the server without a configuration file, which keeps its data in `./data`. Only commands
+//! that read use this module. A command that changes files must be told which.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,16 @@ const ZOO_CFG: &str = "zoo.cfg";
 
 pub(crate) enum Files {
     Server(Box<Config>),
-    /// Anything else that was named: a backup, a directory with logs, or a path that does not exist.
+    /// Anything else that was named: a backup, a directory with logs, or a path that does not
+    /// exist.
     Other(PathBuf),
 }
 
 impl Files {
     /// Finds the files that a command reads, by the rule of [`Facts::decide`].
     ///
-    /// `server` is the server that the command would otherwise connect to, if the user has named one.
+    /// `server` is the server that the command would otherwise connect to, if the user has named
+    /// one.
     pub(crate) fn find(
         named: Option<&Path>,
         server: Option<&str>,
@@ -45,7 +47,8 @@ impl Files {
     }
 }
 
-/// What the user has named, with all that the decision needs to know about this machine in that case.
+/// What the user has named, with all that the decision needs to know about this machine in that
+/// case.
 enum Facts<'a> {
     /// A file, which is a server's configuration.
     ConfigFile(Box<Config>),
@@ -81,7 +84,8 @@ struct Candidate {
 }
 
 impl<'a> Facts<'a> {
-    /// Does all the I/O. A `zoo.cfg` that is not here counts as no path: the user has copied it from an example.
+    /// Does all the I/O. A `zoo.cfg` that is not here counts as no path: the user has copied it
+    /// from an example.
     fn gather(
         named: Option<&'a Path>,
         server: Option<&'a str>,
@@ -115,13 +119,16 @@ impl<'a> Facts<'a> {
 
     /// Decides which files to read. Pure.
     ///
-    /// The rule is that **a path is never refused, and without a path the files must be those of the only server that the
-    /// user can mean.** A dump of the wrong server would be loaded into the right one.
+    /// The rule is that **a path is never refused, and without a path the files must be those of
+    /// the only server that the user can mean.** A dump of the wrong server would be loaded into
+    /// the right one.
     ///
-    /// - A path to a local server's data directory stands for that server, whose configuration also knows a separate
-    ///   directory for the log. The configured server goes before the default one, and a backup is always read as a backup.
-    /// - Without a path, the user can mean the configured server, and the default server while that runs. Both count as
-    ///   one if they have the same data directory. An address, or a `zoo.cfg` that does not load, may mean any server.
+    /// - A path to a local server's data directory stands for that server, whose configuration also
+    ///   knows a separate directory for the log. The configured server goes before the default one,
+    ///   and a backup is always read as a backup.
+    /// - Without a path, the user can mean the configured server, and the default server while that
+    ///   runs. Both count as one if they have the same data directory. An address, or a `zoo.cfg`
+    ///   that does not load, may mean any server.
     fn decide(self) -> Result<Files> {
         match self {
             Facts::ConfigFile(config) => Ok(Files::Server(config)),
@@ -207,7 +214,8 @@ fn configured_server(environment: &Environment) -> Result<Option<Config>> {
 
 fn default_server(environment: &Environment) -> Option<Config> {
     let (config, _) = Config::embedded(environment.server).ok()?;
-    // A `./data` without a log belongs to a server with a `dataLogDir`, and its snapshots would pass for the latest tree.
+    // A `./data` without a log belongs to a server with a `dataLogDir`, and its snapshots would
+    // pass for the latest tree.
     let has_log = java::all_logs(&config.data_log_dir, FOREIGN_LIMITS).is_ok();
     has_log.then_some(config)
 }

@@ -1,9 +1,9 @@
 //! The list of members of a stopped server, which belongs to the server's history.
 //!
-//! The list's version is a zxid, and members adopt any list with a higher one. A version that outlives its history would
-//! therefore overrule the right list. So each command that discards or replaces a history calls [`replace_history`].
-//! Only commands do: a server that has lost its disk keeps its list, which may be the only news of a reconfiguration for
-//! a member that lags.
+//! The list's version is a zxid, and members adopt any list with a higher one. A version that
+//! outlives its history would therefore overrule the right list. So each command that discards or
+//! replaces a history calls [`replace_history`]. Only commands do: a server that has lost its disk
+//! keeps its list, which may be the only news of a reconfiguration for a member that lags.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -22,11 +22,13 @@ use crate::files::common::owner::as_root;
 
 const NEVER_STANDALONE: &str = "standaloneEnabled=false";
 
-/// Gives a stopped server another history, or none. `replace_data` changes `version-2` and the state, and this function
-/// changes what lies outside: the list in force, the proposed list, and the earlier lists in dataDir.
+/// Gives a stopped server another history, or none. `replace_data` changes `version-2` and the
+/// state, and this function changes what lies outside: the list in force, the proposed list, and
+/// the earlier lists in dataDir.
 ///
-/// A `decided` list that cannot be stored is a refusal, before anything has changed. Without a decision the server keeps
-/// its members as addresses to dial, under version 0, and so adopts the list of any ensemble that it finds.
+/// A `decided` list that cannot be stored is a refusal, before anything has changed. Without a
+/// decision the server keeps its members as addresses to dial, under version 0, and so adopts the
+/// list of any ensemble that it finds.
 pub(crate) fn replace_history<T>(
     config: &Config,
     decided: Option<&Membership>,
@@ -124,10 +126,11 @@ struct Site {
 }
 
 impl Site {
-    /// Where a list with this version would be in force at the next start. `None` if the operator has to edit zoo.cfg.
+    /// Where a list with this version would be in force at the next start. `None` if the operator
+    /// has to edit zoo.cfg.
     ///
-    /// A dynamic list goes where the server would put it. A static list never moves to dataDir, where it would overrule
-    /// each later edit.
+    /// A dynamic list goes where the server would put it. A static list never moves to dataDir,
+    /// where it would overrule each later edit.
     fn location_for(self, version: Zxid) -> Option<Location> {
         let fits_zoo_cfg =
             version == Zxid::ZERO && (self.present == Location::InZooCfg || !self.is_dynamic);
@@ -153,7 +156,8 @@ struct Change<'a> {
     zoo_cfg: &'a Path,
     members: &'a Membership,
     location: Location,
-    /// The list has one voter, which would otherwise start standalone, refuse the data, and be unable to grow.
+    /// The list has one voter, which would otherwise start standalone, refuse the data, and be
+    /// unable to grow.
     disables_standalone: bool,
 }
 
@@ -234,7 +238,8 @@ impl<'a> Change<'a> {
     fn edit_zoo_cfg(&self) -> io::Result<()> {
         let path = self.zoo_cfg;
         let mut text = fs::read(path)?;
-        // A zoo.cfg that names a version was written by a program, and must not replace the copy of the operator's.
+        // A zoo.cfg that names a version was written by a program, and must not replace the copy of
+        // the operator's.
         if self.config.source.dynamic_files.named_version() == Zxid::ZERO {
             atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
         }
@@ -244,7 +249,8 @@ impl<'a> Change<'a> {
             atomic_file::replace_as(path, &text, path)?;
         }
 
-        // Only the earlier lists in dataDir may keep such a port closed, and those are about to lose their effect.
+        // Only the earlier lists in dataDir may keep such a port closed, and those are about to
+        // lose their effect.
         let mut entries = properties::parse(&text).map_err(io::Error::other)?;
         let closed = entries.extract_if(.., |entry| is_of_closed_port(self.config, &entry.key));
         if closed.count() > 0 {
@@ -299,7 +305,8 @@ fn may_write_beside(zoo_cfg: &Path) -> bool {
     access(&zoo_cfg.with_file_name("."), AccessFlags::W_OK).is_ok()
 }
 
-/// Runs `edit` as the server's user if that user could put links beside zoo.cfg, and otherwise as root.
+/// Runs `edit` as the server's user if that user could put links beside zoo.cfg, and otherwise as
+/// root.
 fn with_rights_for<T>(zoo_cfg: &Path, edit: impl FnOnce() -> Result<T>) -> Result<T> {
     let dir = zoo_cfg.with_file_name(".");
     let owner = as_root(|| Ok(dir.metadata()?.uid()))?;

@@ -1,6 +1,6 @@
-//! What the commands that work on files share: which files are meant (`locate`), and which point in their history
-//! (`moment`); as which user to open them (`owner`); how to read them (`data`); and how to change them (`confirmation`,
-//! `staging`, `install`, `members`).
+//! What the commands that work on files share: which files are meant (`locate`), and which point in
+//! their history (`moment`); as which user to open them (`owner`); how to read them (`data`); and
+//! how to change them (`confirmation`, `staging`, `install`, `members`).
 
 pub(super) mod confirmation;
 pub(crate) mod data;

@@ -1,9 +1,11 @@
 //! Finds the zxid that `--time` means, in a server's files or in a backup.
 //!
-//! A transaction has the time of its leader's clock, so timestamps can go backwards. A **candidate** is a place in the
-//! history that has a timestamp up to the wanted time, and is followed by a later one or by the end. Usually there is one.
-//! If there are several, the log cannot tell whether one clock was behind or the other was ahead, so the operator must
-//! choose. Only if the clocks differ by at most [`SKEW_MAX`] is the first taken, which includes no later timestamp.
+//! A transaction has the time of its leader's clock, so timestamps can go backwards. A
+//! **candidate** is a place in the history that has a timestamp up to the wanted time, and is
+//! followed by a later one or by the end. Usually there is one. If there are several, the log
+//! cannot tell whether one clock was behind or the other was ahead, so the operator must choose.
+//! Only if the clocks differ by at most [`SKEW_MAX`] is the first taken, which includes no later
+//! timestamp.
 
 use std::fmt;
 use std::time::Duration;
@@ -53,7 +55,8 @@ impl MomentSearch {
         self.visit(header.zxid, header.time());
     }
 
-    /// Adds a snapshot. One that was written after the wanted time says nothing, because its tree may be much older.
+    /// Adds a snapshot. One that was written after the wanted time says nothing, because its tree
+    /// may be much older.
     pub(crate) fn snapshot(&mut self, zxid: Zxid, written_at: WallTime) {
         if written_at <= self.wanted {
             self.visit(zxid, written_at);

@@ -1,5 +1,5 @@
-//! Stages snapshots and logs in a directory of their own, and moves them into place once all are complete. So a tool
-//! that fails or is killed leaves no partial file for a server to read.
+//! Stages snapshots and logs in a directory of their own, and moves them into place once all are
+//! complete. So a tool that fails or is killed leaves no partial file for a server to read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ pub(crate) const STAGING: &str = "incoming";
 pub(crate) struct Staging(PathBuf);
 
 impl Staging {
-    /// Clears the leftovers of a killed run in `dir`. The staging directory is inside `version-2`, which may be a
-    /// separate file system and, in a backup, is closed to other users.
+    /// Clears the leftovers of a killed run in `dir`. The staging directory is inside `version-2`,
+    /// which may be a separate file system and, in a backup, is closed to other users.
     pub(crate) fn begin(dir: &Path) -> Result<Staging> {
         let staging = java::version_dir(dir)?.join(STAGING);
         clear(&staging)?;
@@ -27,8 +27,8 @@ impl Staging {
         &self.0
     }
 
-    /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java does not start from
-    /// a log alone.
+    /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java
+    /// does not start from a log alone.
     pub(crate) fn move_to(self, dir: &Path) -> Result<()> {
         let mut names = java::files(&self.0);
         names.sort_unstable();

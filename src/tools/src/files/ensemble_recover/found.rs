@@ -1,7 +1,8 @@
 //! The first member of a recovery: decides the history, the identity and the list of members.
 //!
-//! The whole log is kept, because its uncommitted end may have been acknowledged. Only the member's record
-//! (`zab::recovery`), its epochs and its list change, and the next start does the rest. Damaged files are salvaged first.
+//! The whole log is kept, because its uncommitted end may have been acknowledged. Only the member's
+//! record (`zab::recovery`), its epochs and its list change, and the next start does the rest.
+//! Damaged files are salvaged first.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -90,7 +91,8 @@ impl Founding<'_> {
         let record = &survey.own.history.record;
         let record = zab::recovery::recovered(record, fresh, survey.old_identity());
 
-        // A recovery counts as a reconfiguration, so that this list overrules those of all earlier histories.
+        // A recovery counts as a reconfiguration, so that this list overrules those of all earlier
+        // histories.
         if self.config.reconfig_enabled {
             self.members.version = Zxid::new(epoch, 1);
         } else if !self.members.has_same_members(&self.config.membership) {
@@ -101,10 +103,12 @@ impl Founding<'_> {
             let mut store = install::salvaged(self.config, &self.view)?;
             let epochs = &mut store.epochs;
             epochs.set_accepted(epoch)?;
-            // As after a restore, all sessions end: a lock may have changed hands in a transaction that is lost.
+            // As after a restore, all sessions end: a lock may have changed hands in a transaction
+            // that is lost.
             epochs.set_restored(true)?;
             epochs.set_record(record)?;
-            // After the record, because with this epoch the server would win an election in the old ensemble.
+            // After the record, because with this epoch the server would win an election in the old
+            // ensemble.
             Ok(epochs.set_current(epoch)?)
         })?;
 

@@ -1,7 +1,8 @@
 //! Every other member of a recovery: takes the decision from a running member, the **source**.
 //!
-//! The member's data moves into the quarantine, and `version-2` keeps only a record with the source's identity. With that
-//! record the member counts as lost, so it elects nobody but a member that has the history.
+//! The member's data moves into the quarantine, and `version-2` keeps only a record with the
+//! source's identity. With that record the member counts as lost, so it elects nobody but a member
+//! that has the history.
 
 use std::fmt;
 

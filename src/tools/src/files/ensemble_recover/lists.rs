@@ -1,4 +1,5 @@
-//! Decides the list of members of a recovery, and what a joining member makes of that list. Does no I/O.
+//! Decides the list of members of a recovery, and what a joining member makes of that list. Does no
+//! I/O.
 
 use base::ids::{ServerId, Zxid};
 use proto::membership::{Membership, PeerAddress, Role, ServerLine};
@@ -6,7 +7,8 @@ use zab::quorum::Quorum;
 
 use super::verdict::Member;
 
-/// The list for `--voters` and `--observers`: these of the `known` members and no others, with equal weights.
+/// The list for `--voters` and `--observers`: these of the `known` members and no others, with
+/// equal weights.
 pub(super) fn select(
     known: &Membership,
     voters: &[ServerId],
@@ -49,9 +51,9 @@ pub(super) fn options_to_promote(known: &Membership, id: ServerId) -> String {
 
 /// The list with which the member `own` joins `source`, which has responded at `host`.
 ///
-/// With reconfiguration all members have one list, so that is the source's. Without, a member keeps its own line. It keeps
-/// its addresses for the others too if it reaches the source under another address than the source's own, because behind
-/// proxies or NAT each member has its own addresses.
+/// With reconfiguration all members have one list, so that is the source's. Without, a member keeps
+/// its own line. It keeps its addresses for the others too if it reaches the source under another
+/// address than the source's own, because behind proxies or NAT each member has its own addresses.
 pub(super) fn adopt(
     source: &Member,
     own: &Member,
@@ -65,8 +67,8 @@ pub(super) fn adopt(
     } = own;
     let mut adopted = source.list.clone();
     if is_reconfig_enabled {
-        // The operator's first list gets a version from each leader. Storing that beside a read-only zoo.cfg would
-        // overrule the operator's next edit.
+        // The operator's first list gets a version from each leader. Storing that beside a
+        // read-only zoo.cfg would overrule the operator's next edit.
         let is_first = adopted.version.counter() == 0 && own.version == Zxid::ZERO;
         if is_first && adopted.has_same_members(own) {
             adopted.version = Zxid::ZERO;
@@ -101,7 +103,8 @@ pub(super) fn adopt(
         }
     }
 
-    // A version is left if reconfiguration was once enabled, and a leader refuses a learner with a higher one.
+    // A version is left if reconfiguration was once enabled, and a leader refuses a learner with a
+    // higher one.
     let is_unchanged = adopted.has_same_members(own) && own.version <= adopted.version;
     adopted.version = if is_unchanged {
         own.version
@@ -138,7 +141,8 @@ mod tests {
         text.replace(' ', "\n").parse().unwrap()
     }
 
-    /// Server 1 always votes. The others are missing, voters or observers, on one of two hosts each.
+    /// Server 1 always votes. The others are missing, voters or observers, on one of two hosts
+    /// each.
     fn any_list() -> impl Strategy<Value = Membership> {
         let lines = prop::collection::vec(prop::option::of(any::<(bool, bool)>()), 4);
         (lines, 0..4_i64).prop_map(|(lines, version)| {

@@ -1,8 +1,10 @@
-//! `ferrokeeper ensemble recover`: continues an ensemble from the data of one stopped member, after the quorum is lost.
+//! `ferrokeeper ensemble recover`: continues an ensemble from the data of one stopped member, after
+//! the quorum is lost.
 //!
-//! A recovery is one decision: a history, an identity and a list of members. The command takes that decision on the first
-//! member (`found`). On every other member the command asks a running member for the decision, and stores that in place of
-//! the member's own data and list (`join`). So no member has to infer whether it founds an ensemble or joins one.
+//! A recovery is one decision: a history, an identity and a list of members. The command takes that
+//! decision on the first member (`found`). On every other member the command asks a running member
+//! for the decision, and stores that in place of the member's own data and list (`join`). So no
+//! member has to infer whether it founds an ensemble or joins one.
 //!
 //! `verdict` and `lists` have the rules, and do no I/O. Every step can be repeated after a crash.
 
@@ -59,7 +61,8 @@ pub(crate) struct EnsembleRecoverArgs {
 
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct Options {
-    /// Give up this member's data and list of members for those of the member that runs there. The port is its election port
+    /// Give up this member's data and list of members for those of the member that runs there. The
+    /// port is its election port
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["voters", "quarantine"], value_parser = Source::parse)]
     pub join: Option<Source>,
     /// Shrink the ensemble to these members, and make them voters: 3,4
@@ -68,7 +71,8 @@ pub struct Options {
     /// With --voters: keep these members too, as observers
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = server_id, requires = "voters")]
     pub observers: Vec<ServerId>,
-    /// Recover even if a quorum seems to live or another member is ahead. With --join, give up the data in any case. This can lose data, or split the ensemble
+    /// Recover even if a quorum seems to live or another member is ahead. With --join, give up the
+    /// data in any case. This can lose data, or split the ensemble
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
@@ -116,13 +120,15 @@ pub struct Plan<'a> {
 enum Step<'a> {
     Found(Box<Founding<'a>>),
     Join(Box<Joining<'a>>),
-    /// The member has the history of the server that it is to join, as when the command is repeated.
+    /// The member has the history of the server that it is to join, as when the command is
+    /// repeated.
     None {
         source: ServerId,
     },
 }
 
-/// Asks the other members, and refuses a step that is unnecessary or would discard newer data. Changes nothing.
+/// Asks the other members, and refuses a step that is unnecessary or would discard newer data.
+/// Changes nothing.
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
     let locks = data::lock(&options.quarantine.redirect(config))?;
     let step = propose(config, options, View::salvage)?;
@@ -179,8 +185,8 @@ fn propose<'a>(
     let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
     let survey = Survey { own, others };
 
-    // Without --join, a second recovery beside the first would split the ensemble. `--force` is meant for that
-    // recovery, and so must not give up newer data here.
+    // Without --join, a second recovery beside the first would split the ensemble. `--force` is
+    // meant for that recovery, and so must not give up newer data here.
     match survey.successor().cloned() {
         Some(Member { id, .. }) if options.quarantine.name.is_some() => bail!(
             "{survey}refused: server {id} has been recovered already. To continue from this copy instead, stop all \

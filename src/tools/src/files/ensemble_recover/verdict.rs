@@ -1,4 +1,5 @@
-//! Decides from the members' reports whether this server may be recovered, or may join another. Does no I/O.
+//! Decides from the members' reports whether this server may be recovered, or may join another.
+//! Does no I/O.
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity};
@@ -21,8 +22,8 @@ pub(super) struct Member {
 #[derive(Debug)]
 pub(super) enum Response {
     Report(Box<Member>),
-    /// Something listens at the election port, but sent no report: a Java server, an older release, or a member that
-    /// rejects this server's credentials.
+    /// Something listens at the election port, but sent no report: a Java server, an older release,
+    /// or a member that rejects this server's credentials.
     Opaque(String),
     Unreachable(String),
 }
@@ -85,8 +86,9 @@ impl Member {
 
 /// Decides whether `own` may give up its data and its list for those of `source`.
 ///
-/// The source must have a history, and must list this server. An empty server needs no more, because it loses nothing. One
-/// with data is protected against the likely mistakes, unless `is_forced`.
+/// The source must have a history, and must list this server. An empty server needs no more,
+/// because it loses nothing. One with data is protected against the likely mistakes, unless
+/// `is_forced`.
 pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> JoinVerdict {
     let id = source.id;
     let theirs = &source.history;
@@ -112,8 +114,8 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     let has_data = !ours.is_unused && ours.record.awaits.is_none();
     let is_recovered = source.succeeds(own);
 
-    // Such a member gives up nothing, and the source may need its vote in order to serve. A newer list with other members
-    // is a sign of a restore that the timelines do not show.
+    // Such a member gives up nothing, and the source may need its vote in order to serve. A newer
+    // list with other members is a sign of a restore that the timelines do not show.
     let fits_list =
         own.list.version <= source.list.version || own.list.has_same_members(&source.list);
     let keeps_history = is_same_history && is_intact && fits_list && !is_forced;
@@ -237,7 +239,8 @@ impl Survey {
             );
         }
 
-        // An operator who takes votes away has named the survivors, and each of those has to be compared.
+        // An operator who takes votes away has named the survivors, and each of those has to be
+        // compared.
         let names_survivors = own.list.voter_ids().any(|id| !decided.is_voter(id));
         self.others.iter().find_map(|(id, response)| {
             let advice = match response {

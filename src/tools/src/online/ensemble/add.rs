@@ -1,5 +1,6 @@
-//! `ferrokeeper ensemble add`: a new member joins as an observer, and gets a vote once it has caught up. So a member
-//! that never starts costs the quorum nothing, and new members without data cannot elect a leader among themselves.
+//! `ferrokeeper ensemble add`: a new member joins as an observer, and gets a vote once it has
+//! caught up. So a member that never starts costs the quorum nothing, and new members without data
+//! cannot elect a leader among themselves.
 
 use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
@@ -41,7 +42,8 @@ pub(crate) struct AddArgs {
     /// Give the member no vote
     #[arg(long)]
     observer: bool,
-    /// How long to wait for the member to start and catch up. 0 only adds the observer and prints its settings
+    /// How long to wait for the member to start and catch up. 0 only adds the observer and prints
+    /// its settings
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "10m")]
     wait: Duration,
     #[command(flatten)]
@@ -275,8 +277,9 @@ fn has_caught_up(member: &Member) -> bool {
     member.is_in_quorum() && member.lag.is_some() && !member.is_lagging
 }
 
-/// The leader counts no observer towards the new quorum. Where the quorum needs the new voter, as the second one or
-/// beside a dead one, the observer is removed first. It then follows without a vote, and counts.
+/// The leader counts no observer towards the new quorum. Where the quorum needs the new voter, as
+/// the second one or beside a dead one, the observer is removed first. It then follows without a
+/// vote, and counts.
 fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     let _progress = Progress::new(format!("giving server {id} a vote"), 0);
 
@@ -332,7 +335,8 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     Ok(membership)
 }
 
-/// Whether a Java server of this version has the defects that the handbook's page of known issues describes.
+/// Whether a Java server of this version has the defects that the handbook's page of known issues
+/// describes.
 fn is_unsafe_to_promote(version: &str) -> bool {
     super::java_members::numbers(version)[..] < [3, 9, 4][..]
 }

@@ -1,6 +1,6 @@
-//! Runs the steps by which `drain`, `add` and `remove` change an ensemble. Each step starts from the committed
-//! configuration and is repeated after a passing failure, so a lost response does no harm, and an interrupted command
-//! can be run again.
+//! Runs the steps by which `drain`, `add` and `remove` change an ensemble. Each step starts from
+//! the committed configuration and is repeated after a passing failure, so a lost response does no
+//! harm, and an interrupted command can be run again.
 
 use std::time::{Duration, Instant};
 
@@ -95,8 +95,8 @@ impl<'a> Ensemble<'a> {
         }
     }
 
-    /// Makes lag visible, which takes two surveys. Even an idle ensemble has a recent transaction for that: the session
-    /// that [`Ensemble::find`] has opened.
+    /// Makes lag visible, which takes two surveys. Even an idle ensemble has a recent transaction
+    /// for that: the session that [`Ensemble::find`] has opened.
     pub(super) fn measure_lag(&mut self) {
         let newer = Survey::take(self.remote);
         // Lag is measured against the leader of the earlier survey.
@@ -106,8 +106,8 @@ impl<'a> Ensemble<'a> {
         self.refresh();
     }
 
-    /// Serves, keeps up, and is not about to be stopped. Alarms do not count: a member that refuses writes still votes,
-    /// and all members may share that alarm.
+    /// Serves, keeps up, and is not about to be stopped. Alarms do not count: a member that refuses
+    /// writes still votes, and all members may share that alarm.
     pub(super) fn is_available(&self, id: ServerId) -> bool {
         let is_fit = |member: &Member| member.is_in_quorum() && !member.is_lagging;
         self.survey.member(id).is_some_and(is_fit) && !self.drained().contains(&id)
@@ -124,7 +124,8 @@ impl<'a> Ensemble<'a> {
             .map_err(Failure::transient)
     }
 
-    /// Prefers the members that the operator has named, and then voters: a new member may lack the super user's digest.
+    /// Prefers the members that the operator has named, and then voters: a new member may lack the
+    /// super user's digest.
     fn addresses(&self, matches: impl Fn(&Member) -> bool) -> Vec<Address> {
         let given = self.remote.addresses();
         let members = self.survey.serving().filter(|member| matches(member));
@@ -168,7 +169,8 @@ impl<'a> Ensemble<'a> {
             return Err(Failure::transient("a Java leader cannot hand over"));
         }
 
-        // Left to itself, the leader may choose a drained member. A Java voter accepts no named successor.
+        // Left to itself, the leader may choose a drained member. A Java voter accepts no named
+        // successor.
         let quorum = Quorum::new(membership);
         let mut members = self.survey.members.iter();
         let has_java_voter = members.any(|member| member.is_voter && member.is_java());
@@ -201,8 +203,8 @@ impl<'a> Ensemble<'a> {
         Ok(())
     }
 
-    /// Changes the configuration, unless somebody else has changed `current` meanwhile. `None`: the leader finds too
-    /// few voters of the new configuration among its followers.
+    /// Changes the configuration, unless somebody else has changed `current` meanwhile. `None`: the
+    /// leader finds too few voters of the new configuration among its followers.
     pub(super) fn reconfigure(
         &self,
         client: &Client,
@@ -250,7 +252,8 @@ impl<'a> Ensemble<'a> {
 
 pub(super) const NO_NEW_QUORUM: &str = "too few voters of the new configuration follow the leader";
 
-/// Asks a Ferrokeeper member for the result of a hand-over, which needs the same right and changes nothing.
+/// Asks a Ferrokeeper member for the result of a hand-over, which needs the same right and changes
+/// nothing.
 pub(super) fn may_reconfigure(client: &Client) -> Result<bool, Failure> {
     let request = HandOverRequest {
         begins: false,

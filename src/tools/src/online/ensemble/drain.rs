@@ -1,5 +1,5 @@
-//! `ferrokeeper ensemble drain`: moves leadership and clients away from a member. `admin::requests::drain` is the server's
-//! part.
+//! `ferrokeeper ensemble drain`: moves leadership and clients away from a member.
+//! `admin::requests::drain` is the server's part.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,7 +25,8 @@ use crate::common::text;
 use crate::common::time;
 
 pub(super) const ROUND: Duration = Duration::from_millis(200);
-/// Java's client waits for up to two seconds before it tries the same address again, and needs two attempts.
+/// Java's client waits for up to two seconds before it tries the same address again, and needs two
+/// attempts.
 pub(super) const RETURN_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug, PartialEq, Args)]
@@ -91,8 +92,8 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     report(&ensemble, id, leader, shedding.counts)
 }
 
-/// Marks the member as drained, and only then checks the quorum again. So of two concurrent drains at least one sees
-/// the other, and withdraws before it has closed a connection.
+/// Marks the member as drained, and only then checks the quorum again. So of two concurrent drains
+/// at least one sees the other, and withdraws before it has closed a connection.
 fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> Result<()> {
     let before = ensemble.drained();
     ensemble.retry(|ensemble| ask(&session(ensemble, id)?, true, 0))?;
@@ -117,7 +118,8 @@ fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> 
     checked
 }
 
-/// A drained member is about to be stopped, so the quorum must not need that member, nor one that is drained already.
+/// A drained member is about to be stopped, so the quorum must not need that member, nor one that
+/// is drained already.
 fn check_spare(
     membership: &Membership,
     id: ServerId,

@@ -1,4 +1,5 @@
-//! Tells the operator how to turn reconfiguration on with one rolling restart, including a super user.
+//! Tells the operator how to turn reconfiguration on with one rolling restart, including a super
+//! user.
 
 use base::ids::ServerId;
 use datatree::auth::digest::{self, Algorithm};
@@ -10,7 +11,8 @@ use crate::common::password::random_password;
 
 pub(super) const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
 
-/// The command's error, with the steps. They do not go to stdout, which may be the new member's zoo.cfg.
+/// The command's error, with the steps. They do not go to stdout, which may be the new member's
+/// zoo.cfg.
 pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
     // Java members may not tell the setting.
     let mut order = ensemble

@@ -1,5 +1,5 @@
-//! `ferrokeeper ensemble` without a subcommand: prints the verdict and a row for each member, at once or when the
-//! ensemble is healthy.
+//! `ferrokeeper ensemble` without a subcommand: prints the verdict and a row for each member, at
+//! once or when the ensemble is healthy.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -301,7 +301,8 @@ fn state_with_progress(survey: &Survey, member: &Member) -> String {
     }
 }
 
-/// The share of the leader's znodes that a snapshot has brought. Below 100, because the snapshot is installed last.
+/// The share of the leader's znodes that a snapshot has brought. Below 100, because the snapshot is
+/// installed last.
 fn sync_percent(survey: &Survey, member: &Member) -> Option<u64> {
     let report = member
         .reported()

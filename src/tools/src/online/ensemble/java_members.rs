@@ -5,8 +5,8 @@ use config::Config;
 use super::survey::Survey;
 use crate::common::remote::Remote;
 
-/// Returns warnings, if Java members respond. Java tells its version but not `snapshotSizeFactor`, so this member's
-/// configuration stands for theirs.
+/// Returns warnings, if Java members respond. Java tells its version but not `snapshotSizeFactor`,
+/// so this member's configuration stands for theirs.
 pub fn check(config: &Config) -> Vec<String> {
     let remote = Remote::default().at_file(config);
     let survey = remote.map(|remote| Survey::take(&remote));

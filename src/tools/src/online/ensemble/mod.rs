@@ -51,7 +51,8 @@ pub struct EnsembleArgs {
     /// Wait this long for the ensemble to be healthy, as between two restarts: 90s, 5m
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     wait: Option<Duration>,
-    /// Succeed if all members serve and this one may stop, even if others may not. A voter does not wait for stopped observers
+    /// Succeed if all members serve and this one may stop, even if others may not. A voter does not
+    /// wait for stopped observers
     #[arg(long, value_name = "ID", value_parser = change::server_id)]
     may_stop: Option<ServerId>,
     #[command(flatten)]
@@ -60,7 +61,8 @@ pub struct EnsembleArgs {
 
 #[derive(Debug, PartialEq, Subcommand)]
 pub(crate) enum EnsembleTool {
-    /// Move leadership and clients away from a member before maintenance, unless the quorum needs that member
+    /// Move leadership and clients away from a member before maintenance, unless the quorum needs
+    /// that member
     Drain(drain::DrainArgs),
     /// Spread the clients evenly over the members, as after a rolling restart
     Rebalance(rebalance::RebalanceArgs),
@@ -68,9 +70,11 @@ pub(crate) enum EnsembleTool {
     Add(add::AddArgs),
     /// Remove a member, unless that leaves no quorum
     Remove(remove::RemoveArgs),
-    /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
+    /// Hand leadership over to another member, without an election. The exit code is 1 if the
+    /// leader refuses
     MoveLeader(MoveLeaderArgs),
-    /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
+    /// Continue from this member's data after the quorum is lost for good. Stop this member first:
+    /// see `help recovery`
     Recover(EnsembleRecoverArgs),
 }
 

@@ -1,5 +1,5 @@
-//! `ferrokeeper ensemble move-leader`: asks any member for a hand-over of leadership, and waits until that member
-//! serves under the next leader.
+//! `ferrokeeper ensemble move-leader`: asks any member for a hand-over of leadership, and waits
+//! until that member serves under the next leader.
 
 use std::time::{Duration, Instant};
 

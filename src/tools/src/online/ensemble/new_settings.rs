@@ -1,7 +1,9 @@
-//! Derives the zoo.cfg of a new member from that of a running one, because many settings must agree across an ensemble.
+//! Derives the zoo.cfg of a new member from that of a running one, because many settings must agree
+//! across an ensemble.
 //!
-//! The new member must be no more open than the running one. A `server.N` line overrules zoo.cfg, also that of a server
-//! that comes back with its own. So a port moves into the line only if it is known to be open beyond loopback.
+//! The new member must be no more open than the running one. A `server.N` line overrules zoo.cfg,
+//! also that of a server that comes back with its own. So a port moves into the line only if it is
+//! known to be open beyond loopback.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +119,8 @@ impl Template {
 
         let is_local = |at: &ListenAddress| at.host.as_deref().is_some_and(is_loopback);
         let plain = match plain_port {
-            // The settings are those of the start, and a reconfiguration may have closed the port since.
+            // The settings are those of the start, and a reconfiguration may have closed the port
+            // since.
             PlainPort::Closed => None,
             PlainPort::RespondsAt(at) if settings.is_empty() => {
                 (!is_loopback(&at.host)).then(|| ListenAddress::new(None, at.port))
@@ -142,8 +145,8 @@ impl Template {
         Template { model, settings }
     }
 
-    /// Moves the operator's port numbers from `line` to the settings, for the ports that stay in zoo.cfg. A port for
-    /// which the operator has named a host stays in the line.
+    /// Moves the operator's port numbers from `line` to the settings, for the ports that stay in
+    /// zoo.cfg. A port for which the operator has named a host stays in the line.
     pub(super) fn take_ports_of_zoo_cfg(&mut self, line: &mut ServerLine) {
         for (keys, given) in [(PLAIN, &mut line.client), (SECURE, &mut line.secure_client)] {
             if let Some(port) = self.settings.get_mut(keys.port)
@@ -219,8 +222,9 @@ impl Template {
     }
 }
 
-/// The host on which the member at `new_host` listens, where `model` listens on `host`. The wildcard and loopback
-/// addresses work on every machine, and stay. Any other address is the model's own.
+/// The host on which the member at `new_host` listens, where `model` listens on `host`. The
+/// wildcard and loopback addresses work on every machine, and stay. Any other address is the
+/// model's own.
 pub(super) fn corresponding_host<'a>(
     host: &'a str,
     model: &ServerLine,

@@ -1,8 +1,10 @@
-//! `ferrokeeper ensemble rebalance`: spreads the clients evenly. `admin::requests::drain` is the server's part.
+//! `ferrokeeper ensemble rebalance`: spreads the clients evenly. `admin::requests::drain` is the
+//! server's part.
 //!
-//! A client chooses its next server itself. If that member is full too, the next round moves the client on. Refusing the
-//! client there would save a resumption, but Java's client sleeps for up to a second before each attempt, and a series
-//! of refusals could outlast the session. Nor does an interrupted command leave anything to undo.
+//! A client chooses its next server itself. If that member is full too, the next round moves the
+//! client on. Refusing the client there would save a resumption, but Java's client sleeps for up to
+//! a second before each attempt, and a series of refusals could outlast the session. Nor does an
+//! interrupted command leave anything to undo.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -27,7 +29,8 @@ use crate::common::time;
 
 /// A member may differ from the mean by a tenth, or by this many clients.
 const TOLERANCE_MIN: i32 = 20;
-/// Backpressure, whatever `--over` says: a client that waits behind too many others may lose its session.
+/// Backpressure, whatever `--over` says: a client that waits behind too many others may lose its
+/// session.
 const RECONNECTING_MAX: i64 = 500;
 
 #[derive(Debug, PartialEq, Args)]
@@ -39,7 +42,8 @@ pub(crate) struct RebalanceArgs {
     /// Spread the disconnects over this time
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "60s")]
     over: Duration,
-    /// Also move sessions that own ephemeral nodes. A disconnect costs a Curator client its leadership
+    /// Also move sessions that own ephemeral nodes. A disconnect costs a Curator client its
+    /// leadership
     #[arg(long)]
     with_ephemerals: bool,
     #[command(flatten)]
@@ -205,7 +209,8 @@ impl Rebalancing<'_> {
             }
             self.progress.at(self.closed);
 
-            // New clients raise the mean, but clients that are on their way must not lower the mean.
+            // New clients raise the mean, but clients that are on their way must not lower the
+            // mean.
             mean = first_mean.max(spread.mean());
             if closed_at.elapsed() > RETURN_TIME {
                 // The missing clients have left for good.

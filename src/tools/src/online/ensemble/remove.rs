@@ -56,7 +56,8 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
         ensemble.check_reconfig_enabled(Some(id))?;
 
         was_sent = true;
-        // Without a hand-over, which Java members may prevent, the change itself moves leadership, with a longer pause.
+        // Without a hand-over, which Java members may prevent, the change itself moves leadership,
+        // with a longer pause.
         let has_java = ensemble.survey.members.iter().any(Member::is_java);
         match ensemble.move_leadership(id, &current) {
             Err(Failure::Transient(_)) if has_java || began.elapsed() > HAND_OVER_PATIENCE => {}

@@ -64,7 +64,8 @@ impl Probe for Remote {
             let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
             let membership: Membership = text.parse().ok()?;
 
-            // The top byte of a session id is the low byte of the id of the server that created the session.
+            // The top byte of a session id is the low byte of the id of the server that created the
+            // session.
             let creator = client.session_id().server_byte();
             let id = *membership.servers.keys().find(|id| id.0 as u8 == creator)?;
             Some((id, membership))

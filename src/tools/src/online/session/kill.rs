@@ -1,4 +1,5 @@
-//! `ferrokeeper session kill`: takes the steps of `admin::requests::kill`, and repeats them through elections.
+//! `ferrokeeper session kill`: takes the steps of `admin::requests::kill`, and repeats them through
+//! elections.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! `ferrokeeper session`: shows why a session ended and whose it was, or lists the sessions that expired. `kill` ends one.
+//! `ferrokeeper session`: shows why a session ended and whose it was, or lists the sessions that
+//! expired. `kill` ends one.
 
 pub(crate) mod kill;
 
@@ -24,7 +25,8 @@ use crate::common::time::PeriodArgs;
 pub struct SessionArgs {
     #[command(subcommand)]
     change: Option<Change>,
-    /// A session id, a client's IP address with or without the port, or a user [default: the sessions that expired]
+    /// A session id, a client's IP address with or without the port, or a user [default: the
+    /// sessions that expired]
     #[arg(value_name = "ID|ADDRESS|USER")]
     who: Option<String>,
     #[command(flatten)]

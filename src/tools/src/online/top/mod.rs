@@ -1,5 +1,5 @@
-//! `ferrokeeper top`: the busiest clients, hosts and paths of all members. `sample` reads the counters of one member,
-//! and `view` turns two samples of each member into rates.
+//! `ferrokeeper top`: the busiest clients, hosts and paths of all members. `sample` reads the
+//! counters of one member, and `view` turns two samples of each member into rates.
 
 mod sample;
 mod view;
@@ -24,7 +24,8 @@ use crate::common::time;
 use crate::online::ensemble::survey::Survey;
 
 const ROWS_DEFAULT: usize = 10;
-/// The lines of a screen besides the rows and the warnings: summary, headings, blank lines and the cursor.
+/// The lines of a screen besides the rows and the warnings: summary, headings, blank lines and the
+/// cursor.
 const FRAME_LINES: usize = 8;
 /// Clears the screen, and cuts off long lines.
 const BEGIN_SCREEN: &str = "\x1b[H\x1b[2J\x1b[?7l";
@@ -48,7 +49,8 @@ pub struct TopArgs {
     /// The order of clients and hosts
     #[arg(long, value_enum, default_value = "requests")]
     sort: Order,
-    /// Show only the clients that lack an identity of any of these schemes, and no paths. x509 is a TLS certificate
+    /// Show only the clients that lack an identity of any of these schemes, and no paths. x509 is a
+    /// TLS certificate
     #[arg(long, value_name = "SCHEMES", value_delimiter = ',')]
     #[arg(value_parser = [scheme::X509, scheme::SASL, scheme::DIGEST])]
     without: Vec<String>,

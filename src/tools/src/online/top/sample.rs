@@ -1,4 +1,5 @@
-//! Reads the counters of one member's connections: by an administrative request, or by `cons` from Java.
+//! Reads the counters of one member's connections: by an administrative request, or by `cons` from
+//! Java.
 
 use std::time::Instant;
 
@@ -25,7 +26,8 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Keeps the clients that are not known to have all of these schemes. Drops the paths, which count all clients.
+    /// Keeps the clients that are not known to have all of these schemes. Drops the paths, which
+    /// count all clients.
     pub(crate) fn keep_clients_without(&mut self, schemes: &[String]) {
         let lacks_one = |row: &ClientRow| schemes.iter().any(|name| !row.schemes.contains(name));
         self.connections.retain(lacks_one);
@@ -120,7 +122,8 @@ pub(super) fn of_java(
     })
 }
 
-/// Parses ` /10.0.0.1:5000[1](queued=0,recved=7,sent=7,sid=0x1,...)`. `None` for a connection without a session.
+/// Parses ` /10.0.0.1:5000[1](queued=0,recved=7,sent=7,sid=0x1,...)`. `None` for a connection
+/// without a session.
 fn parse_cons(line: &str) -> Option<ClientRow> {
     let (head, fields) = line.strip_suffix(')')?.split_once("](")?;
     let (_, address) = head.rsplit_once('[')?.0.split_once('/')?;

@@ -1,4 +1,5 @@
-//! Merges the samples of all members into rates of clients, hosts and paths, and formats them. No I/O.
+//! Merges the samples of all members into rates of clients, hosts and paths, and formats them. No
+//! I/O.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -135,7 +136,8 @@ impl View {
         self.measured_members += 1;
     }
 
-    /// Sums the clients up by host, and keeps the first rows of each table. Call once, after the last `add`.
+    /// Sums the clients up by host, and keeps the first rows of each table. Call once, after the
+    /// last `add`.
     pub(crate) fn rank(&mut self, order: Order, rows: usize) {
         let mut hosts = BTreeMap::<String, Load>::new();
         for client in &self.clients {
@@ -268,7 +270,8 @@ fn keep_largest<T>(rows: &mut Vec<T>, count: usize, key: impl Fn(&T) -> f64) {
     rows.truncate(count);
 }
 
-/// The address without the port, in one spelling for Java and Ferrokeeper, and for IPv4 and IPv6 sockets.
+/// The address without the port, in one spelling for Java and Ferrokeeper, and for IPv4 and IPv6
+/// sockets.
 fn host_of(address: &str) -> String {
     let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
     let host = host.trim_matches(['[', ']']);
@@ -304,7 +307,8 @@ mod tests {
 
     use super::*;
 
-    /// Two samples of a member, two seconds apart. A connection is its address and its counter of requests.
+    /// Two samples of a member, two seconds apart. A connection is its address and its counter of
+    /// requests.
     fn samples(server: i64, connections: [&[(&str, u64)]; 2]) -> [Sample; 2] {
         let mut at = Instant::now();
         connections.map(|connections| {

@@ -23,7 +23,8 @@ pub struct FindArgs {
     /// Search only this many levels below PATH
     #[arg(long, value_name = "LEVELS")]
     max_depth: Option<usize>,
-    /// Also show the size of the data, the number of children, the time of the last change, and the owning session
+    /// Also show the size of the data, the number of children, the time of the last change, and the
+    /// owning session
     #[arg(long, short)]
     long: bool,
     #[command(flatten)]
@@ -53,7 +54,8 @@ struct Filter {
     /// The znode is an ephemeral of this session: 0x100000abcdef0000
     #[arg(long, value_name = "SESSION", value_parser = crate::common::arguments::session)]
     owner: Option<SessionId>,
-    /// The ACL lets everybody read or change the znode. --open=r asks only for reading, --open=cdwa only for changing
+    /// The ACL lets everybody read or change the znode. --open=r asks only for reading, --open=cdwa
+    /// only for changing
     #[arg(long, value_name = "PERMISSIONS", value_parser = permissions)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "cdrwa")]
     open: Option<i32>,

@@ -8,11 +8,11 @@
 //! {"end":true,"znodes":2,"ephemerals":0}                               a dump without this line is truncated
 //! ```
 //!
-//! The fields of a znode are named as in the shell's JSON. An operator may filter or edit the lines between the first
-//! and the last, and only `path` is required.
+//! The fields of a znode are named as in the shell's JSON. An operator may filter or edit the lines
+//! between the first and the last, and only `path` is required.
 //!
-//! In a dump of an earlier moment, a znode whose sequence counter was used afterwards has the first unused number in
-//! `laterCounter`.
+//! In a dump of an earlier moment, a znode whose sequence counter was used afterwards has the first
+//! unused number in `laterCounter`.
 
 use std::io::{BufRead, Read};
 
@@ -76,7 +76,8 @@ pub(super) fn end(znodes: u64, ephemerals: u64) -> Value {
     json!({ "end": true, "znodes": znodes, "ephemerals": ephemerals })
 }
 
-/// Whether the server has replaced the hash of a digest, as it does for a client without the ADMIN permission.
+/// Whether the server has replaced the hash of a digest, as it does for a client without the ADMIN
+/// permission.
 pub(super) fn is_masked(entry: &Acl<'_>) -> bool {
     entry.id.scheme.or_empty() == "digest" && entry.id.id.or_empty().ends_with(":x")
 }
@@ -272,7 +273,8 @@ fn parse(fields: Fields, top: &str) -> Result<Line, String> {
     }))
 }
 
-/// The number of changes that a version stands for. The versions of `/zookeeper/config` are -1, and count nothing.
+/// The number of changes that a version stands for. The versions of `/zookeeper/config` are -1, and
+/// count nothing.
 fn changes(version: Option<i32>) -> u32 {
     match version {
         None | Some(-1) => 0,

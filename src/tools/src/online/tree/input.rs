@@ -12,7 +12,8 @@ use crate::common::progress::Progress;
 
 pub(super) enum Input {
     File(File),
-    /// What a pipe delivered. It stays in memory, because it may have secrets, and no directory need be writable.
+    /// What a pipe delivered. It stays in memory, because it may have secrets, and no directory
+    /// need be writable.
     Compressed(Vec<u8>),
 }
 

@@ -1,8 +1,9 @@
 //! Walks a server's tree in pre-order, with pipelined reads.
 //!
-//! The znodes that are yet to be visited form a stack. Each round takes a window from the top, and reads in two steps:
-//! the ACL and stat, then data and children as far as the stats say that a budget allows. So a narrow tree is pipelined
-//! as well as a wide one, and the tool holds only a few megabytes for each level, and the names of pending siblings.
+//! The znodes that are yet to be visited form a stack. Each round takes a window from the top, and
+//! reads in two steps: the ACL and stat, then data and children as far as the stats say that a
+//! budget allows. So a narrow tree is pipelined as well as a wide one, and the tool holds only a
+//! few megabytes for each level, and the names of pending siblings.
 //!
 //! A child list is read whole, because the server scans all children for each page of a paged list.
 
@@ -15,7 +16,8 @@ use super::{retry, sync};
 use crate::common::error::Result;
 
 const WINDOW_ZNODES: usize = 256;
-/// The budget of a round for data and children. The first znode of a round is read whatever its size.
+/// The budget of a round for data and children. The first znode of a round is read whatever its
+/// size.
 const ROUND_BYTES: usize = 4 << 20;
 /// What a child costs of the budget: reading ahead by more than a few windows gains nothing.
 const CHILD_BYTES: usize = ROUND_BYTES / (4 * WINDOW_ZNODES);
@@ -64,7 +66,8 @@ impl<T> Found<T> {
     }
 }
 
-/// Turns the `Named` slots into `Partial` ones, and drops znodes that were deleted since they were listed.
+/// Turns the `Named` slots into `Partial` ones, and drops znodes that were deleted since they were
+/// listed.
 fn read_stats(client: &Client, window: Vec<Slot>) -> Result<Vec<Slot>> {
     let responses: Vec<_> = retry(client, || {
         let begin = |slot: &Slot| match slot {
@@ -141,7 +144,8 @@ fn read_contents(client: &Client, mut window: Vec<Slot>, scope: Scope) -> Result
                 if let Some((data, stat)) = data {
                     znode.data = data;
                     znode.stat = stat;
-                    // A load relies on this count, and children may have changed between the responses.
+                    // A load relies on this count, and children may have changed between the
+                    // responses.
                     znode.stat.num_children = znode.stat.num_children.max(names.len() as i32);
                 }
 

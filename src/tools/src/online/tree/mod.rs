@@ -1,7 +1,8 @@
-//! `ferrokeeper tree`: measures, searches, dumps and loads subtrees. Only ordinary requests are needed, so a Java server
-//! works too, and ACLs hold.
+//! `ferrokeeper tree`: measures, searches, dumps and loads subtrees. Only ordinary requests are
+//! needed, so a Java server works too, and ACLs hold.
 //!
-//! `du`, `find` and `dump` consume one stream of znodes ([`source`]), which comes from a server or from a backup.
+//! `du`, `find` and `dump` consume one stream of znodes ([`source`]), which comes from a server or
+//! from a backup.
 
 mod du;
 mod dump;
@@ -53,7 +54,8 @@ pub enum TreeTool {
         "  ferrokeeper tree find --min-size 500k --long\n  ferrokeeper tree find /locks --name 'lock-*' --older 1d"
     ))]
     Find(find::FindArgs),
-    /// Write a subtree to stdout, with data and ACLs, without ephemerals. The output is always JSON lines
+    /// Write a subtree to stdout, with data and ACLs, without ephemerals. The output is always JSON
+    /// lines
     #[command(after_help = epilogue(
         "  ferrokeeper tree dump /kafka > kafka.jsonl\n  \
          ferrokeeper tree dump /kafka --time 15m | ferrokeeper tree load\n  \

@@ -1,4 +1,5 @@
-//! Reads the znodes of a subtree as a stream, from a server or from a backup: in pre-order, siblings sorted by name.
+//! Reads the znodes of a subtree as a stream, from a server or from a backup: in pre-order,
+//! siblings sorted by name.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -30,11 +31,13 @@ pub struct SourceArgs {
     /// The top of the subtree
     #[arg(default_value = "/", value_parser = super::path)]
     path: String,
-    /// Read the backup in this directory, or the files of the server with this configuration
-    /// file. Needs memory for the whole tree. With --time or --zxid, by default the server in this directory or container
+    /// Read the backup in this directory, or the files of the server with this configuration file.
+    /// Needs memory for the whole tree. With --time or --zxid, by default the server in this
+    /// directory or container
     #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
-    /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By default, the end
+    /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By
+    /// default, the end
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<WallTime>,
     /// Read the backup or the files as of this transaction, and including it: 0x100000007
@@ -161,9 +164,11 @@ impl Source {
         }
     }
 
-    /// The first unused sequence number of each znode that has given out numbers after the moment of the stream.
+    /// The first unused sequence number of each znode that has given out numbers after the moment
+    /// of the stream.
     ///
-    /// A log that cannot be read only causes a warning, because that damage may be the reason for the earlier moment.
+    /// A log that cannot be read only causes a warning, because that damage may be the reason for
+    /// the earlier moment.
     pub(crate) fn later_counters(&self) -> HashMap<String, u32> {
         let mut counters = HashMap::new();
         let (Origin::InMemory(tree), Some(dir)) = (&self.origin, &self.later_logs) else {

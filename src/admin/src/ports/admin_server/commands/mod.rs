@@ -1,5 +1,5 @@
-//! The AdminServer's commands: names, requirements and responses. The HTTP server checks permissions,
-//! runs the command and sends the response.
+//! The AdminServer's commands: names, requirements and responses. The HTTP server checks
+//! permissions, runs the command and sends the response.
 //!
 //! Corresponds to Java's `Commands`.
 
@@ -75,7 +75,8 @@ const fn serving(names: &'static [&'static str], action: Action) -> Command {
     }
 }
 
-/// An extension: lists the znodes that the client may read. Omitted from the index page, which matches Java's.
+/// An extension: lists the znodes that the client may read. Omitted from the index page, which
+/// matches Java's.
 static CHILDREN: Command = serving(&["children"], Action::Children);
 
 /// Sorted by primary name, as on the index page.

@@ -1,5 +1,5 @@
-//! Builds each command's response, with the fields in Java's order. `json!` copies its values, so long lists are moved
-//! into their objects instead.
+//! Builds each command's response, with the fields in Java's order. `json!` copies its values, so
+//! long lists are moved into their objects instead.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
@@ -304,7 +304,8 @@ fn grouped(
     }))
 }
 
-/// The fields of Java's `MultipleAddresses` for one port of this server. Its own addresses all count as reachable.
+/// The fields of Java's `MultipleAddresses` for one port of this server. Its own addresses all
+/// count as reachable.
 fn multiple_addresses(addresses: &[PeerAddress], port: fn(&PeerAddress) -> u16) -> Value {
     let hosts: Vec<_> = addresses.iter().map(|at| &at.host).collect();
     let ports: BTreeSet<_> = addresses.iter().map(port).collect();

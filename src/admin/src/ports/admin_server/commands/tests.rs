@@ -1,4 +1,5 @@
-//! Tests command names and the common response fields. The AdminServer test suite compares all fields with Java's.
+//! Tests command names and the common response fields. The AdminServer test suite compares all
+//! fields with Java's.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,5 +1,5 @@
-//! The dashboard's page and its JavaScript modules, compiled in from `page`. The browser gets the modules as they are
-//! written, so a build needs no Node.
+//! The dashboard's page and its JavaScript modules, compiled in from `page`. The browser gets the
+//! modules as they are written, so a build needs no Node.
 
 use net::http::{Response, StatusCode};
 

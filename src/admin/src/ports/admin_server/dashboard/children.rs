@@ -1,5 +1,5 @@
-//! Lists a znode's children, sorted by name. The tree stores them unsorted, so this scans all children in chunks and
-//! keeps the smallest names. A write waits for at most one chunk.
+//! Lists a znode's children, sorted by name. The tree stores them unsorted, so this scans all
+//! children in chunks and keeps the smallest names. A write waits for at most one chunk.
 
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -21,7 +21,8 @@ const CHILDREN_SEEN_MAX: usize = 2000;
 const CHILDREN_MAX: usize = 2000;
 /// The default page size.
 const CHILDREN_SHOWN: usize = 200;
-/// Limit on the total size of the names in a chunk or a response. One name can be as long as a request.
+/// Limit on the total size of the names in a chunk or a response. One name can be as long as a
+/// request.
 const NAMES_BYTES_MAX: usize = 128 << 10;
 /// Limit on attempts. The scan restarts if the last child of the previous chunk was deleted.
 const LOOKS_MAX: usize = 5;
@@ -30,7 +31,8 @@ const LOOKS_MAX: usize = 5;
 struct Search {
     first: FirstNames<String>,
     found: i64,
-    /// The last name of the previous chunk, and that child's czxid: a recreated child has a different position.
+    /// The last name of the previous chunk, and that child's czxid: a recreated child has a
+    /// different position.
     seen: Option<(String, Zxid)>,
 }
 
@@ -44,8 +46,8 @@ impl Search {
     }
 }
 
-/// The first children after the name `after` whose names contain `find`. A long scan releases and reacquires the permit
-/// many times.
+/// The first children after the name `after` whose names contain `find`. A long scan releases and
+/// reacquires the permit many times.
 pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
     let asked = Arc::new(asked);
     let pool = &asked.status.pools.expensive;
@@ -80,7 +82,8 @@ pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
     ))
 }
 
-/// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must restart.
+/// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must
+/// restart.
 fn look(
     context: &Context,
     [wanted, after, find]: [&str; 3],
@@ -164,8 +167,9 @@ fn look(
     }
 }
 
-/// The znodes and the data of a subtree, including its top. The tree maintains these totals, so nothing is traversed.
-/// Like `getAllChildrenNumber`, the totals need read permission only on the top.
+/// The znodes and the data of a subtree, including its top. The tree maintains these totals, so
+/// nothing is traversed. Like `getAllChildrenNumber`, the totals need read permission only on the
+/// top.
 pub(super) fn subtree(tree: &Tree, top: NodeId) -> Value {
     let below = tree.below(top);
     json!({

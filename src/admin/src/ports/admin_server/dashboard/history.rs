@@ -1,6 +1,6 @@
-//! Keeps the metrics of the last ten minutes, so that the charts are full as soon as the page opens. Sampling is always
-//! on: reading a few counters and three histograms takes under a millisecond every few seconds. All samples together
-//! take under 100 KiB.
+//! Keeps the metrics of the last ten minutes, so that the charts are full as soon as the page
+//! opens. Sampling is always on: reading a few counters and three histograms takes under a
+//! millisecond every few seconds. All samples together take under 100 KiB.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

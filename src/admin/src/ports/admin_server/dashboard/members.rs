@@ -1,7 +1,7 @@
 //! Polls the state of each ensemble member for the dashboard.
 //!
-//! Only members are polled, only while the dashboard is open, and at most once every few seconds. An unresponsive
-//! member delays the page only briefly.
+//! Only members are polled, only while the dashboard is open, and at most once every few seconds.
+//! An unresponsive member delays the page only briefly.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -33,8 +33,8 @@ const CONTINUITY: Duration = Duration::from_secs(120);
 struct PolledMember {
     method: QueryMethod,
     report: Report,
-    /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
-    /// then the distance is unknown.
+    /// How many transactions the member was ahead of this server at response time. `None` if the
+    /// epochs differ, because then the distance is unknown.
     ahead: Option<i64>,
 }
 
@@ -75,7 +75,8 @@ impl Poller {
             return poll;
         };
 
-        // The lock is held for the whole poll, so that viewers who arrive meanwhile share its result.
+        // The lock is held for the whole poll, so that viewers who arrive meanwhile share its
+        // result.
         let mut last = self.0.lock().await;
         let (before, is_continuous) = match &*last {
             Some((at, poll)) if at.elapsed() < EVERY => return poll.clone(),
@@ -160,8 +161,8 @@ impl Poll {
     }
 }
 
-/// A Java member whose client port is unknown or closed is up, and tells no more. The member is taken to serve while
-/// this server does.
+/// A Java member whose client port is unknown or closed is up, and tells no more. The member is
+/// taken to serve while this server does.
 fn presumed_report(view: &MemberView, own: &Report) -> Report {
     let serves = own.is_in_quorum() && view.mode != Some(Mode::Joining);
     Report {
@@ -194,8 +195,8 @@ fn diagnose(error: &io::Error) -> String {
     }
 }
 
-/// How long ago contact with a member ended, according to the best witness. The leader exchanges heartbeats with the
-/// member, whereas another member may notice nothing for hours.
+/// How long ago contact with a member ended, according to the best witness. The leader exchanges
+/// heartbeats with the member, whereas another member may notice nothing for hours.
 fn absent_for<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<Duration> {
     let testimonies = reports.filter_map(|report| {
         let (_, age) = report
@@ -297,8 +298,8 @@ fn named_version(report: &Report) -> Option<String> {
     }
 }
 
-/// The link to a member's dashboard, unless the dashboard listens only on another machine's loopback address. `url` is
-/// untrusted.
+/// The link to a member's dashboard, unless the dashboard listens only on another machine's
+/// loopback address. `url` is untrusted.
 fn link(host: &str, url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let scheme = if scheme == "https" { scheme } else { "http" };

@@ -1,9 +1,9 @@
-//! The dashboard's HTTP API. Data, children and ACLs are shown only to identities that may read them, according to the
-//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. It changes nothing.
-//! For the views of all members see `relay`.
+//! The dashboard's HTTP API. Data, children and ACLs are shown only to identities that may read
+//! them, according to the request's `Authorization` header; without one, the permissions of
+//! `world:anyone` apply. It changes nothing. For the views of all members see `relay`.
 //!
-//! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is in
-//! `assets`. Java has no dashboard.
+//! Every response is bounded, and locks the tree no longer than a batch of requests does. The page
+//! itself is in `assets`. Java has no dashboard.
 
 mod assets;
 mod children;
@@ -239,8 +239,8 @@ fn alarms(asked: &ViewRequest) -> Vec<Value> {
     alarms.iter().map(shown).collect()
 }
 
-/// The recently busiest paths. Requires all permissions on the root, and shows only paths that the user could discover
-/// by listing children.
+/// The recently busiest paths. Requires all permissions on the root, and shows only paths that the
+/// user could discover by listing children.
 fn hot(asked: &ViewRequest) -> Value {
     if !asked.may_operate() {
         return json!({ "shows_paths": false });
@@ -329,7 +329,8 @@ fn split_acl(acl: &[AclEntry]) -> (&[AclEntry], &[AclEntry]) {
     acl.split_at(fitting.count())
 }
 
-/// The start of the data, as text if valid UTF-8. Tolerates truncation in the middle of a character.
+/// The start of the data, as text if valid UTF-8. Tolerates truncation in the middle of a
+/// character.
 fn beginning(data: &[u8]) -> Result<&str, &[u8]> {
     let shown = &data[..data.len().min(DATA_BYTES_MAX)];
     let whole = match std::str::from_utf8(shown) {
@@ -339,8 +340,8 @@ fn beginning(data: &[u8]) -> Result<&str, &[u8]> {
     std::str::from_utf8(whole).map_err(|_| shown)
 }
 
-/// The most recent transactions in the log. Paths are shown only to users who have all permissions on the root and
-/// could discover them by listing children.
+/// The most recent transactions in the log. Paths are shown only to users who have all permissions
+/// on the root and could discover them by listing children.
 fn transactions(asked: &ViewRequest) -> Value {
     let status = &asked.status;
     let shows_paths = asked.may_operate();

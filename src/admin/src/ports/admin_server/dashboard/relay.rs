@@ -1,18 +1,22 @@
 //! Relays a dashboard's queries to the other members on the election port, and answers theirs.
 //!
-//! **What the relay protects.** The tools ask on the client port, but the dashboard cannot. Its session there would have
-//! this member's address, certificate and SASL login, so every viewer would gain the rights that ACLs give to members. A
-//! viewer's own certificate could not be passed on, and a password would travel to every member. And a member without a
-//! quorum grants no session, just when its events matter most.
+//! **What the relay protects.** The tools ask on the client port, but the dashboard cannot. Its
+//! session there would have this member's address, certificate and SASL login, so every viewer
+//! would gain the rights that ACLs give to members. A viewer's own certificate could not be passed
+//! on, and a password would travel to every member. And a member without a quorum grants no
+//! session, just when its events matter most.
 //!
-//! Instead, this member authenticates the viewer and relays the identities, as a follower forwards a client's identities
-//! with a write. Each member applies its own rules to those identities alone, and a [`Query`] changes no data.
+//! Instead, this member authenticates the viewer and relays the identities, as a follower forwards
+//! a client's identities with a write. Each member applies its own rules to those identities alone,
+//! and a [`Query`] changes no data.
 //!
-//! **Whom the relay trusts.** A member believes relayed identities only if its election port requires a certificate or
-//! SASL. Otherwise anybody could claim them, so the member answers as it would answer an anonymous viewer.
+//! **Whom the relay trusts.** A member believes relayed identities only if its election port
+//! requires a certificate or SASL. Otherwise anybody could claim them, so the member answers as it
+//! would answer an anonymous viewer.
 //!
-//! A relayed query is never relayed again, and does not run in the pool that waits for other members. So members that
-//! ask each other cannot deadlock, and a frozen member occupies no thread that monitoring needs.
+//! A relayed query is never relayed again, and does not run in the pool that waits for other
+//! members. So members that ask each other cannot deadlock, and a frozen member occupies no thread
+//! that monitoring needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const NOT_BELIEVED: &str = "Members do not authenticate each other, so your credentials do not count at this member: \
     use its own dashboard, or the command line";
 
-/// Asks all members for one viewer. Blocks, so use it only in the pool for the ensemble. `members` are from the latest
-/// poll, so that nobody waits for a member that is known to be down.
+/// Asks all members for one viewer. Blocks, so use it only in the pool for the ensemble. `members`
+/// are from the latest poll, so that nobody waits for a member that is known to be down.
 pub(super) fn ask_all<'a>(
     asked: &ViewRequest,
     members: &'a [Member],
@@ -53,7 +57,8 @@ pub(super) fn ask_all<'a>(
         runtime.spawn(tokio::time::timeout(TIMEOUT, response))
     };
 
-    // All tasks start before the first is awaited, so that the timeouts of silent members do not add up.
+    // All tasks start before the first is awaited, so that the timeouts of silent members do not
+    // add up.
     let tasks = Vec::from_iter(members.iter().map(start));
     let responses = tasks.into_iter().map(|task| match runtime.block_on(task) {
         Ok(Ok(response)) => response,

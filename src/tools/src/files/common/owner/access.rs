@@ -51,8 +51,9 @@ impl Access {
     }
 }
 
-/// A path by which `user` reaches `dir`. A container's volume, or a copy in root's home, lies below a directory that only
-/// root may enter. So root opens the user's directory for the rest of the process, and the path names that descriptor.
+/// A path by which `user` reaches `dir`. A container's volume, or a copy in root's home, lies below
+/// a directory that only root may enter. So root opens the user's directory for the rest of the
+/// process, and the path names that descriptor.
 pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
     let (existing, missing) = split_at_missing(dir);
 
@@ -83,7 +84,8 @@ pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
     Ok(dir.to_owned())
 }
 
-/// Whether a directory is meant for the user's files. Volumes often belong to root, and are open to a group or to all.
+/// Whether a directory is meant for the user's files. Volumes often belong to root, and are open to
+/// a group or to all.
 fn may_write(user: &User, dir: &fs::Metadata) -> bool {
     dir.uid() == user.uid.as_raw() || dir.mode() & (libc::S_IWGRP | libc::S_IWOTH) != 0
 }

@@ -23,7 +23,8 @@ pub(super) struct Evidence {
 enum Kind {
     /// `version-2` or `ferrokeeper`. A link counts before its target.
     Data,
-    /// The directory around those, or its nearest ancestor that exists. The server there may still run as root.
+    /// The directory around those, or its nearest ancestor that exists. The server there may still
+    /// run as root.
     Directory,
     /// A link on the way to that directory.
     Link,
@@ -34,14 +35,16 @@ pub(super) enum Choice {
     StayRoot,
     Become(Evidence),
     Refuse(Evidence),
-    /// One user's link leads to another user's files. Following it would lend the first user the rights of the second.
+    /// One user's link leads to another user's files. Following it would lend the first user the
+    /// rights of the second.
     RefuseLink(Evidence),
 }
 
-/// The strongest evidence of another user than root names the owner. A mere directory matters only for new files.
+/// The strongest evidence of another user than root names the owner. A mere directory matters only
+/// for new files.
 ///
-/// A root without capabilities cannot change its user. That root may read, and may write where the data is its own, as
-/// the server in such a container does.
+/// A root without capabilities cannot change its user. That root may read, and may write where the
+/// data is its own, as the server in such a container does.
 pub(super) fn choose(
     evidence: impl IntoIterator<Item = Evidence>,
     access: Access,

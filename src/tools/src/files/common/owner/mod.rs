@@ -1,8 +1,9 @@
 //! Makes a tool that root has started act as the owner of the files that it works on.
 //!
-//! The server's user controls every name in its directories, so a symbolic link there could lead root to any file. As that
-//! user, a tool can do no more than the server can, and its new files belong to the server whatever the umask is. Only
-//! `as_root` returns to root's rights: for backups, credentials and root's own configuration.
+//! The server's user controls every name in its directories, so a symbolic link there could lead
+//! root to any file. As that user, a tool can do no more than the server can, and its new files
+//! belong to the server whatever the umask is. Only `as_root` returns to root's rights: for
+//! backups, credentials and root's own configuration.
 //!
 //! Java's tools stay root.
 
@@ -31,7 +32,8 @@ pub(crate) fn become_reader(config: Config) -> Result<Config> {
     owner.assume().map(|()| config)
 }
 
-/// Like [`become_reader`], in order to change the data. Fails at once if that user could not finish the job.
+/// Like [`become_reader`], in order to change the data. Fails at once if that user could not finish
+/// the job.
 pub(crate) fn become_writer(config: Config) -> Result<Config> {
     let (owner, config) = Owner::find_for_server(config, Access::Write)?;
     owner.assume().map(|()| config)
@@ -44,8 +46,8 @@ pub(crate) fn as_root<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 impl Owner {
-    /// Finds the owner of the existing files in data directories, or in a backup. Also returns the paths by which that
-    /// owner reaches the directories.
+    /// Finds the owner of the existing files in data directories, or in a backup. Also returns the
+    /// paths by which that owner reaches the directories.
     pub fn of<const N: usize>(dirs: [PathBuf; N]) -> Result<(Owner, [PathBuf; N])> {
         Owner::find(dirs, Access::Read)
     }
@@ -108,7 +110,8 @@ impl Owner {
     }
 }
 
-/// Returns a path by which `user` reaches `dir`, and reports a file that is closed to that user, as after `sudo cp`.
+/// Returns a path by which `user` reaches `dir`, and reports a file that is closed to that user, as
+/// after `sudo cp`.
 fn reach(user: &User, dir: &Path, access: Access) -> Result<PathBuf> {
     let reachable = access::reachable_path(user, dir)?;
 

@@ -1,5 +1,5 @@
-//! Changes the user of the whole process. Root stays the saved user, which allows the return, and keeps the other user from
-//! tracing the process.
+//! Changes the user of the whole process. Root stays the saved user, which allows the return, and
+//! keeps the other user from tracing the process.
 
 use std::ffi::CString;
 use std::path::Path;
@@ -52,7 +52,8 @@ impl User {
 
         let name = CString::new(account.name).unwrap_or_default();
         let mut groups = getgrouplist(&name, account.gid).unwrap_or_default();
-        // A service may have a group that its account lacks. But root's group is what `chown USER` leaves behind.
+        // A service may have a group that its account lacks. But root's group is what `chown USER`
+        // leaves behind.
         groups.extend((gid != User::ROOT.gid).then_some(gid));
 
         User {

@@ -1,11 +1,13 @@
 //! Sends the requests that advance sequence counters and versions to those of the dump.
 //!
-//! Clients rely on these numbers never going back. ClickHouse, for one, numbers its inserts with the counter of a znode
-//! that has no children, and discards an insert whose number was used before.
+//! Clients rely on these numbers never going back. ClickHouse, for one, numbers its inserts with
+//! the counter of a znode that has no children, and discards an insert whose number was used
+//! before.
 //!
-//! A raise does that in one request. Without it, each step is a write that leaves the znode as it was: a child is
-//! created and deleted, or the data or the ACL is set again. Each round reads the znodes and writes on condition of
-//! their versions, so a round can be repeated, and never undoes another client's write.
+//! A raise does that in one request. Without it, each step is a write that leaves the znode as it
+//! was: a child is created and deleted, or the data or the ACL is set again. Each round reads the
+//! znodes and writes on condition of their versions, so a round can be repeated, and never undoes
+//! another client's write.
 
 use std::collections::VecDeque;
 
@@ -25,7 +27,8 @@ const WRONG_VERSION: i32 = -2;
 /// How often in a row another client's write may come between a read and our write.
 const CONFLICTS_MAX: u32 = 100;
 
-/// Asks whether the server accepts raises, with one that overflows. Returns `None` if the result is unclear.
+/// Asks whether the server accepts raises, with one that overflows. Returns `None` if the result is
+/// unclear.
 pub(super) fn find_method(client: &Client) -> Option<Method> {
     let raise = Write::raise(
         client,
@@ -80,8 +83,8 @@ impl<'a> Advancer<'a> {
         }
     }
 
-    /// Asks whether the client may advance a number, with a request that fails after the ACL check. Returns the
-    /// server's objection.
+    /// Asks whether the client may advance a number, with a request that fails after the ACL check.
+    /// Returns the server's objection.
     pub(super) fn probe(&self, gap: &Gap<'_>) -> Result<Option<ErrorCode>> {
         let client = self.client;
         let path = gap.path;
@@ -212,7 +215,8 @@ impl<'a> Advancer<'a> {
         Ok(znodes.collect())
     }
 
-    /// The next request for a number that is `left` behind, and by how much that request advances the number.
+    /// The next request for a number that is `left` behind, and by how much that request advances
+    /// the number.
     fn writes(&self, gap: &Gap<'_>, current: &Current, left: usize) -> (Vec<Write>, usize) {
         let client = self.client;
         let path = gap.path;
@@ -229,7 +233,8 @@ impl<'a> Advancer<'a> {
                 (pairs.flatten().collect(), steps)
             }
             (_, Number::DataVersion) => {
-                // The writes form one multi, so only the first checks the version, and only the last carries the data.
+                // The writes form one multi, so only the first checks the version, and only the
+                // last carries the data.
                 let update = |step| {
                     let expected = if step == 1 { stat.version } else { ANY_VERSION };
                     Write::set_data(

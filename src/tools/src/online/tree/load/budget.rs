@@ -1,6 +1,8 @@
-//! Decides which counters and versions a load restores, and whether the load may begin. Knows no server.
+//! Decides which counters and versions a load restores, and whether the load may begin. Knows no
+//! server.
 //!
-//! The limits apply to the whole load, because the sum of its writes is what makes a server purge its history.
+//! The limits apply to the whole load, because the sum of its writes is what makes a server purge
+//! its history.
 
 use std::fmt;
 
@@ -17,7 +19,8 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 const TRANSACTIONS_MAX: u64 = 100_000;
 /// A load is worth a note from 1/`NOTED_PART` of either limit on.
 const NOTED_PART: u64 = 100;
-/// The approximate size of a write in a multi or in the log, without path and data. Also covers the stat in a response.
+/// The approximate size of a write in a multi or in the log, without path and data. Also covers the
+/// stat in a response.
 pub(super) const WRITE_BYTES: usize = 80;
 
 /// How a load advances a number.
@@ -64,7 +67,8 @@ impl Gap<'_> {
         self.target.abs_diff(self.reached)
     }
 
-    /// The approximate size of one step, without the data or the ACL, which each transaction carries once.
+    /// The approximate size of one step, without the data or the ACL, which each transaction
+    /// carries once.
     pub(super) fn step_bytes(&self) -> usize {
         let write = WRITE_BYTES + self.path.len();
         match self.number {

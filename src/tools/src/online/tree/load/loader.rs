@@ -1,7 +1,8 @@
 //! Makes one pass over a dump, in batches.
 //!
-//! Each batch is compared with the server's tree, and what is missing is written in one multi. After a lost connection
-//! or a race with another client, the batch is compared again. The same comparison makes a second run harmless.
+//! Each batch is compared with the server's tree, and what is missing is written in one multi.
+//! After a lost connection or a race with another client, the batch is compared again. The same
+//! comparison makes a second run harmless.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -45,7 +46,8 @@ pub(super) struct Loader<'a> {
     queue: VecDeque<DumpRecord>,
     queued_bytes: usize,
     last_queued: String,
-    /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back slowly.
+    /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back
+    /// slowly.
     batch_bytes: usize,
     advancer: Advancer<'a>,
     pub ancestors: Ancestors,
@@ -160,7 +162,8 @@ impl<'a> Loader<'a> {
             let batch = self.batch();
             let steps = retry(self.client, || self.compare(&batch, is_retry))?;
 
-            // Only the load has access while both data and ACL are replaced, or the old ACL would show the new data.
+            // Only the load has access while both data and ACL are replaced, or the old ACL would
+            // show the new data.
             let replaced = || {
                 let pairs = batch.iter().copied().zip(&steps);
                 pairs.filter(|(_, step)| step.replaces_data_and_acl())
@@ -294,7 +297,8 @@ impl<'a> Loader<'a> {
         self.set_acls(&Vec::from_iter(acls), true)
     }
 
-    /// Advances the numbers that are below the dump's, or in the first pass checks that this is possible.
+    /// Advances the numbers that are below the dump's, or in the first pass checks that this is
+    /// possible.
     fn restore_numbers(&mut self, parents: &[Parent]) -> Result<()> {
         let mut gaps = Vec::new();
         for parent in parents {
@@ -343,7 +347,8 @@ impl<'a> Loader<'a> {
         self.totals.count_reset(*number);
     }
 
-    /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response means success.
+    /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response
+    /// means success.
     fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], are_final: bool) -> Result<()> {
         if self.pass == Pass::Check {
             return Ok(());

@@ -1,9 +1,10 @@
 //! `ferrokeeper tree load`: creates the znodes of a dump, and restores their counters and versions.
 //!
-//! A load passes over the dump twice. The first pass is a dry run, which finds what the load costs and which numbers
-//! cannot be restored, while nothing is changed yet.
+//! A load passes over the dump twice. The first pass is a dry run, which finds what the load costs
+//! and which numbers cannot be restored, while nothing is changed yet.
 //!
-//! [`plan`] decides for each znode, and [`budget`] for the whole load. [`loader`] and [`advance`] send the requests.
+//! [`plan`] decides for each znode, and [`budget`] for the whole load. [`loader`] and [`advance`]
+//! send the requests.
 
 mod advance;
 mod budget;
@@ -27,7 +28,8 @@ use crate::common::error::{Error, Result};
 use crate::common::remote::{Remote, RemoteArgs};
 use crate::common::text;
 
-/// A multi of this size delays other clients by about a millisecond, and is far below the default `jute.maxbuffer`.
+/// A multi of this size delays other clients by about a millisecond, and is far below the default
+/// `jute.maxbuffer`.
 const BATCH_ZNODES: usize = 250;
 const BATCH_BYTES: usize = 128 << 10;
 
@@ -41,23 +43,27 @@ pub struct LoadArgs {
     /// Also give existing znodes the data and the ACL of the dump
     #[arg(long)]
     overwrite: bool,
-    /// Ignore the ACLs of the dump: new znodes are open to everybody, and existing znodes keep their ACLs
+    /// Ignore the ACLs of the dump: new znodes are open to everybody, and existing znodes keep
+    /// their ACLs
     #[arg(long)]
     no_acls: bool,
-    /// Advance all sequence counters together by at most this much. Where numbers advance in steps, as with Java, the
-    /// default is 10000000
+    /// Advance all sequence counters together by at most this much. Where numbers advance in steps,
+    /// as with Java, the default is 10000000
     #[arg(long, value_name = "N")]
     max_sequence_gap: Option<u64>,
-    /// Restore data and ACL versions up to this number. Where numbers advance in steps, the default is 1000
+    /// Restore data and ACL versions up to this number. Where numbers advance in steps, the default
+    /// is 1000
     #[arg(long, value_name = "N")]
     max_version: Option<u32>,
-    /// Load even if that adds 256 MiB or 100000 transactions to the log, so that servers may purge their history
+    /// Load even if that adds 256 MiB or 100000 transactions to the log, so that servers may purge
+    /// their history
     #[arg(long)]
     allow_purge: bool,
     /// Load even if some sequence counters or versions stay below those of the dump
     #[arg(long)]
     allow_reset: bool,
-    /// Only list the znodes that would be created or overwritten, and those that differ from the dump
+    /// Only list the znodes that would be created or overwritten, and those that differ from the
+    /// dump
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -110,7 +116,8 @@ fn report(arguments: &LoadArgs, totals: &Totals, outcome: Result<()>) -> Result<
     let summary = totals.summary(arguments.dry_run);
     let printed = arguments.remote.output.print(summary, json);
 
-    // A failure of the load goes before an error of the output, because a closed pipe would end with exit code 0.
+    // A failure of the load goes before an error of the output, because a closed pipe would end
+    // with exit code 0.
     outcome?;
     totals.explain();
     printed?;
@@ -154,7 +161,8 @@ fn failed(text: String) -> Error {
 
 /// Opens a session, and asks whether the server accepts raises.
 ///
-/// A server that does not may close the connection, but so may an election. So an unclear result gets a second try.
+/// A server that does not may close the connection, but so may an election. So an unclear result
+/// gets a second try.
 fn connect_and_find_method(remote: &Remote) -> Result<(Client, Method)> {
     const UNSUPPORTED: Method = Method::Step(NoRaise::Unsupported);
     for _ in 0..2 {
@@ -168,7 +176,8 @@ fn connect_and_find_method(remote: &Remote) -> Result<(Client, Method)> {
     Ok((connect(remote)?, UNSUPPORTED))
 }
 
-/// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled digests.
+/// Opens a session that also has the identity [`LOAD_USER`], unless the server has disabled
+/// digests.
 fn connect(remote: &Remote) -> Result<Client> {
     let credentials = format!(
         "{LOAD_USER}:{}",

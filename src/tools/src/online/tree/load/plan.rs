@@ -1,12 +1,12 @@
-//! Decides what `tree load` does with each znode, and what remains to be done once its descendants are loaded. Knows no
-//! server.
+//! Decides what `tree load` does with each znode, and what remains to be done once its descendants
+//! are loaded. Knows no server.
 //!
-//! A znode's ACL may forbid the load to create the znode's children, or to restore its numbers. Such a znode is created
-//! with one more entry, for the load's own identities, and gets its final ACL after its last descendant. So no znode is
-//! ever open to others.
+//! A znode's ACL may forbid the load to create the znode's children, or to restore its numbers.
+//! Such a znode is created with one more entry, for the load's own identities, and gets its final
+//! ACL after its last descendant. So no znode is ever open to others.
 //!
-//! No request sets both data and ACL. While a load replaces both, only the load has access: the old ACL must not show
-//! the new data, nor the new ACL the old data.
+//! No request sets both data and ACL. While a load replaces both, only the load has access: the old
+//! ACL must not show the new data, nor the new ACL the old data.
 
 use client::acl;
 use client::path::{self, is_within};
@@ -18,8 +18,8 @@ use super::budget::{Gap, WRITE_BYTES};
 use crate::online::tree::format::{self, DumpRecord};
 use crate::online::tree::numbers::{self, Number};
 
-/// The digest user that a load adds to its session, with a random password. This user lets a load work without
-/// credentials, and marks the ACLs that an interrupted load has not finished.
+/// The digest user that a load adds to its session, with a random password. This user lets a load
+/// work without credentials, and marks the ACLs that an interrupted load has not finished.
 pub(super) const LOAD_USER: &str = "ferrokeeper-load";
 
 /// What a load needs on a parent, to create the children and to advance the sequence counter.
@@ -232,12 +232,14 @@ impl Parent {
         })
     }
 
-    /// The value that a number must reach before the final ACL is set, or `None` if the load leaves that number alone.
+    /// The value that a number must reach before the final ACL is set, or `None` if the load leaves
+    /// that number alone.
     fn target(&self, number: Number) -> Option<i64> {
         let Parent { record, step, .. } = self;
         match number {
             _ if step.found.is_some_and(|stat| stat.ephemeral_owner != 0) => None,
-            // The server deletes an empty container that has had a child, so no client can rely on that counter.
+            // The server deletes an empty container that has had a child, so no client can rely on
+            // that counter.
             Number::Counter if record.kind == Kind::Container && self.children == 0 => None,
             Number::Counter => record.counter.max(self.sequence_max.map(|max| max + 1)),
             // The versions of the dump do not belong to other contents.
@@ -271,7 +273,8 @@ impl Ancestors {
         })
     }
 
-    /// Records a completed step. Appends the znodes whose descendants are now all loaded to `finished`.
+    /// Records a completed step. Appends the znodes whose descendants are now all loaded to
+    /// `finished`.
     pub(crate) fn push(&mut self, record: DumpRecord, step: Step, finished: &mut Vec<Parent>) {
         let is_finished = |parent: &mut Parent| {
             parent.record.path == record.path || !is_within(&record.path, &parent.record.path)

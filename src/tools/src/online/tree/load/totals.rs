@@ -26,7 +26,8 @@ pub(super) struct Totals {
     pub stale_counters: u64,
     /// Whether a znode of the dump has had children, and so may hand out sequence numbers.
     has_counters: bool,
-    /// Whether the dump has the znode below which a replicated table of ClickHouse numbers its inserts.
+    /// Whether the dump has the znode below which a replicated table of ClickHouse numbers its
+    /// inserts.
     has_clickhouse_table: bool,
 }
 
