@@ -2,15 +2,16 @@
 //! commits, and a write that is resent.
 //!
 //! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and
-//! calls the real rules: the quorum, the order of votes, who is stale, foreign or a successor, and
-//! where a log is cut. A message takes effect in one step or never. So an election with its
-//! discovery is one step, which a deposed leader need not hear of. The simulators interleave the
-//! packets within such steps.
+//! calls the real rules: the quorum, the order of votes, who is stale, foreign or a successor,
+//! where a log is cut, and who owns a session. A message takes effect in one step or never. So an
+//! election with its discovery is one step, which a deposed leader need not hear of. The simulators
+//! interleave the packets within such steps.
 //!
 //! A commit counts as applied everywhere, whatever the disks hold. A follower's backlog is then a
 //! message in flight, and only the leader's backlog needs state.
 
-use base::ids::{Epoch, ServerId, Zxid};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use datatree::session::owner::{Origin, Owner, Ownership};
 use proto::additions::identity::{EnsembleId, Trailer};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
@@ -19,6 +20,19 @@ use zab::{LogShape, identity, recovery, sync_plan};
 
 const ALL: [usize; 3] = [0, 1, 2];
 const GROUPS: [&[usize]; 4] = [&[0, 1], &[0, 2], &[1, 2], &ALL];
+
+/// The sender of the client's write. Its position is later than any resumption, which is the worst
+/// case.
+const SUBJECT: Origin = Origin {
+    link: LinkId(1),
+    server_byte: Some(1),
+    joined_at: Zxid(i64::MAX),
+};
+/// The server to which the client moves.
+const ELSEWHERE: Owner = Owner::Learner {
+    link: LinkId(2),
+    server_byte: Some(2),
+};
 
 const ONE_LEADER: &str = "each epoch has one leader";
 const ONE_HISTORY: &str =
@@ -144,7 +158,7 @@ struct Leader {
     early: [usize; 3],
     /// Copies of the client's write that wait for prep.
     queued: u8,
-    has_session_moved: bool,
+    ownership: Ownership,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -480,21 +494,24 @@ impl Ensemble {
 
     fn propose(&self, state: &mut State, at: usize, kind: Kind) -> Option<()> {
         let member = &mut state.members[at];
+        let prepared = member.history();
         let leader = member
             .leader()
             .filter(|leader| leader.committed.is_some())?;
+
         match kind {
             Kind::Other => require(state.write == Write::None)?,
-            Kind::Fence => require(
-                state.write != Write::None
-                    && !std::mem::replace(&mut leader.has_session_moved, true),
-            )?,
+            Kind::Fence => {
+                let has_moved = matches!(leader.ownership, Ownership::Resumed { .. });
+                require(state.write != Write::None && !has_moved)?;
+                leader.ownership.resume(ELSEWHERE, prepared);
+            }
             Kind::Write => {
                 spend(&mut leader.queued)?;
-                require(!leader.has_session_moved || self.is(Wrong::OwnerIgnored))?;
+                require(leader.ownership.claim_for(SUBJECT) || self.is(Wrong::OwnerIgnored))?;
             }
         }
-        member.log.push(Txn(member.history().next(), kind));
+        member.log.push(Txn(prepared.next(), kind));
         spend(&mut state.left.txns)
     }
 

@@ -7,7 +7,8 @@ use base::ids::SessionId;
 use base::time::AsMillis;
 use context::{Context, Role};
 use datatree::ops::put_frame;
-use datatree::session::{Owner, Session};
+use datatree::session::Session;
+use datatree::session::owner::Owner;
 use proto::client::ConnectResponse;
 use proto::{OpCode, Trailing};
 use telemetry::client_log::ClientEvent;
@@ -26,7 +27,7 @@ pub fn session_opened(
 ) {
     let id = session.id;
     state.attach(client.id, session.clone());
-    session.set_owner(Owner::Here);
+    session.set_creator(Owner::Here);
     state.establish();
     context.stats.count_requests(OpCode::CREATE_SESSION, 1);
     welcome(context, client, state, id, terms);

@@ -13,7 +13,7 @@ use connection::flow::liveness::{Expiry, Liveness};
 use connection::waits::WaitRecorder;
 use context::Role;
 use datatree::ops::Write;
-use datatree::session::{Owner, Session};
+use datatree::session::Session;
 use leases::{SessionTable, SessionTimes};
 use proto::quorum::Touch;
 use telemetry::client_log::{ConnectionState, SessionState};
@@ -67,13 +67,18 @@ impl SessionTracker<'_> {
         age: Duration,
     ) {
         let context = &self.0.context;
-        // A revoked session must expire, even if its client still pings a member that
-        // `session kill` cannot ask.
-        let Some(session) = context.sessions.get(id).filter(|one| !one.is_revoked()) else {
+        let Some(session) = context.sessions.get(id) else {
             return;
         };
 
-        let has_moved = session.conn().is_some() || session.has_other_owner(Owner::Link(link));
+        // A revoked session must expire, even if its client still pings a member that
+        // `session kill` cannot ask.
+        let ownership = session.ownership();
+        if ownership.is_revoked() {
+            return;
+        }
+
+        let has_moved = session.conn().is_some() || ownership.has_other_owner(link);
         let keeps_age = !age.is_zero() && (has_moved || timeout == session.timeout());
         if keeps_age {
             let at = context.now() - age;

@@ -95,7 +95,7 @@ impl Kill<'_> {
     /// Submits the closeSession, unless the revocation was lost with an earlier role.
     fn close_revoked_session(&self, id: SessionId) {
         if let Some(session) = self.context.sessions.get(id)
-            && session.is_revoked()
+            && session.ownership().is_revoked()
             && session.begin_closing()
         {
             self.pipeline.session_tracker().close(&session);

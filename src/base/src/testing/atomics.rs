@@ -57,7 +57,6 @@ atomic!(AtomicBool, bool, [swap, fetch_or]);
 atomic!(AtomicI32, i32);
 atomic!(AtomicI64, i64);
 atomic!(AtomicU8, u8);
-atomic!(AtomicU16, u16);
 atomic!(AtomicU32, u32);
 atomic!(AtomicU64, u64);
 atomic!(AtomicUsize, usize);

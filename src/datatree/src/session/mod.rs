@@ -10,19 +10,22 @@
 
 #![deny(clippy::disallowed_methods)]
 
+pub mod owner;
 pub mod password;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::atomics::{AtomicBool, AtomicI32, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use base::atomics::{AtomicBool, AtomicI32, AtomicU8, AtomicU32, Ordering};
 use base::hashing::RandomState;
-use base::ids::{AtomicZxid, ConnId, LinkId, SessionId, Zxid};
+use base::ids::{ConnId, SessionId, Zxid};
 use base::locks::Mutex;
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
 use telemetry::client_log::{ClientEvent, ClientLog, ClientLogEntry, SessionRecord, SessionState};
+
+use self::owner::{Origin, Owner, Ownership};
 
 /// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the
 /// other members, so whichever member leads expires these sessions.
@@ -44,13 +47,8 @@ pub struct Session {
     closing: AtomicBool,
     /// The id of the session's connection, plus one. 0 means none.
     conn: AtomicU32,
-    /// On a leader: where the session's writes come from, see [`Owner`].
-    owner: AtomicU64,
-    /// On a leader: the last prepared zxid when the session last resumed, or [`NOT_RESUMED`].
-    resumed_at: AtomicZxid,
-    /// On a leader: the [`Origin::server_byte`] of the learner that has the connection. Above 255
-    /// if unknown.
-    server_byte: AtomicU16,
+    /// On a leader: which server may write in the session.
+    ownership: Mutex<Ownership>,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the
     /// expiry.
     heard_at: AtomicTime<time::Sessions>,
@@ -79,42 +77,6 @@ enum Scope {
     Local,
     /// The session was local until it ended.
     Ended,
-}
-
-/// Where a session's requests come from. A write from elsewhere means that the session has moved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
-    /// A client connection to this server.
-    Here,
-    /// A learner.
-    Link(LinkId),
-}
-
-/// Where a forwarded write comes from.
-#[derive(Clone, Copy, Debug)]
-pub struct Origin {
-    /// A follower and its observers share one link, and a learner that keeps its clients may return
-    /// on another.
-    pub link: LinkId,
-    /// The low byte of the id of the server that has the connection. `None` for a Java server.
-    pub server_byte: Option<u8>,
-    /// What that server had applied when it last began to serve.
-    pub joined_at: Zxid,
-}
-
-/// The value of `resumed_at` while the session has had only one connection in this epoch.
-const NOT_RESUMED: Zxid = Zxid(i64::MIN);
-/// In place of an [`Owner`]: no server may write in the session.
-const REVOKED: u64 = u64::MAX;
-
-impl Owner {
-    /// Encodes the owner for an atomic, in which 0 means no owner yet.
-    fn code(self) -> u64 {
-        match self {
-            Owner::Here => 1,
-            Owner::Link(link) => link.0 + 2,
-        }
-    }
 }
 
 impl Session {
@@ -149,105 +111,39 @@ impl Session {
         ));
     }
 
-    pub fn set_owner(&self, owner: Owner) {
-        let unless_revoked = |code| (code != REVOKED).then_some(owner.code());
-        let _ = self
-            .owner
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_revoked);
+    /// See [`Ownership::create`].
+    pub fn set_creator(&self, owner: Owner) {
+        self.ownership.lock().create(owner);
+    }
+
+    /// See [`Ownership::resume`].
+    pub fn move_to(&self, owner: Owner, prepared: Zxid) {
+        self.ownership.lock().resume(owner, prepared);
+    }
+
+    /// See [`Ownership::claim_here`].
+    pub fn claim_here(&self) -> bool {
+        self.ownership.lock().claim_here()
+    }
+
+    /// See [`Ownership::claim_for`].
+    pub fn claim_for(&self, origin: Origin) -> bool {
+        self.ownership.lock().claim_for(origin)
     }
 
     /// Leaves the session without an owner until the role ends. Returns true for the first caller
     /// only.
     pub fn revoke(&self) -> bool {
-        self.owner.swap(REVOKED, Ordering::AcqRel) != REVOKED
+        self.ownership.lock().revoke()
     }
 
-    pub fn is_revoked(&self) -> bool {
-        self.owner.load(Ordering::Acquire) == REVOKED
+    pub fn ownership(&self) -> Ownership {
+        *self.ownership.lock()
     }
 
     /// Whether a client may attach a new connection.
     pub fn is_resumable(&self) -> bool {
-        !self.is_closing() && !self.is_revoked()
-    }
-
-    /// Records that the client has resumed the session at a learner, when the leader had prepared
-    /// everything up to `prepared`.
-    pub fn move_to(&self, link: LinkId, server_byte: Option<u8>, prepared: Zxid) {
-        self.set_owner(Owner::Link(link));
-        self.set_server_byte(server_byte);
-        self.resumed_at.store(prepared, Ordering::Relaxed);
-    }
-
-    /// Records that the client has resumed the session at this server.
-    pub fn move_here(&self, prepared: Zxid) {
-        self.set_owner(Owner::Here);
-        self.resumed_at.store(prepared, Ordering::Relaxed);
-    }
-
-    /// Whether the session last resumed at another server than this learner, and after `zxid` was
-    /// prepared.
-    pub fn resumed_elsewhere_since(
-        &self,
-        link: LinkId,
-        server_byte: Option<u8>,
-        zxid: Zxid,
-    ) -> bool {
-        let owner_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
-        self.resumed_at.load(Ordering::Relaxed) >= zxid
-            && (self.has_other_owner(Owner::Link(link)) || owner_byte != server_byte)
-    }
-
-    pub fn set_server_byte(&self, server_byte: Option<u8>) {
-        let code = server_byte.map_or(u16::MAX, u16::from);
-        self.server_byte.store(code, Ordering::Relaxed);
-    }
-
-    /// Whether the client's last handshake is known to have another owner.
-    pub fn has_other_owner(&self, owner: Owner) -> bool {
-        let current = self.owner.load(Ordering::Acquire);
-        let was_resumed = self.resumed_at.load(Ordering::Relaxed) != NOT_RESUMED;
-        current != owner.code() && (was_resumed || current == Owner::Here.code())
-    }
-
-    /// Like [`Session::claim`], for a forwarded write. The owner is a server, whichever link the
-    /// server uses.
-    pub fn claim_for(&self, origin: Origin) -> bool {
-        let owner = self.owner.load(Ordering::Acquire);
-        if owner == 0 {
-            self.set_server_byte(origin.server_byte);
-        }
-
-        let resumed_at = self.resumed_at.load(Ordering::Relaxed);
-        let server_byte = u8::try_from(self.server_byte.load(Ordering::Relaxed)).ok();
-        let is_same_server = server_byte.zip(origin.server_byte).map(|(a, b)| a == b);
-        if self.claim(Owner::Link(origin.link)) {
-            return resumed_at == NOT_RESUMED || is_same_server != Some(false);
-        }
-
-        // A link from before the resumption may still carry the writes of an earlier connection to
-        // the same server.
-        owner != Owner::Here.code()
-            && !self.is_revoked()
-            && is_same_server == Some(true)
-            && origin.joined_at > resumed_at
-    }
-
-    /// Takes ownership if there is no owner yet. Returns false if the session has another owner.
-    pub fn claim(&self, owner: Owner) -> bool {
-        let mine = owner.code();
-        let before = self.owner.load(Ordering::Acquire);
-        if before != 0 {
-            return before == mine;
-        }
-
-        match self
-            .owner
-            .compare_exchange(0, mine, Ordering::AcqRel, Ordering::Acquire)
-        {
-            Ok(_) => true,
-            Err(other) => other == mine,
-        }
+        !self.is_closing() && !self.ownership().is_revoked()
     }
 
     pub fn heard_at(&self) -> SessionTime {
@@ -528,8 +424,6 @@ impl Sessions {
             timeout_ms: AtomicI32::new(timeout.millis_i32()),
             expires_at: AtomicTime::new(expires),
             check_at: AtomicTime::new(expires),
-            resumed_at: AtomicZxid::new(NOT_RESUMED),
-            server_byte: AtomicU16::new(u16::MAX),
             heard_at: AtomicTime::new(now),
             touched_at: AtomicTime::new(SessionTime::MIN),
             scope: AtomicU8::new(scope as u8),
@@ -562,9 +456,7 @@ impl Sessions {
         let mut kept: Vec<_> = table.by_id.values().cloned().collect();
         kept.sort_unstable_by_key(|session| session.id);
         for session in kept {
-            session.resumed_at.store(NOT_RESUMED, Ordering::Relaxed);
-            session.owner.store(0, Ordering::Release);
-            session.set_server_byte(None);
+            *session.ownership.lock() = Ownership::Unclaimed;
             self.renew(&session, now);
             table.schedule_check(session.expires_at(), session);
         }

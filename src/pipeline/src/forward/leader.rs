@@ -10,7 +10,8 @@ use base::time_slice::TimeSlice;
 use context::Context;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
-use datatree::session::{Origin, Owner, Session};
+use datatree::session::Session;
+use datatree::session::owner::{Origin, Owner};
 use datatree::tree::Tree;
 use proto::additions::piggyback::Revalidate;
 use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
@@ -184,8 +185,10 @@ impl LearnerRequests<'_> {
     fn claim(&self, id: SessionId, origin: Origin, request: &ForwardedRequest) -> Claim {
         if request.op == OpCode::CREATE_SESSION {
             let session = self.track_requested(request);
-            session.set_owner(Owner::Link(origin.link));
-            session.set_server_byte(Some(id.server_byte()));
+            session.set_creator(Owner::Learner {
+                link: origin.link,
+                server_byte: Some(id.server_byte()),
+            });
             return Claim::of_all(None);
         }
 
@@ -221,10 +224,12 @@ impl LearnerRequests<'_> {
     /// disconnect the client.
     pub(crate) fn is_contested(&self, link: LinkId, request: Revalidate) -> bool {
         let session = self.context.sessions.get(request.touch.session_id);
+        let server_byte = request.server_byte;
+        let asker = Owner::Learner { link, server_byte };
         session
             .zip(request.applied)
             .is_some_and(|(session, applied)| {
-                session.resumed_elsewhere_since(link, request.server_byte, applied)
+                session.ownership().resumed_elsewhere_since(asker, applied)
             })
     }
 
@@ -246,7 +251,8 @@ impl LearnerRequests<'_> {
         let now = self.context.now();
         self.context.sessions.touch_with(&session, timeout, now);
         self.forwarder.touched(&session, now);
-        session.move_to(link, server_byte, self.prep.prepared().unwrap_or_default());
+        let prepared = self.prep.prepared().unwrap_or_default();
+        session.move_to(Owner::Learner { link, server_byte }, prepared);
 
         if server_byte.is_none() && self.forwarder.fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));

@@ -94,7 +94,8 @@ impl Forwarder {
         self.joined_at.store(zxid, Ordering::Relaxed);
     }
 
-    /// The zxid of this period's REQUEST packets: see [`datatree::session::Origin::joined_at`].
+    /// The zxid of this period's REQUEST packets: see
+    /// [`datatree::session::owner::Origin::joined_at`].
     #[inline]
     pub(crate) fn joined_at(&self) -> Zxid {
         self.joined_at.load(Ordering::Relaxed)

@@ -19,6 +19,7 @@ use connection::welcome::{refuse_session, session_opened, welcome};
 use context::{Context, Role};
 use datatree::ops::Write;
 use datatree::session::Session;
+use datatree::session::owner::Owner;
 use proto::OpCode;
 use proto::client::ConnectRequest;
 use telemetry::client_log::{ClientEvent, ConnectionState};
@@ -316,7 +317,8 @@ impl Handshake<'_> {
         let sessions = &self.context.sessions;
         match sessions.get(id).filter(|session| session.is_resumable()) {
             Some(session) => {
-                session.move_here(batch.stages.prep.prepared().unwrap_or_default());
+                let prepared = batch.stages.prep.prepared().unwrap_or_default();
+                session.move_to(Owner::Here, prepared);
                 let resumed = self.attach(&session);
                 // A local session expires without the tree's lock, so the expiry may have missed
                 // this connection.
@@ -378,7 +380,11 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
     if let Some(session) = &session {
         if let Requester::Observer(link) = question.requester {
             // Touches from elsewhere, which may have the old timeout, no longer change the timeout.
-            session.move_to(link, None, Zxid::ZERO);
+            let observer = Owner::Learner {
+                link,
+                server_byte: None,
+            };
+            session.move_to(observer, Zxid::ZERO);
         }
         // A ping response with the old timeout may have been sent after the revalidation request.
         stages.forwarder.touched(session, context.now());

@@ -14,7 +14,6 @@ use connection::reply::header_frame;
 use connection::request_queue::{ForwardedWrite, Submission, Waiting};
 use context::{Context, Role};
 use datatree::ops::{self, Read, Route, Write, Written};
-use datatree::session::Owner;
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
 use smallvec::SmallVec;
@@ -198,7 +197,7 @@ impl<'a, 'b> Router<'a, 'b> {
     /// Whether the client has moved to another server.
     fn has_moved(&self) -> bool {
         let session = self.state.session();
-        session.is_some_and(|session| !session.claim(Owner::Here))
+        session.is_some_and(|session| !session.claim_here())
     }
 
     #[inline]

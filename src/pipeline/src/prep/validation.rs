@@ -7,7 +7,7 @@ use datatree::auth::Id;
 use datatree::ops::members::Members;
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Write, WriteContext, Written};
-use datatree::session::{Owner, Session};
+use datatree::session::Session;
 use datatree::tree::Tree;
 use proto::ErrorCode;
 
@@ -102,7 +102,7 @@ impl Prep {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
         }
-        (!session.claim(Owner::Here)).then_some(ErrorCode::SESSION_MOVED)
+        (!session.claim_here()).then_some(ErrorCode::SESSION_MOVED)
     }
 
     /// Adds the request's transaction, which may be an error transaction, to the open group.
