@@ -166,11 +166,14 @@ def test_repeated_join_keeps_the_history_and_the_first_copy(sandbox):
     assert [copy.name for copy in (other.data / "ferrokeeper/quarantine").iterdir()] == ["before-join"]
 
 
-def test_join_keeps_files_that_no_server_can_read(sandbox):
+@pytest.mark.parametrize("is_repeated", [False, True], ids=["first", "repeated"])
+def test_join_keeps_files_that_no_server_can_read(sandbox, is_repeated):
     ensemble = start(sandbox)
     member = ensemble[1]
     lose(member)
-    (member.data / "version-2").mkdir()
+    if is_repeated:
+        recover(member, join_option(ensemble.leader()))
+    (member.data / "version-2").mkdir(exist_ok=True)
     (member.data / "version-2/log.100000001.gz").write_text("precious")
     wait_znodes([join(member, ensemble.leader())], "kept")
     assert (member.data / "ferrokeeper/quarantine/before-join/version-2/log.100000001.gz").exists()

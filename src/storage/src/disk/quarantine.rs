@@ -219,10 +219,12 @@ pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageErr
     Ok(copy)
 }
 
-/// Whether a copy would have any file, including one that no server can read.
+/// Whether a copy would have any file besides the member record, including one that no server can
+/// read.
 pub fn has_files_to_copy(config: &StorageConfig) -> bool {
     let Layout { data, log } = Layout::of(config);
-    let is_empty = |dir: &PathBuf| os::list(dir).is_ok_and(|files| files.is_empty());
+    let is_record = |file: &PathBuf| file.ends_with(epochs::RECORD);
+    let is_empty = |dir: &PathBuf| os::list(dir).is_ok_and(|files| files.iter().all(is_record));
     ![data.db(), data.files, log.files].iter().all(is_empty)
 }
 

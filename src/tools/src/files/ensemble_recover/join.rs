@@ -147,10 +147,7 @@ impl Joining<'_> {
     fn empty(&self, ensemble: Identity) -> Result<()> {
         let storage = storage_config(self.config);
 
-        // After an earlier join, another copy would only push the one with the data aside.
-        let own = &self.survey.own.history;
-        let is_repeated = own.record.awaits.is_some() && own.is_unused;
-        if !is_repeated && quarantine::has_files_to_copy(&storage) {
+        if quarantine::has_files_to_copy(&storage) {
             let why = format!(
                 "the operator has let this member join server {}",
                 self.source
