@@ -65,8 +65,8 @@ pub(super) fn run(arguments: &AddArgs, environment: &Environment) -> Result<()> 
 
     if wanted.line.client.is_some() && template.model.client.is_none() {
         note(format!(
-            "warning: server {id} has a plaintext port, and the member that it copies may have none, or only a local \
-             one. For TLS only, remove server {id}, and add it without --client-port"
+            "warning: server {id} has a plaintext port, and the member that it copies may have none, or only on \
+             one address. To keep such a limit, remove server {id}, and add it without --client-port"
         ));
     }
 

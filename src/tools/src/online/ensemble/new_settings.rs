@@ -18,7 +18,6 @@ use proto::membership::{ListenAddress, Membership, ServerLine};
 use super::change::Ensemble;
 use super::enable_reconfig::SUPER_DIGEST;
 use crate::common::error::Failure;
-use crate::common::remote::Address;
 
 /// What the server shows in the place of a secret.
 const HIDDEN: &str = "<hidden>";
@@ -63,9 +62,9 @@ impl PortKeys {
 
 /// What a survey has shown about the running member's plaintext port.
 #[derive(Clone, Copy)]
-enum PlainPort<'a> {
-    RespondsAt(&'a Address),
+enum PlainPort {
     Closed,
+    /// A response on the port would not tell on which other addresses the member listens.
     Unknown,
 }
 
@@ -103,15 +102,14 @@ impl Template {
         let is_tls_only = member
             .reported()
             .and_then(|report| report.process.is_tls_only);
-        let plain_port = match &member.address {
-            Some(address) if !ensemble.remote.uses_tls() => PlainPort::RespondsAt(address),
-            _ if is_tls_only == Some(true) => PlainPort::Closed,
+        let plain_port = match is_tls_only {
+            Some(true) => PlainPort::Closed,
             _ => PlainPort::Unknown,
         };
         Ok(Template::new(line.clone(), &text, plain_port))
     }
 
-    fn new(mut model: ServerLine, zoo_cfg: &[u8], plain_port: PlainPort<'_>) -> Template {
+    fn new(mut model: ServerLine, zoo_cfg: &[u8], plain_port: PlainPort) -> Template {
         let entries = properties::parse(zoo_cfg).unwrap_or_default().into_iter();
         // The last of several values counts.
         let mut settings = BTreeMap::from_iter(entries.map(|entry| (entry.key, entry.value)));
@@ -122,10 +120,7 @@ impl Template {
             // The settings are those of the start, and a reconfiguration may have closed the port
             // since.
             PlainPort::Closed => None,
-            PlainPort::RespondsAt(at) if settings.is_empty() => {
-                (!is_loopback(&at.host)).then(|| ListenAddress::new(None, at.port))
-            }
-            PlainPort::RespondsAt(_) | PlainPort::Unknown => PLAIN.read(&settings),
+            PlainPort::Unknown => PLAIN.read(&settings),
         };
 
         if !model.has_client_ports() {
@@ -255,7 +250,7 @@ mod tests {
     }
 
     /// `ports`: the end of the running member's line.
-    fn template_of(ports: &str, zoo_cfg: &str, plain_port: PlainPort<'_>) -> Template {
+    fn template_of(ports: &str, zoo_cfg: &str, plain_port: PlainPort) -> Template {
         let zoo_cfg = zoo_cfg.replace(' ', "\n");
         Template::new(line(ports), zoo_cfg.as_bytes(), plain_port)
     }
@@ -352,15 +347,12 @@ mod tests {
     }
 
     #[test]
-    fn java_member_has_a_plaintext_port_only_if_it_responds_there() {
-        let model = |plain_port| template_of("", "", plain_port).model;
-        let [remote, local] = ["zk1", "127.0.0.1"].map(|host| Address {
-            host: host.to_owned(),
-            port: 99,
-        });
-
-        assert_eq!(model(PlainPort::RespondsAt(&remote)), line(";99"));
-        assert_eq!(model(PlainPort::RespondsAt(&local)), line(""));
-        assert_eq!(model(PlainPort::Unknown), line(""));
+    fn java_member_is_a_model_only_for_the_ports_in_its_line() {
+        for ports in ["", ";zk1:99", ";;99"] {
+            assert_eq!(
+                template_of(ports, "", PlainPort::Unknown).model,
+                line(ports)
+            );
+        }
     }
 }
