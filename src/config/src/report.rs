@@ -85,7 +85,7 @@ pub fn check(
 fn of_service(service: &ServiceFlags) -> impl Iterator<Item = Finding> {
     let read = service.sources.iter().map(|file| {
         let text = format!(
-            "the -D flags in {} count, as they do for the service",
+            "the -D flags in {} count, assuming that the service reads that file: `ferrokeeper server` alone does not",
             file.display()
         );
         Finding::new(Impact::Hint, text)

@@ -134,7 +134,8 @@ fn definitions(variables: &Variables, names: &[&str]) -> (Vec<String>, usize) {
     (known, unknown.len())
 }
 
-/// Applies the assignments in `text`. Returns whether the text also sources another file.
+/// Applies the assignments in `text`. Returns whether the text may set more, as by sourcing another
+/// file.
 fn assign(text: &str, syntax: Syntax, variables: &mut Variables) -> bool {
     let mut input = text.chars().peekable();
     let mut includes_more = false;
@@ -151,13 +152,16 @@ fn assign(text: &str, syntax: Syntax, variables: &mut Variables) -> bool {
 
         match words.peek().copied().unwrap_or_default() {
             "if" | "case" | "for" | "while" | "until" => depth += 1,
-            "fi" | "esac" | "done" => depth = depth.saturating_sub(1),
-            "." | "source" => includes_more = true,
+            "fi" | "esac" | "done" | "}" => depth = depth.saturating_sub(1),
+            // The usual argument of `:` is `${NAME:=default}`.
+            "." | "source" | "eval" | ":" => includes_more = true,
             _ => {}
         }
 
+        let words = Vec::from_iter(words.map(|word| without_append(word, variables)));
+        depth += words.iter().filter(|word| word.ends_with('{')).count();
+
         // An assignment inside a compound command, or beside a command, may not take effect.
-        let words = Vec::from_iter(words);
         let assignments = Vec::from_iter(words.iter().filter_map(|word| assignment(word)));
         let is_plain = words
             .iter()
@@ -178,6 +182,18 @@ fn assign(text: &str, syntax: Syntax, variables: &mut Variables) -> bool {
         }
     }
     includes_more
+}
+
+/// Turns `NAME+=more` into a plain assignment.
+fn without_append(word: &str, variables: &Variables) -> String {
+    match word.split_once("+=").filter(|(name, _)| is_name(name)) {
+        Some((name, more)) => format!("{name}={}{more}", value_of(name, variables)),
+        None => word.to_owned(),
+    }
+}
+
+fn value_of(name: &str, variables: &Variables) -> String {
+    variables.get(name).cloned().unwrap_or(UNKNOWN.to_string())
 }
 
 fn assignment(word: &str) -> Option<(&str, &str)> {
@@ -250,7 +266,7 @@ fn expand(first: char, input: &mut Peekable<Chars<'_>>, variables: &Variables) -
     } else {
         std::iter::from_fn(|| input.next_if(|next| is_name_char(*next))).collect()
     };
-    variables.get(&name).cloned().unwrap_or(UNKNOWN.to_string())
+    value_of(&name, variables)
 }
 
 /// Reads up to the bracket that closes the one just read.
@@ -310,6 +326,17 @@ mod tests {
             ),
             ("D=/a; if x; then D=/b; fi; JVMFLAGS=-Dk=$D/f", &[], true),
             (". /etc/more", &[], true),
+            (": ${JVMFLAGS:=-Da=1}", &[], true),
+            (
+                "JVMFLAGS=-Da=1\nexport JVMFLAGS+=\" -Db=2\"",
+                &["-Da=1", "-Db=2"],
+                false,
+            ),
+            (
+                "JVMFLAGS=-Da=1\n[ -d x ] && {\nJVMFLAGS=-Db=2\n}\nSERVER_JVMFLAGS=-Dc=3",
+                &["-Dc=3", "-Da=1"],
+                true,
+            ),
         ];
         for (text, flags, has_unknown) in cases {
             let found = flags_in(text, Syntax::Shell);
