@@ -87,6 +87,7 @@ systemctl() {
       flock --nonblock "$pid_file" true || kill "$(cat "$pid_file")"
       flock "$pid_file" true
       ;;
+    is-active) ! flock --nonblock "$pid_file" true ;;
     reload) kill -HUP "$(cat "$pid_file")" ;;
     show) find /etc/systemd -name '*.conf' ;;
     daemon-reload) ;;

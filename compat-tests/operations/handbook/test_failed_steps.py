@@ -22,7 +22,7 @@ sleep() { :; }
 openssl() { :; }
 others="zk2 zk3" first=zk1 from=zk1 new_ids="4 5" data_dir=/data
 touch zoo.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
-echo '# Secret: password=' > zk4.cfg
+printf '%s\\n' dataDir=/data '# Secret: password=' | tee zk{4,5,6}.cfg
 echo ';clientPort=2181' | tee zk{1,2,3}.plaintext
 """
 LOOP = re.compile(r"\bfor .*\b(ssh|read_member|start_added) ", re.S)

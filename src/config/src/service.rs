@@ -19,7 +19,8 @@ const PACKAGE_DIR: &str = "/etc/ferrokeeper";
 const PACKAGE_ENVIRONMENT: &str = "/etc/default/ferrokeeper";
 /// What ZooKeeper's scripts source beside zoo.cfg, in that order.
 const APACHE_FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
-/// What Debian's init script sources instead. It passes on only [`DEBIAN_VARIABLE`].
+/// What Debian's init script sources. If this file exists, it and [`DEBIAN_DEFAULTS`] are read
+/// before Apache's files, and [`DEBIAN_VARIABLE`] holds flags too.
 const DEBIAN_FILE: &str = "environment";
 const DEBIAN_DEFAULTS: &str = "/etc/default/zookeeper";
 const DEBIAN_VARIABLE: &str = "JAVA_OPTS";
