@@ -14,7 +14,7 @@ from harness import trees
 from harness.project import FERROKEEPER
 from operations.one_volume import assert_only_its_log_serves, stopped_server
 from operations.test_health import out_of_reach, shown
-from operations.tree.raises import assert_raises, assert_steps
+from operations.tree.raises import assert_raises
 
 # The timeout includes the build of the previous release, beside other tests.
 pytestmark = [
@@ -75,10 +75,8 @@ def test_load_restores_numbers_beside_the_previous_release(sandbox, previous, ol
     old.binary = previous.binary
     ensemble.start()
     assert ensemble.leader().sid == 3
-    lacks_raise = " 0.2." in sandbox.run([previous.binary, "--version"]).stdout
     for member in ensemble:
-        check = assert_steps if lacks_raise and old in (member, ensemble.leader()) else assert_raises
-        check(sandbox, member, f"/through{member.sid}")
+        assert_raises(sandbox, member, f"/through{member.sid}")
     trees.compare(ensemble)
 
 

@@ -279,7 +279,7 @@ impl Timelines {
         disk.accepted = leader.epoch;
         let is_postponed = self.is(Wrong::HistoryBeforeTimeline) && stored < Stored::Epoch;
         if by == Release::Untagged {
-            // An older release may leave the record as it is.
+            // Java may leave the record as it is.
             spend(&mut state.left.untagged)?;
         } else if !is_postponed {
             disk.timeline = source.timeline;
@@ -526,7 +526,7 @@ const CRASHES: Bounds = Bounds {
     crashes: 1,
     ..RESTORES
 };
-const OLDER_RELEASES: Bounds = Bounds {
+const JAVA_MEMBERS: Bounds = Bounds {
     faults: 1,
     untagged: 2,
     ..RESTORES
@@ -538,7 +538,7 @@ fn restored_voters_keep_what_they_have_acknowledged() {
         ("timelines, three faults", RESTORES),
         ("timelines, later copies", COPIES),
         ("timelines, crashes", CRASHES),
-        ("timelines, older releases", OLDER_RELEASES),
+        ("timelines, Java members", JAVA_MEMBERS),
     ] {
         let wrong = None;
         crate::assert_holds(name, Timelines { bounds, wrong });
@@ -553,7 +553,7 @@ fn each_wrong_rule_breaks_a_promise() {
         (Wrong::CutWithoutWitness, RESTORES, WRITES_STAY),
         (Wrong::EmptyEpochIsEvidence, CRASHES, NOBODY_FOREIGN),
         (Wrong::HistoryBeforeTimeline, CRASHES, LEARNER_STAYS),
-        (Wrong::GapIgnored, OLDER_RELEASES, NOBODY_FOREIGN),
+        (Wrong::GapIgnored, JAVA_MEMBERS, NOBODY_FOREIGN),
     ] {
         let model = Timelines {
             bounds,

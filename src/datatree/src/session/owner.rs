@@ -62,7 +62,8 @@ impl Owner {
 }
 
 impl Ownership {
-    /// The session is created. A request that was sent again undoes no resumption.
+    /// Makes the server that creates the session its owner. The zxid of an earlier resumption
+    /// stays.
     pub fn create(&mut self, owner: Owner) {
         *self = match *self {
             Ownership::Unclaimed | Ownership::First(_) => Ownership::First(owner),

@@ -84,7 +84,7 @@ impl RemoteServer {
     fn explain(&self, error: AdminError) -> Error {
         match error {
             AdminError::Code(ErrorCode::UNIMPLEMENTED) => self.failed(
-                "a Java server, or an older Ferrokeeper, cannot send a backup. Name a Ferrokeeper member of the \
+                "a Java server cannot send a backup. Name a Ferrokeeper member of the \
                  ensemble, or save the znodes with `ferrokeeper tree dump /`, or copy the server's version-2 \
                  directories",
             ),

@@ -227,7 +227,7 @@ fn classify(response: io::Result<String>) -> Response {
     match response {
         Ok(text) => match member_in(&text) {
             Some(member) => Response::Report(Box::new(member)),
-            None => Response::Opaque("a Java server, or an older release".to_owned()),
+            None => Response::Opaque("probably a Java server".to_owned()),
         },
         Err(e) => match e.kind() {
             ErrorKind::ConnectionReset

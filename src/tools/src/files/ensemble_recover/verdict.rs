@@ -22,7 +22,7 @@ pub(super) struct Member {
 #[derive(Debug)]
 pub(super) enum Response {
     Report(Box<Member>),
-    /// Something listens at the election port, but sent no report: a Java server, an older release,
+    /// Something listens at the election port, but sent no report: a Java server,
     /// or a member that rejects this server's credentials.
     Opaque(String),
     Unreachable(String),

@@ -43,8 +43,7 @@ impl fmt::Display for NoRaise {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             NoRaise::Unsupported => {
-                "the server or its leader seems to be Java or an older release. A leader of this release as --server \
-                 avoids that"
+                "the server or its leader seems to be Java. A Ferrokeeper leader as --server avoids that"
             }
             NoRaise::NoAdministrator => "you lack some permissions on /. An administrator's --auth avoids that",
         })
