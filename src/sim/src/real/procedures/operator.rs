@@ -19,7 +19,7 @@ const PATIENCE: Time = 30_000 * MS;
 /// How many dry runs may be needed for one decision.
 const DRY_RUNS_MAX: usize = 8;
 
-/// Who is to be a member after a recovery.
+/// The intended members after a recovery.
 pub(super) enum Scope {
     All,
     /// There are no replacements. These survivors keep their roles.

@@ -104,7 +104,7 @@ enum Location {
     InDataDir,
 }
 
-/// Who can replace zoo.cfg.
+/// The users that can replace zoo.cfg.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Server,
