@@ -48,8 +48,10 @@ pub enum Rank {
     SendQueue,
     /// The state's RocksDB instance.
     Store,
-    /// Any other lock under which only leaves are taken.
+    /// Any other lock under which only the table of sessions and leaves are taken.
     AboveLeaves,
+    /// The table of sessions. A new role resets each session's owner under this lock.
+    Sessions,
     #[default]
     Leaf,
 }

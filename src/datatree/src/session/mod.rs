@@ -20,7 +20,7 @@ use std::time::Duration;
 use base::atomics::{AtomicBool, AtomicI32, AtomicU8, AtomicU32, Ordering};
 use base::hashing::RandomState;
 use base::ids::{ConnId, SessionId, Zxid};
-use base::locks::Mutex;
+use base::locks::{Mutex, Rank};
 use base::time::{self, AsMillis, AtomicDuration, AtomicTime, SessionTime, WallTime, millis};
 use hashbrown::HashMap;
 use telemetry::client_log::{ClientEvent, ClientLog, ClientLogEntry, SessionRecord, SessionState};
@@ -347,7 +347,7 @@ impl Sessions {
             tick,
             bucket_ms: (tick.millis_i64() / BUCKETS_PER_TICK).max(1),
             server,
-            table: Mutex::new(table),
+            table: Rank::Sessions.mutex(table),
         }
     }
 
