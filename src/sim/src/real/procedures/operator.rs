@@ -369,8 +369,14 @@ impl World {
     fn start_handled(&mut self, at: usize) -> Verdict {
         self.pause()?;
         self.machines[at].is_handled = true;
-        // An observer with `observerMasterPort` needs a follower, and a lone voter has none.
-        if self.members.voters().len() == 1 && self.members.observers().contains(&at) {
+
+        // An observer with `observerMasterPort` needs a follower that has it too, whoever leads.
+        let has_setting = |voter: &usize| {
+            let text = std::fs::read_to_string(self.machines[*voter].zoo_cfg());
+            text.is_ok_and(|text| text.contains("observerMasterPort"))
+        };
+        let masters = self.members.voters().into_iter().filter(has_setting);
+        if masters.count() < 2 && self.members.observers().contains(&at) {
             machines::remove_setting(&self.machines[at].zoo_cfg(), "observerMasterPort");
         }
 
