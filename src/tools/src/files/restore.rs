@@ -221,6 +221,14 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
 }
 
 fn open_empty(config: &Config) -> Result<Storage> {
+    // Opening would complete an interrupted restore, and a refusal must change nothing.
+    if let Some((zxid, _)) = java::snapshots(&config.data_dir).unwrap_or_default().pop()
+        && zxid > Zxid::ZERO
+    {
+        let _locks = data::lock(config)?;
+        return refuse_data(config, &format!("a snapshot at zxid {zxid}"));
+    }
+
     let storage = StorageConfig {
         autocreate: true,
         ..storage_config(config)
@@ -233,7 +241,10 @@ fn open_empty(config: &Config) -> Result<Storage> {
         }
         Err(error) => error.damage().ok_or(error)?,
     };
+    refuse_data(config, &found)
+}
 
+fn refuse_data(config: &Config, found: &str) -> Result<Storage> {
     bail!(
         "{} already holds this server's data ({found}). To replace that data, first run `ferrokeeper recover zoo.cfg \
          --empty`, which keeps the old files",
