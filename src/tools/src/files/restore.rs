@@ -226,7 +226,7 @@ fn open_empty(config: &Config) -> Result<Storage> {
         && zxid > Zxid::ZERO
     {
         let _locks = data::lock(config)?;
-        return refuse_data(config, &format!("a snapshot at zxid {zxid}"));
+        return Err(holds_data(config, &format!("a snapshot at zxid {zxid}")));
     }
 
     let storage = StorageConfig {
@@ -241,15 +241,15 @@ fn open_empty(config: &Config) -> Result<Storage> {
         }
         Err(error) => error.damage().ok_or(error)?,
     };
-    refuse_data(config, &found)
+    Err(holds_data(config, &found))
 }
 
-fn refuse_data(config: &Config, found: &str) -> Result<Storage> {
-    bail!(
+fn holds_data(config: &Config, found: &str) -> Error {
+    Error::failed(format!(
         "{} already holds this server's data ({found}). To replace that data, first run `ferrokeeper recover zoo.cfg \
          --empty`, which keeps the old files",
         config.data_dir.display()
-    )
+    ))
 }
 
 /// Verifies the required files and rebuilds the tree at the target in memory. Writes no file.

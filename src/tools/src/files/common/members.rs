@@ -20,8 +20,6 @@ use crate::common::error::{Result, bail};
 use crate::common::progress::note;
 use crate::files::common::owner::as_root;
 
-const NEVER_STANDALONE: &str = "standaloneEnabled=false";
-
 /// Gives a stopped server another history, or none. `replace_data` changes `version-2` and the
 /// state, and this function changes what lies outside: the list in force, the proposed list, and
 /// the earlier lists in dataDir.
@@ -156,9 +154,8 @@ struct Change<'a> {
     zoo_cfg: &'a Path,
     members: &'a Membership,
     location: Location,
-    /// The list has one voter, which would otherwise start standalone, refuse the data, and be
-    /// unable to grow.
-    disables_standalone: bool,
+    /// See [`missing_settings`].
+    additions: Vec<String>,
 }
 
 impl<'a> Change<'a> {
@@ -168,8 +165,6 @@ impl<'a> Change<'a> {
             return Ok(None);
         };
 
-        let is_listed = members.servers.contains_key(&id);
-        let disables_standalone = is_listed && !members.is_distributed(config.standalone_enabled);
         let is_in_force = config.membership.has_same_members(members)
             && config.membership.version == members.version
             && config.last_seen.is_none();
@@ -193,24 +188,24 @@ impl<'a> Change<'a> {
             },
             named_version: files.named_version(),
             // Only a dynamic file can omit this server.
-            is_dynamic: config.reconfig_enabled || !is_listed,
+            is_dynamic: config.reconfig_enabled || !members.servers.contains_key(&id),
         };
+        let additions = missing_settings(config, id, members);
 
         match (site.location_for(members.version), replaced) {
-            (Some(location), replaced) if replaced.is_ok() || !disables_standalone => {
+            (Some(location), replaced) if replaced.is_ok() || additions.is_empty() => {
                 Ok(Some(Change {
                     config,
                     id,
                     zoo_cfg,
                     members,
                     location,
-                    disables_standalone,
+                    additions,
                 }))
             }
             (location, replaced) => {
                 let why = replaced.err().map(|e| e.to_string()).unwrap_or_default();
-                let edit =
-                    describe_edit(location.is_none().then_some(members), disables_standalone);
+                let edit = describe_edit(location.is_none().then_some(members), &additions);
                 bail!(
                     "refused: {} cannot be changed ({why}).\n{edit}Then repeat this command",
                     zoo_cfg.display()
@@ -224,7 +219,7 @@ impl<'a> Change<'a> {
         let data_dir = &self.config.data_dir;
         let is_in_data_dir = self.location == Location::InDataDir;
 
-        if self.disables_standalone || !is_in_data_dir {
+        if !self.additions.is_empty() || !is_in_data_dir {
             with_rights_for(self.zoo_cfg, || Ok(self.edit_zoo_cfg()?))?;
         }
         if is_in_data_dir {
@@ -244,8 +239,8 @@ impl<'a> Change<'a> {
             atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
         }
 
-        if self.disables_standalone {
-            text.extend(format!("\n{NEVER_STANDALONE}\n").bytes());
+        if !self.additions.is_empty() {
+            text.extend(format!("\n{}\n", self.additions.join("\n")).bytes());
             atomic_file::replace_as(path, &text, path)?;
         }
 
@@ -279,6 +274,46 @@ impl<'a> Change<'a> {
     }
 }
 
+/// The lines that zoo.cfg lacks for server `id` to serve with these members.
+fn missing_settings(config: &Config, id: ServerId, members: &Membership) -> Vec<String> {
+    let mut lines = Vec::new();
+    let Some(own) = members.servers.get(&id) else {
+        return lines;
+    };
+
+    // A sole voter would start standalone, refuse the data, and be unable to grow.
+    if !members.is_distributed(config.standalone_enabled) {
+        lines.push("standaloneEnabled=false".to_owned());
+    }
+
+    // A list without ports expects them in zoo.cfg, from which an earlier list may have moved them.
+    if !own.has_client_ports() && !has_port_in_zoo_cfg(config) {
+        let ports = [
+            ("clientPort", &config.client_address),
+            ("secureClientPort", &config.secure_client_address),
+        ];
+        for (key, address) in ports {
+            let Some(address) = address else { continue };
+            lines.push(format!("{key}={}", address.port));
+            lines.extend(
+                address
+                    .host
+                    .iter()
+                    .map(|host| format!("{key}Address={host}")),
+            );
+        }
+    }
+    lines
+}
+
+fn has_port_in_zoo_cfg(config: &Config) -> bool {
+    let entries = properties::parse(config.source.text.as_bytes()).unwrap_or_default();
+    entries.iter().any(|entry| {
+        let is_port = matches!(entry.key.as_str(), "clientPort" | "secureClientPort");
+        is_port && entry.value != "0" && !is_of_closed_port(config, &entry.key)
+    })
+}
+
 fn is_of_closed_port(config: &Config, key: &str) -> bool {
     match key {
         "clientPort" | "clientPortAddress" => config.client_address.is_none(),
@@ -288,15 +323,15 @@ fn is_of_closed_port(config: &Config, key: &str) -> bool {
 }
 
 /// Tells the operator how to change a zoo.cfg by hand.
-fn describe_edit(members: Option<&Membership>, disables_standalone: bool) -> String {
+fn describe_edit(members: Option<&Membership>, additions: &[String]) -> String {
     let mut text = String::new();
     if let Some(members) = members {
         text +=
             "Replace all its server, group, weight and dynamicConfigFile lines by these lines:\n";
         text += &quoted(members);
     }
-    if disables_standalone {
-        text += &format!("Add this line:\n  {NEVER_STANDALONE}\n");
+    for line in additions {
+        text += &format!("Add this line:\n  {line}\n");
     }
     text
 }
@@ -455,6 +490,45 @@ mod tests {
             if !is_pinned {
                 prop_assert_eq!((after.membership.version, after.last_seen), (Zxid::ZERO, None));
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn list_without_ports_leaves_a_member_its_last_port(
+            ports in prop::sample::select(vec![";h:6", ";;7", ";6;7"]),
+            has_tls_in_zoo_cfg in any::<bool>(),
+            is_read_only in any::<bool>(),
+        ) {
+            let dir = tempfile::tempdir().unwrap();
+            let dir = dir.path();
+            let zoo_cfg = format!(
+                "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\n{}\n\
+                 ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem\n\
+                 server.1=a:1:2{ports}\nserver.2=b:1:2",
+                dir.display(),
+                if has_tls_in_zoo_cfg { "secureClientPort=7" } else { "" },
+            );
+            fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+            fs::write(dir.join("myid"), "1").unwrap();
+            if is_read_only {
+                fs::create_dir(dir.join("zoo.cfg.tmp")).unwrap();
+            }
+
+            let before = load(dir);
+            let decided = list(3, 9);
+            if let Err(refusal) = replace_history(&before, Some(&decided), || Ok(())) {
+                prop_assert!(is_read_only && !has_tls_in_zoo_cfg, "{refusal}");
+                follow(dir, &refusal.to_string());
+                replace_history(&load(dir), Some(&decided), || Ok(())).unwrap();
+            }
+
+            // Beside a TLS port in zoo.cfg, such a list is how the plaintext port is closed.
+            let plain = before.client_address.filter(|_| !has_tls_in_zoo_cfg);
+            let after = load(dir);
+            prop_assert_eq!(after.membership, decided);
+            prop_assert_eq!(after.client_address, plain);
+            prop_assert_eq!(after.secure_client_address, before.secure_client_address);
         }
     }
 

@@ -65,7 +65,12 @@ impl Source {
             .chain(like_own)
             .map(|address| address.election_port)
             .next();
-        let port = self.election_port.or(usual_port).unwrap_or_default();
+        let Some(port) = self.election_port.or(usual_port) else {
+            bail!(
+                "name the election port too, as in --join {}:3888",
+                HostText(&self.host)
+            );
+        };
         let address = format!("{}:{port}", HostText(&self.host));
 
         // The key stores and the JAAS file may be root's.
