@@ -2,10 +2,10 @@
 //! commits, and a write that is resent.
 //!
 //! `zab::Peer` holds timers and packet queues, and has too many states. This model is abstract, and
-//! calls the real rules: the quorum, the order of votes, who is stale, foreign or a successor,
-//! where a log is cut, and who owns a session. A message takes effect in one step or never. So an
-//! election with its discovery is one step, which a deposed leader need not hear of. The simulators
-//! interleave the packets within such steps.
+//! calls the real rules: the quorum, the order of votes, what a standing allows, who is stale,
+//! foreign or a successor, where a log is cut, and who owns a session. A message takes effect in
+//! one step or never. So an election with its discovery is one step, which a deposed leader need
+//! not hear of. The simulators interleave the packets within such steps.
 //!
 //! A commit counts as applied everywhere, whatever the disks hold. A follower's backlog is then a
 //! message in flight, and only the leader's backlog needs state.
@@ -13,6 +13,7 @@
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use datatree::session::owner::{Origin, Owner, Ownership};
 use proto::additions::identity::{EnsembleId, Trailer};
+use proto::additions::standing::{Lead, Standing};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
 use zab::vote::{self, Vote};
@@ -234,6 +235,15 @@ impl Member {
         }
     }
 
+    /// The standing that the member knows of.
+    fn standing(&self) -> Standing {
+        match self.volume {
+            Volume::Damaged => Standing::Intact.damaged(),
+            Volume::Copy => Standing::Intact.stale(Some(EnsembleId(0xa))),
+            _ => Standing::Intact,
+        }
+    }
+
     fn history(&self) -> Zxid {
         vote::history(Epoch(self.current), self.last())
     }
@@ -353,7 +363,7 @@ impl Ensemble {
     }
 
     fn rank(&self, member: &Member, at: usize) -> impl Ord + use<> {
-        let is_copy = member.volume == Volume::Copy;
+        let is_copy = member.standing().may_lead() == Lead::FromCopy;
         let end = if is_copy && !self.is(Wrong::CopyRankedByEpoch) {
             member.last()
         } else {
@@ -380,8 +390,7 @@ impl Ensemble {
             && !self.is(Wrong::StaleMemberVotes);
         let present = ALL.map(|at| group.contains(&at) && !self.stays_out(&state.members[at]));
         let lost = ALL.map(|at| {
-            matches!(state.members[at].volume, Volume::Damaged | Volume::Copy)
-                || (at == state.subject && is_stale)
+            !state.members[at].standing().has_vote() || (at == state.subject && is_stale)
         });
         let votes = |at: usize| present[at] && !lost[at];
         let vote = |at: usize| Vote {
@@ -394,7 +403,8 @@ impl Ensemble {
         let is_beaten = ALL
             .iter()
             .any(|at| votes(*at) && vote(*at).is_better_than(&vote(leader)));
-        let is_copy = |at: usize| present[at] && state.members[at].volume == Volume::Copy;
+        let is_copy =
+            |at: usize| present[at] && state.members[at].standing().may_lead() == Lead::FromCopy;
         let remaining = ALL.into_iter().filter(|at| votes(*at) || is_copy(*at));
         let best = remaining.max_by_key(|at| self.rank(&state.members[*at], *at))?;
         // An intact quorum may also give up waiting for the copy.

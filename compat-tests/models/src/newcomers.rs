@@ -6,6 +6,7 @@
 
 use base::ids::{Epoch, ServerId, Zxid};
 use stateright::{Model, Property};
+use zab::ballot::Ballot;
 use zab::vote::Vote;
 
 const NEWCOMERS: [usize; 2] = [0, 1];
@@ -107,7 +108,7 @@ impl Founding {
             None => state.third.is_some_and(|third| third.lists_newcomers),
             Some(newcomer) => {
                 !newcomer.waits
-                    || (vote.has_history() && !self.is(Wrong::NewcomerAbstains))
+                    || (Ballot::For(vote).shows_history() && !self.is(Wrong::NewcomerAbstains))
                     || (newcomer.is_declared_new && !self.is(Wrong::InitializeIgnored))
                     || (at == follower && self.is(Wrong::OnlyLeaderWaits))
             }
@@ -158,7 +159,8 @@ impl Model for Founding {
             Action::Respond(at) => {
                 let newcomer = &mut state.newcomers[at];
                 newcomer.heard = before.third;
-                newcomer.waits = before.vote(THIRD).has_history() && !self.is(Wrong::DataIgnored);
+                newcomer.waits =
+                    Ballot::For(before.vote(THIRD)).shows_history() && !self.is(Wrong::DataIgnored);
             }
             Action::TimeOut(at) | Action::Restart(at) => self.forget(&mut state.newcomers[at]),
             Action::Initialize(at) => {

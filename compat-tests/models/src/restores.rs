@@ -1,10 +1,12 @@
 //! All voters are restored from copies of one history, and start in any order.
 //!
 //! The running members hear each other between two starts, and elect a leader if they can. Java's
-//! first quorum elects its newest copy. The model calls the real rules for staleness and rank.
-//! `ensemble` has the epochs and the crashes.
+//! first quorum elects its newest copy. The model calls the real rules for standings, staleness and
+//! rank. `ensemble` has the epochs and the crashes.
 
 use base::ids::{Epoch, ServerId, Zxid};
+use proto::additions::identity::EnsembleId;
+use proto::additions::standing::{Lead, Standing};
 use stateright::{Model, Property};
 use zab::vote;
 
@@ -13,6 +15,7 @@ const AS_NEW_AS_JAVA: &str = "the tree is at least as new as Java's";
 const NO_NEEDLESS_WAIT: &str = "a majority without evidence of a restore does not wait";
 const PROTECTED: &str = "old files outvote an absent voter only if a whole quorum was set back";
 
+const ENSEMBLE: Option<EnsembleId> = Some(EnsembleId(1));
 const TXNS: u32 = 2;
 
 /// A rule of the page, changed or left out.
@@ -41,8 +44,8 @@ struct Files {
 struct State {
     /// In the order of their starts.
     running: Vec<Files>,
-    /// For each of them, whether a witness has shown it to be set back or stale.
-    lost: Vec<bool>,
+    /// In the same order.
+    standings: Vec<Standing>,
     /// Where the leader's history ends. Later starts only join that leader, so the run ends here.
     elected: Option<Zxid>,
     /// The leader has drawn a new identity, to which a later start from whole files is foreign.
@@ -56,13 +59,16 @@ struct Restores {
 
 impl State {
     fn intact(&self) -> usize {
-        self.lost.iter().filter(|is_lost| !**is_lost).count()
+        self.standings
+            .iter()
+            .filter(|standing| standing.has_vote())
+            .count()
     }
 
     /// Whether somebody knows who has had data. A member that was set back has forgotten that,
     /// until it is told.
     fn has_witness(&self) -> bool {
-        self.lost.contains(&true) || self.running.iter().any(|files| !files.is_set_back)
+        self.intact() < self.running.len() || self.running.iter().any(|files| !files.is_set_back)
     }
 
     fn is_stale(&self, own: &Files) -> bool {
@@ -81,18 +87,19 @@ impl Restores {
     }
 
     fn elect(&self, state: &State) -> Option<Zxid> {
-        let State { running, lost, .. } = state;
+        let running = &state.running;
+        let is_copy = |at: usize| state.standings[at].may_lead() == Lead::FromCopy;
         let has_quorum = state.intact() >= self.quorum();
         let is_ignored = |at: usize| {
             (has_quorum && self.is(Wrong::IntactQuorumIgnoresCopy))
                 || (!running[at].is_set_back && self.is(Wrong::StaleMemberHasNoCopy))
         };
         let best = (0..running.len())
-            .filter(|at| !(lost[*at] && is_ignored(*at)))
-            .max_by_key(|at| vote::rank(running[*at].end, lost[*at], ServerId(*at as i64)))?;
+            .filter(|at| !(is_copy(*at) && is_ignored(*at)))
+            .max_by_key(|at| vote::rank(running[*at].end, is_copy(*at), ServerId(*at as i64)))?;
         let votes = match self.wrong {
-            Some(Wrong::CopyNeedsAllVoters) if lost[best] => 0,
-            Some(Wrong::CopyCountsItself) if lost[best] => state.intact() + 1,
+            Some(Wrong::CopyNeedsAllVoters) if is_copy(best) => 0,
+            Some(Wrong::CopyCountsItself) if is_copy(best) => state.intact() + 1,
             _ => state.intact(),
         };
         (votes >= self.quorum() || running.len() == self.voters).then_some(running[best].end)
@@ -132,14 +139,24 @@ impl Model for Restores {
     fn next_state(&self, before: &State, (files, is_lost): Self::Action) -> Option<State> {
         let mut state = before.clone();
         state.running.push(files);
-        state.lost.push(is_lost);
+        let at_start = if files.is_set_back {
+            Standing::Intact.set_back(ENSEMBLE)
+        } else {
+            Standing::Intact
+        };
+        state.standings.push(if is_lost {
+            at_start.stale(ENSEMBLE)
+        } else {
+            at_start
+        });
+
         let is_told = state.has_witness() && !self.is(Wrong::SetBackMemberVotes);
         for at in 0..state.running.len() {
-            let own = state.running[at];
-            state.lost[at] |= if own.is_set_back {
-                is_told
-            } else {
-                state.is_stale(&own)
+            let standing = state.standings[at];
+            state.standings[at] = match standing {
+                Standing::SetBack(_) if is_told => standing.lost(),
+                Standing::Intact if state.is_stale(&state.running[at]) => standing.stale(ENSEMBLE),
+                _ => standing,
             };
         }
         state.elected = self.elect(&state);
@@ -170,8 +187,8 @@ impl Model for Restores {
             // lost ones.
             Property::<Self>::always(PROTECTED, |model, state| {
                 let absent = model.voters - state.running.len();
-                let members = state.running.iter().zip(&state.lost);
-                let old = members.filter(|(files, is_lost)| files.is_set_back || **is_lost);
+                let standings = state.standings.iter();
+                let old = standings.filter(|standing| **standing != Standing::Intact);
                 state.elected.is_none()
                     || absent == 0
                     || !state.has_witness()

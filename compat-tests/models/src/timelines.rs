@@ -11,6 +11,8 @@
 //! know.
 
 use base::ids::{Epoch, ServerId, Zxid};
+use proto::additions::identity::EnsembleId;
+use proto::additions::standing::{Fetch, Lead, Loss, Standing};
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use stateright::{Model, Property};
 use zab::timeline::Lineage;
@@ -63,19 +65,14 @@ struct Disk {
     current: Epoch,
     log: Vec<Txn>,
     timeline: Timeline,
-    data: DataState,
+    /// A restored member that nobody can date is intact.
+    standing: Standing,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum DataState {
-    /// Also a restored member that nobody can date.
-    #[default]
-    Intact,
-    /// Set back, and without a witness: the member votes, and skips epochs as a leader.
-    SetBack,
-    /// A candidate without a vote.
-    Lost,
-}
+/// Set back, and without a witness: the member votes, and skips epochs as a leader.
+const SET_BACK: Standing = Standing::SetBack(EnsembleId(1));
+/// A candidate without a vote.
+const COPY: Standing = Standing::Lost(Loss::Stale(EnsembleId(1)));
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Leader {
@@ -113,7 +110,7 @@ enum Action {
     /// The leader and these members log a write. The others have left.
     Write(&'static [usize]),
     Copy(usize),
-    Fault(usize, Fault, DataState),
+    Fault(usize, Fault, Standing),
 }
 
 /// The writes with which a member enters an epoch, in order.
@@ -145,18 +142,15 @@ impl Disk {
         self.log.last().map_or(Zxid::ZERO, |txn| txn.zxid)
     }
 
-    fn is_lost(&self) -> bool {
-        self.data == DataState::Lost
-    }
-
     /// Either of two equal histories may win.
     fn rank(&self) -> impl Ord + use<> {
-        let end = if self.is_lost() {
+        let is_copy = self.standing.may_lead() == Lead::FromCopy;
+        let end = if is_copy {
             self.last()
         } else {
             vote::history(self.current, self.last())
         };
-        (vote::rank(end, self.is_lost(), ServerId(0)), self.last())
+        (vote::rank(end, is_copy, ServerId(0)), self.last())
     }
 
     /// The log after a synchronisation. DIFF and TRUNC go by zxids alone, and a lost member gets a
@@ -165,7 +159,9 @@ impl Disk {
         let known = leader.partition_point(|txn| txn.zxid <= self.last());
         let floor = leader[..known].last().map(|txn| txn.zxid);
         match self.log.iter().position(|txn| Some(txn.zxid) == floor) {
-            Some(at) if !self.is_lost() => [&self.log[..=at], &leader[known..]].concat(),
+            Some(at) if self.standing.must_fetch() == Fetch::Difference => {
+                [&self.log[..=at], &leader[known..]].concat()
+            }
             _ => leader.to_vec(),
         }
     }
@@ -216,7 +212,10 @@ impl Timelines {
     fn may_lead(&self, disks: &[Disk; 3], at: usize, group: &[usize]) -> bool {
         let own = &disks[at];
         let mut members = group.iter().map(|member| &disks[*member]);
-        let votes = members.clone().filter(|disk| !disk.is_lost()).count();
+        let votes = members
+            .clone()
+            .filter(|disk| disk.standing.has_vote())
+            .count();
         let accepts = |disk: &Disk| !self.are_foreign(own, disk) && disk.rank() <= own.rank();
         group.contains(&at) && (votes >= QUORUM || group == ALL) && members.all(accepts)
     }
@@ -227,9 +226,12 @@ impl Timelines {
 
         let own = &state.disks[at];
         let members = group.iter().map(|member| &state.disks[*member]);
-        let votes = members.clone().filter(|disk| !disk.is_lost()).count();
+        let votes = members
+            .clone()
+            .filter(|disk| disk.standing.has_vote())
+            .count();
         let mut epoch = members.map(|disk| disk.accepted).max()?.next();
-        if own.data != DataState::Intact || votes < QUORUM {
+        if own.standing != Standing::Intact || votes < QUORUM {
             epoch.0 += FORGOTTEN_EPOCHS_MAX;
         }
 
@@ -271,7 +273,7 @@ impl Timelines {
         let disk = &mut state.disks[at];
         let may_join = match leader.links[at] {
             Link::Promised => true,
-            Link::None | Link::Crashed => !disk.is_lost() || leader.serves(),
+            Link::None | Link::Crashed => disk.standing.has_vote() || leader.serves(),
             Link::Entered => false,
         };
         require(may_join && disk.accepted <= leader.epoch && !self.are_foreign(disk, &source))?;
@@ -295,7 +297,7 @@ impl Timelines {
         }
         if stored == Stored::Epoch {
             disk.current = leader.epoch;
-            disk.data = DataState::Intact;
+            disk.standing = Standing::Intact;
             leader.links[at] = Link::Entered;
             return Some(());
         }
@@ -333,7 +335,7 @@ impl Timelines {
         Some(())
     }
 
-    fn fault(state: &mut State, at: usize, fault: Fault, data: DataState) -> Option<()> {
+    fn fault(state: &mut State, at: usize, fault: Fault, standing: Standing) -> Option<()> {
         spend(&mut state.left.faults)?;
         let disk = &mut state.disks[at];
         match fault {
@@ -341,8 +343,8 @@ impl Timelines {
             Fault::Cut => drop(disk.log.pop()?),
             Fault::Wipe => *disk = Disk::default(),
         }
-        disk.data = data;
-        state.has_silent_fault |= data != DataState::Lost;
+        disk.standing = standing;
+        state.has_silent_fault |= standing.has_vote();
 
         let holders = |txn| {
             state
@@ -383,7 +385,7 @@ impl Model for Timelines {
             current: epoch,
             log: vec![txn],
             timeline: timeline.clone(),
-            data: DataState::Intact,
+            standing: Standing::Intact,
         });
         vec![State {
             copies: disks.clone(),
@@ -401,7 +403,6 @@ impl Model for Timelines {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        use DataState::*;
         let left = state.left;
         for at in ALL {
             if left.elections > 0 {
@@ -419,15 +420,15 @@ impl Model for Timelines {
             actions.extend((left.copies > 0).then_some(Action::Copy(at)));
             if left.faults > 0 {
                 let faults = [
-                    (Fault::Restore, Intact),
-                    (Fault::Restore, SetBack),
-                    (Fault::Restore, Lost),
-                    (Fault::Cut, Lost),
-                    (Fault::Wipe, Lost),
+                    (Fault::Restore, Standing::Intact),
+                    (Fault::Restore, SET_BACK),
+                    (Fault::Restore, COPY),
+                    (Fault::Cut, COPY),
+                    (Fault::Wipe, COPY),
                 ];
-                actions.extend(faults.map(|(fault, data)| Action::Fault(at, fault, data)));
+                actions.extend(faults.map(|(fault, standing)| Action::Fault(at, fault, standing)));
                 if self.is(Wrong::CutWithoutWitness) {
-                    actions.push(Action::Fault(at, Fault::Cut, SetBack));
+                    actions.push(Action::Fault(at, Fault::Cut, SET_BACK));
                 }
             }
         }
@@ -445,10 +446,10 @@ impl Model for Timelines {
             Action::Write(members) => Self::write(&mut state, members)?,
             Action::Copy(at) => {
                 spend(&mut state.left.copies)?;
-                require(state.disks[at].data == DataState::Intact)?;
+                require(state.disks[at].standing == Standing::Intact)?;
                 state.copies[at] = state.disks[at].clone();
             }
-            Action::Fault(at, fault, data) => Self::fault(&mut state, at, fault, data)?,
+            Action::Fault(at, fault, standing) => Self::fault(&mut state, at, fault, standing)?,
         }
         Some(state)
     }

@@ -174,7 +174,7 @@ impl World {
     pub(crate) fn would_found_ensemble(&self, node: NodeIx) -> bool {
         let is_blank = |server: &Server| {
             let record = &server.disk.stable.record;
-            server.data == Data::Lost && !record.has_lost_data && record.identity.is_none()
+            server.data == Data::Lost && record.standing.has_vote() && record.identity.is_none()
         };
         let starting = &self.servers[node];
         let runs = |server: &Server| server.process.is_some() || server.id == starting.id;
@@ -194,7 +194,7 @@ impl World {
                 1 => new.record = old.record.clone(),
                 _ => (new.accepted, new.record) = (old.accepted, old.record.clone()),
             }
-            new.record.has_lost_data = true;
+            new.record.standing = new.record.standing.lost();
         }
 
         let mut data = Data::Lost;

@@ -6,8 +6,9 @@ use datatree::tree::Tree;
 use proto::election::{Notification, PeerState};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
+use zab::ballot::Ballot;
 use zab::quorum::Quorum;
-use zab::vote::{self, Vote};
+use zab::vote;
 
 use crate::checkers::configs::Configs;
 use crate::checkers::delivery::Delivery;
@@ -219,7 +220,7 @@ impl Oracle {
         stable: &Stable,
         vote: &Notification,
     ) {
-        let counts = vote.zxid != Vote::LOST_DATA;
+        let counts = !Ballot::of(vote).is_lost();
         let votes_for_itself = vote.state == PeerState::Looking && vote.leader == id;
         if votes_for_itself && counts {
             let claimed = (vote.zxid, vote.peer_epoch);

@@ -15,6 +15,7 @@
 use base::ids::Zxid;
 use datatree::ops;
 use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::standing::Standing;
 use zab::{Status, vote};
 
 use crate::checkers::{Verdict, violated};
@@ -79,7 +80,7 @@ impl World {
     pub(crate) fn copy_disk(&mut self, node: NodeIx) {
         let server = &mut self.servers[node];
         let record = &server.disk.stable.record;
-        if record.confirmed_identity().is_some() && !record.has_lost_data {
+        if record.confirmed_identity().is_some() && record.standing.has_vote() {
             server.copy = Some(server.disk.stable.clone());
         } else {
             self.schedule(self.now + 100 * MS, Event::Copy(node));
@@ -159,8 +160,7 @@ impl World {
         let whole = copy.record;
         let set_back = MemberRecord {
             timeline: whole.timeline.clone(),
-            is_imported: true,
-            copy_of: whole.origin(),
+            standing: whole.origin().map_or(Standing::Imported, Standing::SetBack),
             ..MemberRecord::default()
         };
         let cut = MemberRecord {

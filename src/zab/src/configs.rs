@@ -185,7 +185,7 @@ mod tests {
             current_epoch: Epoch(0),
             log: LogShape::default(),
             delivered: Zxid::ZERO,
-            may_have_lost_data: false,
+            starts_lost: false,
             is_declared_new: false,
             is_restored: false,
             record: Default::default(),

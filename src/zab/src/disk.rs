@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::{MemberRecord, Trailer};
+use proto::additions::standing::{Lead, Standing};
 
 use super::pop_if;
 use crate::timeline::Lineage;
@@ -29,7 +30,9 @@ pub(super) struct Disk {
     /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and
     /// before any later zxid.
     after_delivery: VecDeque<(Zxid, Output)>,
-    may_have_lost_data: bool,
+    /// The server is lost until it writes a current epoch. Its record becomes intact a little
+    /// earlier, and does not show [`Durable::starts_lost`].
+    is_lost: bool,
     /// The server started without a history or with an imported one, and no current epoch has
     /// become durable since.
     is_empty: bool,
@@ -72,8 +75,8 @@ impl Disk {
             durable: last,
             committed: durable.delivered,
             after_delivery: VecDeque::new(),
-            may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
-            is_empty: durable.record.is_imported || has_no_history,
+            is_lost: durable.starts_lost || !durable.record.standing.has_vote(),
+            is_empty: durable.record.standing.is_of_unknown_age() || has_no_history,
             restored: durable.is_restored.then_some(last),
             has_tree: true,
             is_outgrown: false,
@@ -110,7 +113,7 @@ impl Disk {
         let mut record = self.record.clone();
         change(&mut record);
 
-        self.is_record_provisional &= record.has_lost_data;
+        self.is_record_provisional &= !record.standing.has_vote();
         if self.is_record_provisional {
             self.record = record;
         } else if record != self.record {
@@ -121,11 +124,8 @@ impl Disk {
     /// Stops voting, and uses this record in memory only. The disk keeps the former record until a
     /// leader's snapshot replaces the data, so a restart undoes the step.
     pub(super) fn assume_data_lost(&mut self, record: MemberRecord) {
-        self.record = MemberRecord {
-            has_lost_data: true,
-            ..record
-        };
-        self.may_have_lost_data = true;
+        self.record = record;
+        self.is_lost = true;
         self.is_record_provisional = true;
     }
 
@@ -138,7 +138,7 @@ impl Disk {
 
     /// See [`Trailer::history`]. A history that may be incomplete counts as none.
     pub(super) fn history(&self) -> Zxid {
-        if self.may_have_lost_data {
+        if self.is_lost {
             return Zxid::ZERO;
         }
         crate::vote::history(self.current_epoch, self.log.last())
@@ -146,7 +146,7 @@ impl Disk {
 
     /// See [`Trailer::copy_end`].
     pub(super) fn copy_end(&self) -> Option<Zxid> {
-        (self.may_have_lost_data && self.record.copy_of.is_some()).then(|| self.log.last())
+        (self.standing().may_lead() == Lead::FromCopy).then(|| self.log.last())
     }
 
     pub(super) fn lineage(&self) -> Lineage<'_> {
@@ -182,8 +182,14 @@ impl Disk {
         self.is_empty
     }
 
-    pub(super) fn may_have_lost_data(&self) -> bool {
-        self.may_have_lost_data
+    /// The standing by which this server acts.
+    pub(super) fn standing(&self) -> Standing {
+        match self.record.standing {
+            recorded if self.is_lost => recorded.lost(),
+            // A witness has spoken while this server was about to enter its own epoch.
+            Standing::Lost(_) => Standing::Intact,
+            recorded => recorded,
+        }
     }
 
     /// Whether `zxid` belongs to a restored history. Another server may have different transactions
@@ -254,7 +260,7 @@ impl Disk {
                 assert!(*epoch >= self.current_epoch && *epoch <= self.accepted_epoch);
                 self.current_epoch = *epoch;
                 // The epoch is written after all data that the leader sent.
-                self.may_have_lost_data = false;
+                self.is_lost = false;
             }
             Write::Append(txns) => {
                 assert!(!txns.is_empty(), "an append has no transactions");
@@ -282,7 +288,7 @@ impl Disk {
             Write::Record(record) => {
                 self.record.clone_from(record);
                 self.record_changes += 1;
-                self.may_have_lost_data |= record.has_lost_data;
+                self.is_lost |= !record.standing.has_vote();
             }
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }
@@ -309,15 +315,7 @@ impl Disk {
             self.write(Write::Record(Box::new(self.record.clone())), out);
         }
 
-        // A snapshot without the transactions after it must neither win an election nor hold one
-        // up.
-        let end_copy = |record: &mut MemberRecord| {
-            if record.copy_of.take().is_some() && record.has_lost_data {
-                record.is_imported = false;
-            }
-        };
-        self.update_record(end_copy, out);
-
+        self.update_record(|record| record.standing = record.standing.snapshot(), out);
         self.write(Write::Snapshot { link, zxid }, out);
     }
 

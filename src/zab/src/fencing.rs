@@ -17,7 +17,7 @@ pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> O
     // one, unless voters have forgotten.
     let after_current = ctx.disk.current_epoch().next();
     let is_nothing_forgotten =
-        counting == Counting::IntactVoters && ctx.disk.record().copy_of.is_none();
+        counting == Counting::IntactVoters && ctx.disk.standing().copy_of().is_none();
     let since = if is_nothing_forgotten {
         ctx.disk.fenced_since.unwrap_or(after_current)
     } else {

@@ -215,8 +215,7 @@ pub fn start_standalone(record: &MemberRecord, fresh: EnsembleId, last: Zxid) ->
 pub fn start_as_member(record: &MemberRecord, last: Zxid) -> MemberRecord {
     match record.standalone {
         Some(run) if run.began_at != last => {
-            let predecessor = record.identity.map(|identity| identity.id);
-            recovered(&MemberRecord::default(), run.id, predecessor)
+            recovered(&MemberRecord::default(), run.id, record.ensemble())
         }
         _ => MemberRecord {
             standalone: None,

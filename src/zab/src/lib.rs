@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
+pub mod ballot;
 mod configs;
 mod disk;
 pub mod election;
@@ -124,10 +125,9 @@ pub struct Durable {
     pub log: LogShape,
     /// The zxid of the tree: that of the on-disk state, or the last one delivered during startup.
     pub delivered: Zxid,
-    /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot,
-    /// the server neither votes nor counts towards a quorum. [`MemberRecord::has_lost_data`] has
-    /// the same effect.
-    pub may_have_lost_data: bool,
+    /// The server is lost whatever its record says, because it has no current epoch, and
+    /// `db.autocreate` is false. That is found again at each start, and so not stored.
+    pub starts_lost: bool,
     /// The operator wants this server to start empty, so it may found an ensemble beside a voter
     /// that has data.
     pub is_declared_new: bool,

@@ -3,7 +3,7 @@
 //! Corresponds to Java's `Vote` and `FastLeaderElection.totalOrderPredicate`.
 
 use base::ids::{Epoch, ServerId, Zxid};
-use proto::election::{Notification, PeerState};
+use proto::election::PeerState;
 
 /// A proposed leader and its credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,28 +18,6 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// The vote of a server without a candidate has no leader, no history and no epoch.
-    pub(crate) const NOBODY: ServerId = ServerId(i64::MIN);
-    pub(crate) const NO_HISTORY: Zxid = Zxid(i64::MIN);
-    pub(crate) const NO_EPOCH: Epoch = Epoch(i64::MIN);
-    /// The end of the log is unknown. A vote with this zxid does not count.
-    pub const LOST_DATA: Zxid = Zxid::NONE;
-
-    pub fn of(notification: &Notification) -> Vote {
-        Vote {
-            leader: notification.leader,
-            zxid: notification.zxid,
-            round: notification.election_epoch,
-            peer_epoch: notification.peer_epoch,
-        }
-    }
-
-    /// Whether the proposed leader has logged a transaction or entered an epoch, and has not lost
-    /// that.
-    pub fn has_history(&self) -> bool {
-        self.zxid != Vote::LOST_DATA && (self.peer_epoch > Epoch::ZERO || self.zxid > Zxid::ZERO)
-    }
-
     /// The more recent history wins. Ties go to the larger server id.
     pub fn is_better_than(&self, other: &Vote) -> bool {
         let key = |vote: &Vote| (vote.peer_epoch, vote.zxid, vote.leader);
@@ -112,7 +90,6 @@ mod tests {
     #[test]
     fn votes_order_by_epoch_then_zxid_then_id() {
         let from_worst = [
-            vote(i64::MIN, i64::MIN, i64::MIN),
             vote(-1, 9, 9),
             vote(1, -1, 3),
             vote(1, 5, 1),

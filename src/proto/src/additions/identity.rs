@@ -17,6 +17,7 @@ use std::sync::Arc;
 use base::ids::{Epoch, ServerId, Zxid};
 
 use super::lease::Lessee;
+use super::standing::{Keys, Standing};
 use super::timeline::Timeline;
 use crate::membership::ListenAddress;
 use crate::membership::address::listen_address;
@@ -27,7 +28,7 @@ use crate::{Id, Text};
 const ADDRESS_BYTES_MAX: usize = 260;
 
 /// A random number that distinguishes one ensemble's history from all others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EnsembleId(pub u64);
 
 impl fmt::Display for EnsembleId {
@@ -71,24 +72,16 @@ pub struct MemberRecord {
     pub identity: Option<Identity>,
     /// The recent epochs of the history that this member has, or has begun to receive.
     pub timeline: Timeline,
+    /// Set only while the server is no member. `zab::identity::start_as_member` ends the run.
     pub standalone: Option<StandaloneRun>,
     /// The members that are known to have had data.
     pub had_data: BTreeSet<ServerId>,
     /// For each voter, a committed zxid that the voter is known to have had on disk.
     pub reached: BTreeMap<ServerId, Zxid>,
-    /// This member has lost data, and has not been synchronised with a leader since.
-    pub has_lost_data: bool,
-    /// The data was imported or restored, and this member has not entered an epoch since.
-    pub is_imported: bool,
-    /// The data is a **copy**: the files of a member of this ensemble, which are stale, set back or
-    /// cut.
-    pub copy_of: Option<EnsembleId>,
+    pub standing: Standing,
     /// The ensemble starts from this member's data, after a recovery or a standalone run, and has
-    /// not served yet.
+    /// not served yet. That is a fact about the ensemble, and stays if this member becomes lost.
     pub is_recovering: bool,
-    /// The member whose ensemble the operator has let this one join. Set until this member has that
-    /// history.
-    pub awaits: Option<ServerId>,
 }
 
 /// What a member appends to notifications and to some quorum packets.
@@ -102,8 +95,7 @@ pub struct Trailer {
     /// timeline counts.
     pub log_end: Option<Zxid>,
     pub current_epoch: Option<Epoch>,
-    /// The end of the sender's log, if the sender has lost its vote, and has a
-    /// [copy](MemberRecord::copy_of).
+    /// The end of the sender's log, if the sender [may lead](Standing::may_lead) only from a copy.
     pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,
@@ -142,15 +134,12 @@ pub struct ClientAddresses {
 impl MemberRecord {
     /// The ensemble whose zxids the data has, if that is known.
     pub fn origin(&self) -> Option<EnsembleId> {
-        self.copy_of.or(self.identity.map(|identity| identity.id))
+        self.standing.copy_of().or(self.ensemble())
     }
 
-    /// Notes that the member has the whole history of the epoch that it is about to enter.
-    pub fn mark_intact(&mut self) {
-        self.has_lost_data = false;
-        self.is_imported = false;
-        self.copy_of = None;
-        self.awaits = None;
+    /// The identity, confirmed or not.
+    pub fn ensemble(&self) -> Option<EnsembleId> {
+        self.identity.map(|identity| identity.id)
     }
 
     pub fn confirmed_identity(&self) -> Option<EnsembleId> {
@@ -166,7 +155,12 @@ impl MemberRecord {
 
     /// `None` if the text is malformed.
     pub fn decode(text: &str) -> Option<MemberRecord> {
-        decode(text, MemberRecord::read)
+        let mut record = MemberRecord::default();
+        let mut keys = Keys::default();
+        read_lines(text, |key, value| record.read(&mut keys, key, value))?;
+
+        record.standing = keys.into();
+        Some(record)
     }
 
     fn write(&self, lines: &mut Lines) {
@@ -186,14 +180,15 @@ impl MemberRecord {
             reached.map(|(id, zxid)| format!("{id}:{}", zxid.0)),
         );
 
-        lines.flag("lost-data", self.has_lost_data);
-        lines.flag("imported", self.is_imported);
-        lines.value("copy-of", self.copy_of);
+        let keys = Keys::from(self.standing);
+        lines.flag("lost-data", keys.lost_data);
+        lines.flag("imported", keys.imported);
+        lines.value("copy-of", keys.copy_of);
         lines.flag("recovering", self.is_recovering);
-        lines.value("awaits", self.awaits);
+        lines.value("awaits", keys.awaits);
     }
 
-    fn read(&mut self, key: &str, value: &str) -> Option<()> {
+    fn read(&mut self, keys: &mut Keys, key: &str, value: &str) -> Option<()> {
         match key {
             "identity" => {
                 self.identity = Some(Identity {
@@ -214,11 +209,11 @@ impl MemberRecord {
             }
             "had-data" => self.had_data = value.split(',').map(server).collect::<Option<_>>()?,
             "reached" => self.reached = value.split(',').map(position).collect::<Option<_>>()?,
-            "lost-data" => self.has_lost_data = value.parse().ok()?,
-            "imported" => self.is_imported = value.parse().ok()?,
-            "copy-of" => self.copy_of = Some(value.parse().ok()?),
+            "lost-data" => keys.lost_data = value.parse().ok()?,
+            "imported" => keys.imported = value.parse().ok()?,
+            "copy-of" => keys.copy_of = Some(value.parse().ok()?),
             "recovering" => self.is_recovering = value.parse().ok()?,
-            "awaits" => self.awaits = Some(server(value)?),
+            "awaits" => keys.awaits = Some(server(value)?),
             _ => {}
         }
         Some(())
@@ -253,10 +248,15 @@ impl Trailer {
 
     /// `None` if the text is malformed.
     pub fn decode(text: &str) -> Option<Trailer> {
-        decode(text, Trailer::read)
+        let mut trailer = Trailer::default();
+        let mut keys = Keys::default();
+        read_lines(text, |key, value| trailer.read(&mut keys, key, value))?;
+
+        trailer.record.standing = keys.into();
+        Some(trailer)
     }
 
-    fn read(&mut self, key: &str, value: &str) -> Option<()> {
+    fn read(&mut self, keys: &mut Keys, key: &str, value: &str) -> Option<()> {
         // An odd address must not void the rest of the trailer.
         let address = || listen_address(value).filter(|_| value.len() <= ADDRESS_BYTES_MAX);
         match key {
@@ -275,7 +275,7 @@ impl Trailer {
             "early-commits" => self.takes_early_commits = value.parse().ok()?,
             "lessee" => self.lessee = Some(Lessee(value.parse().ok()?)),
             "refusal" => self.is_refusal = value.parse().ok()?,
-            _ => self.record.read(key, value)?,
+            _ => self.record.read(keys, key, value)?,
         }
         Some(())
     }
@@ -324,13 +324,11 @@ impl Lines {
     }
 }
 
-fn decode<T: Default>(text: &str, read: fn(&mut T, &str, &str) -> Option<()>) -> Option<T> {
-    let mut decoded = T::default();
-    for line in text.lines() {
+fn read_lines(text: &str, mut read: impl FnMut(&str, &str) -> Option<()>) -> Option<()> {
+    text.lines().try_for_each(|line| {
         let (key, value) = line.split_once('=')?;
-        read(&mut decoded, key, value)?;
-    }
-    Some(decoded)
+        read(key, value)
+    })
 }
 
 fn server(text: &str) -> Option<ServerId> {

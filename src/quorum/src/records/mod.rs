@@ -146,19 +146,20 @@ impl Records {
     /// Raises or clears the alarm `lost_data`. Called at startup, after each notification, and
     /// whenever the member record is written.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
-        let has_lost_data = peer.record().has_lost_data;
-        if has_lost_data {
+        let standing = peer.record().standing;
+        let is_lost = !standing.has_vote();
+        if is_lost {
             reached("lost data");
         }
 
         let advice = || {
-            let specific = peer.record().awaits.map(advice_after_join);
+            let specific = standing.awaits().map(advice_after_join);
             let specific = specific.or_else(|| self.damage_advice());
             specific.unwrap_or(LOST_DATA.to_owned())
         };
         self.context
             .alarms
-            .set(AlarmKind::LostData, has_lost_data.then(advice));
+            .set(AlarmKind::LostData, is_lost.then(advice));
     }
 
     /// The text of the alarm `lost_data`, if the cause is damage or a missing log.

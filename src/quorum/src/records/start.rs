@@ -64,14 +64,14 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
 
     let dir = &config.data_log_dir;
     let autocreate = config.db_autocreate;
-    let may_have_lost_data = may_have_lost_data(dir, autocreate, epochs, &log)?;
+    let starts_lost = starts_lost(dir, autocreate, epochs, &log)?;
     let durable = Durable {
         accepted_epoch,
         current_epoch,
         delivered,
         is_restored: epochs.is_restored(),
         record: epochs.record().clone(),
-        may_have_lost_data,
+        starts_lost,
         // The file `initialize` has been replaced by this epoch.
         is_declared_new: epochs.current() == Some(Epoch::ZERO) && log.last() == Zxid::ZERO,
         log,
@@ -99,7 +99,7 @@ fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
 /// This holds until the server has a leader's complete history. The current epoch is written last,
 /// so a server with an accepted epoch but no current epoch may have the leader's snapshot without
 /// the transactions that follow.
-fn may_have_lost_data(
+fn starts_lost(
     data_log_dir: &Path,
     autocreate: bool,
     epochs: &mut Epochs,
@@ -202,7 +202,7 @@ mod tests {
         let empty = LogShape::read(Zxid(0), []).unwrap();
         let lost = |autocreate, shape: &LogShape| {
             let mut epochs = Epochs::open(dir.path()).unwrap();
-            may_have_lost_data(dir.path(), autocreate, &mut epochs, shape).unwrap()
+            starts_lost(dir.path(), autocreate, &mut epochs, shape).unwrap()
         };
         assert!(!lost(true, &empty));
         assert!(lost(false, &empty));
@@ -227,7 +227,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let snapshot = LogShape::read(Zxid::new(Epoch(1), 7), []).unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
-        let lost = || may_have_lost_data(dir.path(), false, &mut open(), &snapshot).unwrap();
+        let lost = || starts_lost(dir.path(), false, &mut open(), &snapshot).unwrap();
         open().set_accepted(Epoch(2)).unwrap();
         assert!(lost());
         assert!(lost(), "at every start");
@@ -241,7 +241,7 @@ mod tests {
         let used = LogShape::read(Zxid(0), [(Zxid::new(Epoch(1), 1), Zxid::new(Epoch(1), 2))]);
         let used = used.unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
-        let lost = || may_have_lost_data(dir.path(), false, &mut open(), &used).unwrap();
+        let lost = || starts_lost(dir.path(), false, &mut open(), &used).unwrap();
         assert!(!lost());
         open().set_accepted(Epoch(2)).unwrap();
         assert!(

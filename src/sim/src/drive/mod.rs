@@ -82,7 +82,7 @@ impl World {
             current_epoch: stable.current,
             log: stable.log.shape(),
             delivered: tree.last_zxid(),
-            may_have_lost_data: false,
+            starts_lost: false,
             is_declared_new: false,
             is_restored: stable.is_restored,
             record: stable.record.clone(),

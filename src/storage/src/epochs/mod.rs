@@ -94,15 +94,15 @@ impl Epochs {
     pub(crate) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
         let files = SmallFiles::new(Directory::for_data(data_dir));
         let epoch = |name| unless_damaged(files.read(name, decode));
+        let record = unless_damaged(files.read(RECORD, identity::decode))?.unwrap_or_default();
 
         Ok(Self {
             accepted: epoch(ACCEPTED)?.max(epoch(CURRENT)?),
             record: MemberRecord {
-                has_lost_data: true,
-                copy_of: None,
+                standing: record.standing.damaged(),
                 is_recovering: false,
                 standalone: None,
-                ..unless_damaged(files.read(RECORD, identity::decode))?.unwrap_or_default()
+                ..record
             },
             is_interim: true,
             files,
@@ -191,7 +191,7 @@ impl Epochs {
             // Java also writes the file if that is missing, without having met a leader.
             self.set_record(MemberRecord {
                 identity: self.record.identity.map(tentative),
-                is_imported: self.record.is_imported || self.record.has_lost_data,
+                standing: self.record.standing.used_by_java(),
                 ..MemberRecord::default()
             })?;
             self.set_restored(false)?;

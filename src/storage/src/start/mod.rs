@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 use base::{atomic_file, hooks};
 use datatree::tree::Tree;
-use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
+use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::standing::Standing;
 use view::View;
 
 use crate::disk::budget::DiskBudget;
@@ -240,25 +241,27 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
     let may_lack_writes = view.rolled_back_from.is_some() || view.may_cut_writes();
     if may_lack_writes || !view.epochs.has_record() {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
-        let is_imported = has_had_data && view.config.replay == Replay::None;
-        let copy_of = copied_ensemble(view.epochs.record()).filter(|_| is_imported);
-        let timeline = copy_of.map(|_| view.epochs.record().timeline.clone());
+        let record = view.epochs.record();
+        let standing = if !has_had_data || view.config.replay != Replay::None {
+            Standing::Intact
+        } else if record.standalone.is_some() {
+            // What a standalone server has written is no prefix of an ensemble's history.
+            Standing::Imported
+        } else {
+            record.standing.set_back(record.ensemble())
+        };
+        let timeline = standing.copy_of().map(|_| record.timeline.clone());
 
         // A cut does not change whose files these are. If all voters drew a new identity, their
         // observers would be foreign.
-        let own = view
-            .epochs
-            .record()
-            .identity
-            .filter(|_| view.rolled_back_from.is_none());
+        let own = record.identity.filter(|_| view.rolled_back_from.is_none());
         view.epochs.set_record(MemberRecord {
             identity: own.map(|own| Identity {
                 is_confirmed: false,
                 ..own
             }),
             timeline: timeline.unwrap_or_default(),
-            is_imported,
-            copy_of,
+            standing,
             ..MemberRecord::default()
         })?;
     }
@@ -269,12 +272,4 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         view.epochs.forget_committed()?;
     }
     view.epochs.take_over(last)
-}
-
-/// Returns the ensemble that these files were copied from, if their record shows that they hold a
-/// prefix of its history.
-fn copied_ensemble(record: &MemberRecord) -> Option<EnsembleId> {
-    let was_intact = !record.has_lost_data && !record.is_imported;
-    let is_prefix = (was_intact || record.copy_of.is_some()) && record.standalone.is_none();
-    record.origin().filter(|_| is_prefix)
 }

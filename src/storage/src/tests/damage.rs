@@ -94,7 +94,7 @@ fn member_that_cuts_its_log_without_the_ack_mark_keeps_its_identity() {
     overwrite(&server.file("log.1"), SECTOR, &[0; SECTOR as usize]);
     let storage = server.open();
     assert!(storage.opened.may_have_cut_writes);
-    assert!(storage.epochs.record().is_imported);
+    assert!(storage.epochs.record().standing.is_of_unknown_age());
     assert_eq!(storage.epochs.record().identity.unwrap().id, before.id);
 }
 

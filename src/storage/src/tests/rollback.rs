@@ -74,7 +74,10 @@ fn log_that_is_cut_at_an_entry_is_a_rollback_unless_a_leader_has_told_java_to() 
         assert_eq!(rollback(&server), (!has_java_run).then_some(3));
         let storage = server.open();
         assert_eq!(storage.read_from(0).unwrap(), [1, 2]);
-        assert_eq!(storage.epochs.record().is_imported, !has_java_run);
+        assert_eq!(
+            storage.epochs.record().standing.is_of_unknown_age(),
+            !has_java_run
+        );
         assert_eq!(storage.epochs.committed(), None);
     }
 }
@@ -88,15 +91,20 @@ fn files_that_were_set_back_are_a_copy_unless_their_member_had_lost_data() {
         let mut record = server.open().epochs.record().clone();
         let ensemble = record.identity.unwrap().id;
         let timeline = MemberRecord::decode("timeline=1:a").unwrap().timeline;
-        record.has_lost_data = has_lost_data;
+        if has_lost_data {
+            record.standing = record.standing.lost();
+        }
         record.timeline = timeline.clone();
         server.open().epochs.set_record(record).unwrap();
         for last in [2, 1] {
             let log = server.file("log.1");
             shorten(&log, entry(&log, last).end);
             let record = server.open().epochs.record().clone();
-            assert!(record.is_imported);
-            assert_eq!(record.copy_of, (!has_lost_data).then_some(ensemble));
+            assert!(record.standing.is_of_unknown_age());
+            assert_eq!(
+                record.standing.copy_of(),
+                (!has_lost_data).then_some(ensemble)
+            );
             assert_eq!(record.timeline == timeline, !has_lost_data);
         }
     }
@@ -131,10 +139,10 @@ fn member_keeps_its_vote_without_ferrokeeper_and_after_java() {
     assert_eq!(record(), before);
     fs::write(server.file("acceptedEpoch"), "2").unwrap();
     fs::write(server.file("currentEpoch"), "2").unwrap();
-    assert!(!record().identity.unwrap().is_confirmed && !record().is_imported);
+    assert!(!record().identity.unwrap().is_confirmed && !record().standing.is_of_unknown_age());
     assert!(!server.open().epochs.has_java_run());
     delete(&server.file("ferrokeeper.identity"));
-    assert!(record().is_imported);
+    assert!(record().standing.is_of_unknown_age());
 }
 
 #[test]

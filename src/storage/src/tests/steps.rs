@@ -267,7 +267,7 @@ fn kill_during_a_start_never_hides_that_the_log_was_cut() {
     kill_at_every_call(prepare, start, |server| {
         let storage = server.open();
         assert_eq!(storage.log.last_zxid(), Zxid(1));
-        assert!(storage.epochs.record().is_imported);
+        assert!(storage.epochs.record().standing.is_of_unknown_age());
     });
 }
 

@@ -12,6 +12,7 @@ use proto::additions::identity::Trailer;
 
 use super::{ABSTENTION_TIMEOUT, Counting, Election, Round};
 use crate::Output;
+use crate::ballot::Ballot;
 use crate::vote::{self, Vote};
 
 /// A voter's wait for the invitation from a copy.
@@ -37,16 +38,14 @@ impl Election {
     pub(super) fn lead_from_copy(&mut self, round: &Round) -> Option<Vote> {
         let id = self.settings.id;
         let copy_end = self.trailer.as_ref()?.copy_end?;
-        // Despite its name, `lost_voters` knows all other LOOKING voters, including the intact
-        // ones.
-        let others = &round.lost_voters;
+        let others = &round.others;
 
         // A copy keeps the committed writes only if no voter that this server hears may have more
         // (P2). Ranking is not enough, because a lost voter's imported or damaged files may be
         // ahead although they rank lower.
         let has_best_copy = self.best_copy(round) == Some(id);
         // A server that yields, abstains or is no voter has not proposed itself.
-        let is_candidate = round.initial.leader == id;
+        let is_candidate = round.initial.candidate() == Some(id);
         if !has_best_copy || !is_candidate || others.may_be_ahead() {
             return None;
         }
@@ -62,7 +61,7 @@ impl Election {
         } else {
             // Without an intact quorum, any absent voter may be the only one that has kept a
             // committed write (P2).
-            let is_present = |voter: ServerId| voter == id || others.looking.contains_key(&voter);
+            let is_present = |voter: ServerId| voter == id || others.reports.contains_key(&voter);
             if !self.configs.voters().into_iter().all(is_present) {
                 return None;
             }
@@ -73,17 +72,17 @@ impl Election {
         // whether the members raise the alarm `data_may_be_lost`.
         self.counting = counting;
         self.is_lossless = !self.is_quorum_lost(round);
-        // A lost voter adopts no other vote, so the proposal still names this server, but with the
-        // zxid `LOST_DATA`.
         Some(Vote {
+            leader: id,
             zxid: copy_end,
-            ..round.proposal
+            round: self.clock,
+            peer_epoch: round.own.current_epoch,
         })
     }
 
     /// Starts or stops deferring to a copy.
     pub(super) fn defer_to_copy(&self, now: PeerTime, round: &mut Round, out: &mut Vec<Output>) {
-        let votes = |voter| voter == self.settings.id || round.lost_voters.is_intact(voter);
+        let votes = |voter| voter == self.settings.id || round.others.is_intact(voter);
         let before = round.deferral;
         round.deferral = match before {
             _ if !self.expects_invitation(round) => Deferral::None,
@@ -101,19 +100,6 @@ impl Election {
         }
     }
 
-    /// The proposal as this server's notifications give it.
-    pub(super) fn announced(&self, round: &Round) -> Vote {
-        if round.deferral.is_waiting() {
-            Vote {
-                leader: Vote::NOBODY,
-                peer_epoch: Vote::NO_EPOCH,
-                ..round.proposal
-            }
-        } else {
-            round.proposal
-        }
-    }
-
     pub(super) fn has_copy(&self) -> bool {
         self.trailer.as_deref().is_some_and(has_copy)
     }
@@ -121,7 +107,7 @@ impl Election {
     /// The LOOKING voter with the best history, if that history is a copy. Its member may not know
     /// yet that it is lost. `None` if some history cannot be compared, like that of a Java server.
     fn best_copy(&self, round: &Round) -> Option<ServerId> {
-        let others = round.lost_voters.looking.iter();
+        let others = round.others.reports.iter();
         let all = others
             .map(|(voter, (_, said))| (*voter, said.trailer.as_deref()))
             .chain([(self.settings.id, self.trailer.as_deref())]);
@@ -130,7 +116,7 @@ impl Election {
             .filter_map(|(voter, trailer)| Some((voter, trailer?)))
             .max_by_key(|(voter, trailer)| rank(*voter, trailer))?;
 
-        let is_copy = copy.record.copy_of.is_some();
+        let is_copy = copy.record.standing.copy_of().is_some();
         let mut trailers = all.map(|(_, trailer)| trailer);
         let are_all_comparable =
             trailers.all(|other| other.is_some_and(|other| is_comparable(copy, other)));
@@ -145,12 +131,12 @@ impl Election {
     /// have taken writes under the copy's zxids, and the copy must not displace those. Timelines
     /// make such a copy foreign, but a copy from Java has none.
     fn expects_invitation(&self, round: &Round) -> bool {
-        let others = &round.lost_voters;
-        let is_candidate = |copy| others.contains(copy) && !others.names_nobody(copy);
+        let others = &round.others;
+        let is_candidate = |copy| others.is_lost(copy) && !others.names_nobody(copy);
 
-        let has_vote =
-            self.configs.is_voter(self.settings.id) && round.initial.zxid != Vote::LOST_DATA;
-        let has_entered_epoch = round.initial.peer_epoch != self.epoch_at_start;
+        let has_vote = self.configs.is_voter(self.settings.id)
+            && matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. });
+        let has_entered_epoch = round.own.current_epoch != self.at_start.current_epoch;
         self.best_copy(round).is_some_and(is_candidate) && has_vote && !has_entered_epoch
     }
 }

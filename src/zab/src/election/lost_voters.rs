@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use base::ids::ServerId;
 use base::time::PeerTime;
 use proto::additions::identity::Trailer;
-use proto::election::{Notification, PeerState};
+use proto::election::PeerState;
 
 use super::copies::{end, has_copy, rank};
-use super::{Election, Phase, Round, looking, supporters};
+use super::{Election, Round, looking, supporters};
 use crate::Output;
-use crate::vote::Vote;
+use crate::ballot::{Ballot, Report};
 
 /// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,48 +51,47 @@ pub(super) enum VoterData {
     LostMaybeAhead,
 }
 
-/// What one election knows about lost data.
+/// The other voters that are LOOKING, as one election knows them.
 #[derive(Debug, Default)]
-pub(super) struct LostVoters {
-    /// The other voters that are LOOKING, lost or not, each with its last notification.
-    pub(super) looking: BTreeMap<ServerId, (VoterData, Notification)>,
+pub(super) struct LookingVoters {
+    /// Each voter's last notification.
+    pub(super) reports: BTreeMap<ServerId, (VoterData, Report)>,
     /// The round in which each other voter was last told that this server is present.
     told: BTreeMap<ServerId, i64>,
 }
 
-impl LostVoters {
+impl LookingVoters {
     /// Whether another voter is LOOKING, and has lost data.
-    pub(super) fn contains(&self, voter: ServerId) -> bool {
-        self.looking.contains_key(&voter) && !self.is_intact(voter)
+    pub(super) fn is_lost(&self, voter: ServerId) -> bool {
+        self.reports.contains_key(&voter) && !self.is_intact(voter)
     }
 
     /// Whether another voter is LOOKING, and has its data.
     pub(super) fn is_intact(&self, voter: ServerId) -> bool {
-        matches!(self.looking.get(&voter), Some((VoterData::Intact, _)))
+        matches!(self.reports.get(&voter), Some((VoterData::Intact, _)))
     }
 
     /// Whether another voter is LOOKING, and proposes no leader.
     pub(super) fn names_nobody(&self, voter: ServerId) -> bool {
-        let report = self.looking.get(&voter);
-        report.is_some_and(|(_, said)| said.leader == Vote::NOBODY)
+        let report = self.reports.get(&voter);
+        report.is_some_and(|(_, said)| said.ballot.candidate().is_none())
     }
 
-    /// Whether every intact voter defers to a copy. One that yields or abstains names nobody too,
-    /// but gives its epoch.
+    /// Whether every intact voter defers to a copy, or takes itself for an observer.
     pub(super) fn all_intact_defer(&self) -> bool {
-        self.looking.values().all(|(data, said)| {
+        self.reports.values().all(|(data, said)| {
             *data != VoterData::Intact
-                || (said.leader == Vote::NOBODY && said.peer_epoch == Vote::NO_EPOCH)
+                || matches!(said.ballot, Ballot::Deferred { .. } | Ballot::Observer)
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.looking.keys().all(|voter| self.is_intact(*voter))
+    pub(super) fn has_lost_voter(&self) -> bool {
+        self.reports.keys().any(|voter| self.is_lost(*voter))
     }
 
     /// Whether any lost voter's files may be newer than this server's.
     pub(super) fn may_be_ahead(&self) -> bool {
-        let mut reports = self.looking.values();
+        let mut reports = self.reports.values();
         reports.any(|(data, _)| *data == VoterData::LostMaybeAhead)
     }
 }
@@ -105,8 +104,8 @@ impl Election {
 
     /// Whether the lost voters alone, which may include this server, may have committed a write.
     pub(super) fn is_quorum_lost(&self, round: &Round) -> bool {
-        let own = (round.initial.zxid == Vote::LOST_DATA).then_some(self.settings.id);
-        let is_lost = |id| own == Some(id) || round.lost_voters.contains(id);
+        let own = round.initial.is_lost().then_some(self.settings.id);
+        let is_lost = |id| own == Some(id) || round.others.is_lost(id);
         self.configs
             .quorums
             .iter()
@@ -120,12 +119,9 @@ impl Election {
 
     /// Tells all voters, unasked, which leader this server has.
     pub(crate) fn announce(&self, out: &mut Vec<Output>) {
-        let Phase::Settled(state) = self.phase else {
-            return;
-        };
         let voters = self.configs.voters().into_iter();
         for voter in voters.filter(|voter| *voter != self.settings.id) {
-            self.tell(voter, self.vote, state, out);
+            self.tell_leader(voter, out);
         }
     }
 
@@ -139,15 +135,10 @@ impl Election {
 
     /// Notes what a voter reports about its data. Returns whether that changes the voter's
     /// [`VoterData`].
-    pub(super) fn note_report(
-        &self,
-        round: &mut Round,
-        from: ServerId,
-        said: &Notification,
-    ) -> bool {
-        let looking = &mut round.lost_voters.looking;
+    pub(super) fn note_report(&self, round: &mut Round, from: ServerId, said: &Report) -> bool {
+        let reports = &mut round.others.reports;
         if said.state != PeerState::Looking {
-            return looking.remove(&from).is_some();
+            return reports.remove(&from).is_some();
         }
 
         let theirs = said.trailer.as_ref();
@@ -159,17 +150,16 @@ impl Election {
             VoterData::Lost
         };
 
-        let before = looking.insert(from, (data, said.clone()));
+        let before = reports.insert(from, (data, said.clone()));
         before.is_none_or(|(before, _)| before != data)
     }
 
     /// Whether a LOOKING server says that it has lost data, or is empty and has had data.
-    fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
+    fn has_lost_data(&self, from: ServerId, said: &Report) -> bool {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
-        let is_lost = said.zxid == Vote::LOST_DATA || (is_empty && had_data);
-        said.state == PeerState::Looking && is_lost
+        said.ballot.is_lost() || (is_empty && had_data)
     }
 
     /// A voter that has lost data takes no part in the rounds, but has to be known to be present.
@@ -179,17 +169,16 @@ impl Election {
         &self,
         round: &mut Round,
         from: ServerId,
-        said: &Notification,
+        said: &Report,
     ) -> bool {
-        let their_round = said.election_epoch;
+        let their_round = said.round;
         let has_copy = said.trailer.as_deref().is_some_and(has_copy);
-        let is_only_this_lost =
-            round.initial.zxid == Vote::LOST_DATA && said.zxid != Vote::LOST_DATA;
+        let is_only_this_lost = round.initial.is_lost() && !said.ballot.is_lost();
         if !has_copy && !is_only_this_lost {
             return false;
         }
 
-        round.lost_voters.told.insert(from, their_round) != Some(their_round)
+        round.others.told.insert(from, their_round) != Some(their_round)
     }
 
     /// Discards any vote that was cast by or for a voter before its loss was known.
@@ -198,19 +187,19 @@ impl Election {
         now: PeerTime,
         round: &mut Round,
         from: ServerId,
-        said: &Notification,
+        said: &Report,
         out: &mut Vec<Output>,
     ) {
-        if said.zxid != Vote::LOST_DATA {
+        if !said.ballot.is_lost() {
             // The voter does not know yet, and learns of the loss from any notification.
-            self.tell(from, self.announced(round), PeerState::Looking, out);
+            self.tell_proposal(from, round, out);
         }
 
         round.received.remove(&from);
         round.established.remove(&from);
-        if round.proposal.leader == from {
+        if round.proposal.is_some_and(|vote| vote.leader == from) {
             // The proposal names a history that is gone, and would beat every history that is left.
-            self.reject_stale_vote(round, round.proposal, out);
+            self.reject_stale_vote(round, self.clock, out);
         }
 
         round.keep_asking(now);
@@ -230,19 +219,20 @@ impl Election {
 
         // Interim stores are empty.
         let reached = theirs.record.reached.get(&from).copied();
-        theirs.record.is_imported || (theirs.is_empty && reached > Some(end(own)))
+        theirs.record.standing.is_of_unknown_age() || (theirs.is_empty && reached > Some(end(own)))
     }
 
     /// The rule by which the proposal has enough support, if any.
     pub(super) fn support(&self, round: &Round) -> Option<Counting> {
-        let proposal = looking(round.proposal);
+        let vote = round.proposal?;
+        let proposal = looking(vote);
         let agrees = supporters(&round.received, &proposal);
-        let is_present = |id| agrees(id) || round.lost_voters.contains(id);
+        let is_present = |id| agrees(id) || round.others.is_lost(id);
 
         let id = self.settings.id;
-        let vote = round.proposal;
-        let can_lead =
-            vote.leader == id && vote.has_history() && self.configs.quorums[0].has_weight(id);
+        let can_lead = vote.leader == id
+            && round.ballot().shows_history()
+            && self.configs.quorums[0].has_weight(id);
         let own = self.trailer.as_ref();
         let is_recovering = own.is_some_and(|own| own.record.is_recovering);
 
@@ -256,7 +246,7 @@ impl Election {
             // A better copy leads by itself. Only an operator can tell whether imported or damaged
             // data is better.
             let has_all = can_lead
-                && !round.lost_voters.may_be_ahead()
+                && !round.others.may_be_ahead()
                 && self.configs.voters().into_iter().all(is_present);
             has_all.then_some(Counting::AllVoters)
         }
@@ -265,9 +255,9 @@ impl Election {
 
 /// The rule of a leader that invites servers to follow without a quorum, and whether all committed
 /// writes survive.
-pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<(Counting, bool)> {
+pub(super) fn invitation(from: ServerId, said: &Report) -> Option<(Counting, bool)> {
     let trailer = said.trailer.as_ref()?;
-    let leads = said.state == PeerState::Leading && said.leader == from;
+    let leads = said.state == PeerState::Leading && said.ballot.candidate() == Some(from);
     let counting = if trailer.record.is_recovering {
         Counting::AnyQuorum
     } else {

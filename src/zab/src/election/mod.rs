@@ -28,12 +28,14 @@ use base::time::{AsMillis, PeerTime};
 use bytes::Bytes;
 use copies::Deferral;
 pub(crate) use lost_voters::Counting;
-use lost_voters::{LostVoters, invitation};
+use lost_voters::{LookingVoters, invitation};
 use proto::additions::identity::Trailer;
+use proto::additions::standing::Standing;
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
 
+use crate::ballot::{Ballot, Report};
 use crate::quorum::Quorum;
 use crate::vote::{Received, Vote};
 use crate::{Output, Status};
@@ -64,9 +66,29 @@ pub struct ElectionSettings {
 /// server a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidacy {
-    /// The end of the durable log, committed or not. [`Vote::LOST_DATA`] if it is unknown.
+    pub standing: Standing,
+    /// The end of the durable log, committed or not.
     pub zxid: Zxid,
     pub current_epoch: Epoch,
+}
+
+impl Candidacy {
+    /// The ballot of server `id` before it has heard from others, if it stands for election.
+    fn ballot(self, id: ServerId, round: i64) -> Ballot {
+        if self.standing.has_vote() {
+            Ballot::For(Vote {
+                leader: id,
+                zxid: self.zxid,
+                round,
+                peer_epoch: self.current_epoch,
+            })
+        } else {
+            Ballot::Lost {
+                candidate: Some(id),
+                epoch: self.current_epoch,
+            }
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,13 +105,13 @@ pub enum Outcome {
 pub struct Election {
     settings: ElectionSettings,
     configs: Configs,
-    /// The current epoch when this process started.
-    epoch_at_start: Epoch,
+    /// This server's credentials when its process started.
+    at_start: Candidacy,
     /// The round number (logical clock). Incremented for each election, and raised to match other
     /// servers' rounds. Not persisted.
     clock: i64,
     /// The vote that won this server's last election. [`Election::joined`] updates its epoch.
-    vote: Vote,
+    vote: Option<Vote>,
     /// The servers that agreed with that vote when it won. Empty if there was no election.
     decided_by: BTreeSet<ServerId>,
     counting: Counting,
@@ -163,10 +185,10 @@ impl Configs {
     /// eligible candidate beats such a server or no candidate. Otherwise a server that votes only
     /// in the newer configuration would wait for a candidate with a log as long as its own. Entries
     /// that only such a server has are not committed.
-    fn is_better(&self, vote: &Vote, than: &Vote) -> bool {
+    fn is_better(&self, vote: &Vote, than: Option<Vote>) -> bool {
         let can_win = |vote: &Vote| self.quorums[0].has_weight(vote.leader);
-        let is_unopposed = than.leader == Vote::NOBODY || !can_win(than);
-        can_win(vote) && (is_unopposed || vote.is_better_than(than))
+        let rival = than.filter(can_win);
+        can_win(vote) && rival.is_none_or(|rival| vote.is_better_than(&rival))
     }
 
     /// An unlisted server is a non-voting participant.
@@ -179,17 +201,19 @@ impl Configs {
 /// One leader election. The round number may rise while it runs.
 #[derive(Debug)]
 struct Round {
-    /// This server's vote before it has heard from others.
-    initial: Vote,
-    proposal: Vote,
+    own: Candidacy,
+    /// This server's ballot before it has heard from others.
+    initial: Ballot,
+    /// The best vote of the current round. A lost server adopts none.
+    proposal: Option<Vote>,
     /// Votes of the current round, from servers in any state.
     received: BTreeMap<ServerId, Received>,
     /// The last notification of each server that has a leader.
     established: BTreeMap<ServerId, Received>,
     /// The leader that this server lost before this election. The election does not wait for its
     /// vote.
-    lost: Option<ServerId>,
-    lost_voters: LostVoters,
+    former_leader: Option<ServerId>,
+    others: LookingVoters,
     deferral: Deferral,
     /// If this server is a newcomer: the voters that have shown data, and until when that counts.
     voters_with_data: BTreeMap<ServerId, PeerTime>,
@@ -204,6 +228,11 @@ struct Round {
 }
 
 impl Round {
+    /// The proposal, or why this server has none.
+    fn ballot(&self) -> Ballot {
+        self.proposal.map_or(self.initial, Ballot::For)
+    }
+
     /// A voter's first notification ends the backoff. After an outage the others may decide before
     /// this server's proposal arrives, or respond while their epochs still differ, and they say no
     /// more unless they are asked again.
@@ -245,14 +274,9 @@ impl Election {
         Election {
             settings,
             configs: Configs::new(committed, last_seen),
-            epoch_at_start: candidacy.current_epoch,
+            at_start: candidacy,
             clock: 0,
-            vote: Vote {
-                leader: settings.id,
-                zxid: candidacy.zxid,
-                round: 0,
-                peer_epoch: candidacy.current_epoch,
-            },
+            vote: None,
             decided_by: BTreeSet::new(),
             counting: Counting::IntactVoters,
             is_lossless: false,
@@ -289,12 +313,12 @@ impl Election {
         self.phase = Phase::Waiting;
     }
 
-    /// Starts an election. `lost` is the leader that this server lost.
+    /// Starts an election. `former_leader` is the leader that this server lost.
     pub fn look(
         &mut self,
         now: PeerTime,
         candidacy: Candidacy,
-        lost: Option<ServerId>,
+        former_leader: Option<ServerId>,
         out: &mut Vec<Output>,
     ) {
         self.clock = self.clock.saturating_add(1);
@@ -302,40 +326,31 @@ impl Election {
 
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
-        let yielding = self
-            .yield_for
-            .take()
-            .map(|length| Yielding::new(candidacy, length));
+        let yielding = self.yield_for.take().map(Yielding::new);
         let is_candidate =
             self.configs.quorums[0].is_voter(id) && yielding.is_none() && !self.abstains;
-        let initial = Vote {
-            leader: if is_candidate { id } else { Vote::NOBODY },
-            zxid: if is_observer {
-                Vote::NO_HISTORY
-            } else {
-                candidacy.zxid
-            },
-            round: self.clock,
-            peer_epoch: if is_observer {
-                Vote::NO_EPOCH
-            } else {
-                candidacy.current_epoch
-            },
+        let initial = if is_observer {
+            Ballot::Observer
+        } else if is_candidate {
+            candidacy.ballot(id, self.clock)
+        } else {
+            candidacy.ballot(id, self.clock).withheld()
         };
 
         let resend_interval = self.settings.min_notification;
         let mut round = Round {
+            own: candidacy,
             initial,
-            proposal: initial,
+            proposal: initial.vote(),
             received: BTreeMap::new(),
             established: BTreeMap::new(),
-            lost,
-            lost_voters: LostVoters::default(),
+            former_leader,
+            others: LookingVoters::default(),
             deferral: Deferral::None,
             voters_with_data: BTreeMap::new(),
             yielding,
             resend_interval,
-            quick_resends: if is_observer && lost.is_some() {
+            quick_resends: if is_observer && former_leader.is_some() {
                 OBSERVER_QUICK_RESENDS
             } else {
                 0
@@ -351,7 +366,12 @@ impl Election {
 
     /// Settles without an election, because the previous leader designated the new one.
     pub(crate) fn designate(&mut self, vote: Vote, out_of: Status) {
-        self.vote = vote;
+        self.vote = Some(vote);
+        self.settle(out_of);
+    }
+
+    /// Settles on the last leader again, without an election.
+    pub(crate) fn settle(&mut self, out_of: Status) {
         self.decided_by.clear();
         self.counting = Counting::IntactVoters;
         self.invites = false;
@@ -364,11 +384,10 @@ impl Election {
     /// Java waits 200 ms for a better vote. One that arrives as that wait ends can turn some voters
     /// and not others, and leave a leader without followers until `initLimit`. A restarted JVM is
     /// too slow to meet that moment.
-    pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Notification) -> bool {
+    pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Report) -> bool {
         let is_first_round = matches!(self.phase, Phase::Looking(_)) && self.clock == 1;
         let is_java_voter = said.trailer.is_none() && self.configs.is_voter(from);
-        let is_in_later_round =
-            said.state == PeerState::Looking && said.election_epoch > self.clock;
+        let is_in_later_round = said.state == PeerState::Looking && said.round > self.clock;
         is_first_round && is_java_voter && is_in_later_round
     }
 
@@ -380,13 +399,20 @@ impl Election {
     /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare
     /// the epochs that members report.
     pub fn joined(&mut self, epoch: Epoch) {
-        self.vote.peer_epoch = epoch;
+        if let Some(vote) = &mut self.vote {
+            vote.peer_epoch = epoch;
+        }
         self.invites = false;
     }
 
-    /// The vote that this server reports to LOOKING servers.
-    pub fn vote(&self) -> Vote {
+    /// The vote that won this server's last election.
+    pub fn vote(&self) -> Option<Vote> {
         self.vote
+    }
+
+    /// The round of that vote, or 0.
+    pub(crate) fn decided_round(&self) -> i64 {
+        self.vote.map_or(0, |vote| vote.round)
     }
 
     pub fn deadline(&self) -> Option<PeerTime> {
@@ -410,14 +436,14 @@ impl Election {
             && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= now)
         {
-            self.look(now, yielding.own, None, out);
+            self.look(now, round.own, None, out);
         }
 
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => {
                 election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
                 election.is_lossless = !election.is_quorum_lost(round);
-                Some(round.proposal)
+                round.proposal
             }
             Wake::Repeat(at) if now >= at => {
                 if round.quick_resends > 0 {
@@ -425,7 +451,7 @@ impl Election {
                 } else {
                     let is_holding_back = election.abstains
                         || round.deferral.is_waiting()
-                        || round.founds_beside_data(&round.proposal);
+                        || round.founds_beside_data(round.ballot());
                     let interval_max = if is_holding_back {
                         ABSTAINING_RESEND_MAX
                     } else {
@@ -450,7 +476,7 @@ impl Election {
         &mut self,
         now: PeerTime,
         from: ServerId,
-        notification: &Notification,
+        notification: &Report,
         out: &mut Vec<Output>,
     ) -> Option<Outcome> {
         if let Some(config) = self.newer_config(notification) {
@@ -461,17 +487,18 @@ impl Election {
             // New servers and observers only want to learn who the leader is. Their votes are
             // ignored.
             if self.answers_non_voter(notification) {
-                let round = self.clock;
-                self.tell(from, Vote { round, ..self.vote }, self.state(), out);
+                let first = self.at_start.ballot(self.settings.id, self.clock);
+                let ballot = self.vote.map_or(first, Ballot::For);
+                self.tell(from, ballot, self.clock, self.state(), out);
             }
             return None;
         }
 
         match self.phase {
             Phase::Waiting => None,
-            Phase::Settled(state) => {
+            Phase::Settled(_) => {
                 if notification.state == PeerState::Looking {
-                    self.tell(from, self.vote, state, out);
+                    self.tell_leader(from, out);
                 }
                 None
             }
@@ -480,7 +507,7 @@ impl Election {
                 election.note_data(now, round, from, notification);
 
                 let has_changed = election.note_report(round, from, notification);
-                if has_changed && round.lost_voters.contains(from) {
+                if has_changed && round.others.is_lost(from) {
                     election.discard_votes(now, round, from, notification, out);
                 }
                 if invitation(from, notification).is_none() {
@@ -489,10 +516,10 @@ impl Election {
 
                 let needs_response = notification.state == PeerState::Looking
                     && (election.must_report_presence(round, from, notification)
-                        || notification.election_epoch < election.clock);
+                        || notification.round < election.clock);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if needs_response && election.configs.is_voter(election.settings.id) {
-                    election.tell(from, election.announced(round), PeerState::Looking, out);
+                    election.tell_proposal(from, round, out);
                 }
 
                 let decided = election.weigh(now, round, from, notification, out);
@@ -503,7 +530,7 @@ impl Election {
 
     /// Whether to respond to a non-voter. Java always responds, but the notification may itself be
     /// a response, and then the two servers loop forever.
-    fn answers_non_voter(&self, notification: &Notification) -> bool {
+    fn answers_non_voter(&self, notification: &Report) -> bool {
         let is_voter = self.configs.is_voter(self.settings.id);
         let is_outdated = |config: Membership| config.version < self.configs.committed.version;
         let has_leader = matches!(self.phase, Phase::Settled(_));
@@ -542,17 +569,17 @@ impl Election {
         let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
         self.decided_by = agreeing.map(|(voter, _)| *voter).collect();
 
-        self.vote = vote;
+        self.vote = Some(vote);
         let leads_from_copy = vote.leader == id && self.has_copy();
         self.invites = self.counting != Counting::IntactVoters || leads_from_copy;
-        self.has_lost_voters = self.invites || !round.lost_voters.is_empty();
+        self.has_lost_voters = self.invites || round.others.has_lost_voter();
         self.phase = Phase::Settled(peer_state(status));
         Some(Outcome::Decided(status))
     }
 
     /// The notification's configuration, if this server has to adopt it. An unparsable one is
     /// ignored.
-    fn newer_config(&self, notification: &Notification) -> Option<Membership> {
+    fn newer_config(&self, notification: &Report) -> Option<Membership> {
         let is_looking = !matches!(self.phase, Phase::Settled(_));
         let may_adopt = is_looking && self.settings.reconfig_enabled;
         let text = notification.config.as_ref()?;
@@ -571,24 +598,45 @@ impl Election {
         }
     }
 
-    fn tell(&self, to: ServerId, vote: Vote, state: PeerState, out: &mut Vec<Output>) {
+    /// Tells a server which leader this one has, if any.
+    fn tell_leader(&self, to: ServerId, out: &mut Vec<Output>) {
+        if let (Phase::Settled(state), Some(vote)) = (&self.phase, self.vote) {
+            self.tell(to, Ballot::For(vote), vote.round, *state, out);
+        }
+    }
+
+    fn tell_proposal(&self, to: ServerId, round: &Round, out: &mut Vec<Output>) {
+        let ballot = if round.deferral.is_waiting() {
+            round.ballot().deferred()
+        } else {
+            round.ballot()
+        };
+        self.tell(to, ballot, self.clock, PeerState::Looking, out);
+    }
+
+    fn tell(
+        &self,
+        to: ServerId,
+        ballot: Ballot,
+        round: i64,
+        state: PeerState,
+        out: &mut Vec<Output>,
+    ) {
         let mut trailer = self.trailer.clone();
         if let Some(trailer) = &mut trailer {
             trailer.counts_lost_voters = self.invites && state == PeerState::Leading;
             trailer.is_lossless = trailer.counts_lost_voters && self.is_lossless;
         }
 
-        let notification = Notification {
+        let report = Report {
             state,
-            leader: vote.leader,
-            zxid: vote.zxid,
-            election_epoch: vote.round,
-            peer_epoch: vote.peer_epoch,
+            round,
+            ballot,
             version: Notification::VERSION,
             config: Some(self.configs.text.clone()),
             trailer,
         };
-        out.push(Output::Notify(to, notification));
+        out.push(Output::Notify(to, report.into()));
     }
 
     /// Sends the proposal to all other voters, and counts this server's own vote.
@@ -596,15 +644,14 @@ impl Election {
         let id = self.settings.id;
         let voters = self.configs.voters();
         for voter in voters.iter().filter(|voter| **voter != id) {
-            self.tell(*voter, self.announced(round), PeerState::Looking, out);
+            self.tell_proposal(*voter, round, out);
         }
 
-        let are_both_voters =
-            self.configs.is_voter(id) && self.configs.is_voter(round.proposal.leader);
-        let are_both_intact =
-            round.proposal.zxid != Vote::LOST_DATA && round.initial.zxid != Vote::LOST_DATA;
-        if are_both_voters && are_both_intact {
-            round.received.insert(id, looking(round.proposal));
+        if let Some(proposal) = round.proposal
+            && self.configs.is_voter(id)
+            && self.configs.is_voter(proposal.leader)
+        {
+            round.received.insert(id, looking(proposal));
         }
     }
 
@@ -616,29 +663,29 @@ impl Election {
         now: PeerTime,
         round: &mut Round,
         from: ServerId,
-        notification: &Notification,
+        notification: &Report,
         out: &mut Vec<Output>,
     ) -> Option<Vote> {
-        let vote = Vote::of(notification);
-        let mut is_refused = false;
+        let is_looking = notification.state == PeerState::Looking;
+        if let Some(yielding) = round.yielding.as_mut().filter(|_| is_looking) {
+            yielding.voter_looks(now);
+        }
+        let vote = notification.ballot.vote()?;
+
         // A server yields after it has led without keeping a quorum of followers. It must not help
         // to elect itself again, nor a candidate with an older history than its own.
-        if let Some(yielding) = &mut round.yielding
-            && notification.state == PeerState::Looking
-        {
-            yielding.voter_looks(now);
-            is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
-        }
+        let is_refused = is_looking
+            && round.yielding.is_some()
+            && (vote.leader == self.settings.id || !yielding::accepts(round.own, &vote));
 
         // A lost voter may have acknowledged what only an absent voter still has. So a vote by that
         // voter, or for it, could elect a leader that lacks a committed write (P2). Only LOOKING
         // voters count as lost: the caller has already removed a sender that now leads from a copy,
         // so its invitation passes.
-        if round.lost_voters.contains(from) {
+        if round.others.is_lost(from) {
             return None;
         }
-        let is_for_lost_voter =
-            notification.state == PeerState::Looking && round.lost_voters.contains(vote.leader);
+        let is_for_lost_voter = is_looking && round.others.is_lost(vote.leader);
         if is_refused || is_for_lost_voter || !self.configs.is_voter(vote.leader) {
             return None;
         }
@@ -654,16 +701,16 @@ impl Election {
 
         // Once a quorum agrees, a vote that is no better does not reopen the election.
         if let Wake::Settle(_) = round.wake
-            && !self.configs.is_better(&vote, &round.proposal)
+            && !self.configs.is_better(&vote, round.proposal)
         {
-            if notification.state == PeerState::Looking {
+            if is_looking {
                 // This also records a vote of the current round, so the wait can end as soon as all
                 // voters agree.
                 self.correct(round, from, vote, out);
             } else if notification.state == PeerState::Leading {
                 // If the candidate already leads in this round, this entry makes `finalize_delay`
                 // end the wait.
-                round.established.insert(from, received(notification));
+                round.established.insert(from, received(vote, notification));
             }
             round.wake = Wake::Settle(now + self.finalize_delay(round));
             return None;
@@ -677,7 +724,7 @@ impl Election {
             }
             // An empty newcomer does not follow a leader without a history while some voter shows
             // data, because that would found a second ensemble.
-            _ if round.founds_beside_data(&vote) => None,
+            _ if round.founds_beside_data(notification.ballot) => None,
             PeerState::Following | PeerState::Leading => self.join(round, from, vote, notification),
             PeerState::Observing => None,
         };
@@ -695,25 +742,25 @@ impl Election {
 
     /// Counts the vote of another LOOKING server.
     fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
-        if round.initial.zxid == Vote::LOST_DATA || self.abstains {
+        if round.initial.is_lost() || self.abstains {
             return;
         }
 
         // A server without a candidate announces no round, and so adopts the round of any server
         // that has one.
-        if vote.round < self.clock && round.proposal.leader != Vote::NOBODY {
+        if vote.round < self.clock && round.proposal.is_some() {
             return;
         }
 
         let is_other_round = vote.round != self.clock;
         let rival = if is_other_round {
-            round.initial
+            round.initial.vote()
         } else {
             round.proposal
         };
-        let is_better = self.configs.is_better(&vote, &rival);
-        if is_better && vote.leader == round.initial.leader {
-            self.reject_stale_vote(round, vote, out);
+        let is_better = self.configs.is_better(&vote, rival);
+        if is_better && round.initial.candidate() == Some(vote.leader) {
+            self.reject_stale_vote(round, vote.round, out);
             return;
         }
 
@@ -726,10 +773,8 @@ impl Election {
             self.clock = vote.round;
             round.received.clear();
         }
-        round.proposal = Vote {
-            round: self.clock,
-            ..if is_better { vote } else { rival }
-        };
+        let best = if is_better { Some(vote) } else { rival };
+        round.proposal = best.map(|best| self.in_this_round(best));
         self.propose(round, out);
         round.received.insert(from, looking(vote));
     }
@@ -738,14 +783,18 @@ impl Election {
     /// that long once, but a leader truncated it or the disk lost entries. A new round makes all
     /// servers discard the stale votes. Java adopts such a vote, and may be elected for a log that
     /// it does not have.
-    fn reject_stale_vote(&mut self, round: &mut Round, vote: Vote, out: &mut Vec<Output>) {
-        self.clock = vote.round.saturating_add(1);
+    fn reject_stale_vote(&mut self, round: &mut Round, cast_in: i64, out: &mut Vec<Output>) {
+        self.clock = cast_in.saturating_add(1);
         round.received.clear();
-        round.proposal = Vote {
-            round: self.clock,
-            ..round.initial
-        };
+        round.proposal = round.initial.vote().map(|own| self.in_this_round(own));
         self.propose(round, out);
+    }
+
+    fn in_this_round(&self, vote: Vote) -> Vote {
+        Vote {
+            round: self.clock,
+            ..vote
+        }
     }
 
     /// Responds to a worse vote with the proposal, which the sender may have missed, perhaps
@@ -758,8 +807,8 @@ impl Election {
         }
         let before = round.received.insert(from, looking(vote));
         let is_news = before.is_none_or(|before| before.vote != vote);
-        if is_news && vote != round.proposal {
-            self.tell(from, self.announced(round), PeerState::Looking, out);
+        if is_news && Some(vote) != round.proposal {
+            self.tell_proposal(from, round, out);
         }
     }
 
@@ -770,9 +819,9 @@ impl Election {
         round: &mut Round,
         from: ServerId,
         vote: Vote,
-        notification: &Notification,
+        notification: &Report,
     ) -> Option<Vote> {
-        let heard = received(notification);
+        let heard = received(vote, notification);
         if vote.round == self.clock {
             let unversioned = Received {
                 version: 0,
@@ -818,8 +867,8 @@ impl Election {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may
         // be dead or frozen. The observer still passes votes on: a proposed configuration that the
         // observer has missed may need them.
-        let is_stale = self.only_observes() && round.lost == Some(round.proposal.leader);
-        let waits = round.deferral.is_waiting() || round.founds_beside_data(&round.proposal);
+        let is_stale = self.only_observes() && round.former_leader == round.ballot().candidate();
+        let waits = round.deferral.is_waiting() || round.founds_beside_data(round.ballot());
         if !is_stale && !waits && self.support(round).is_some() {
             round.wake = Wake::Settle(now + self.finalize_delay(round));
         }
@@ -832,14 +881,16 @@ impl Election {
     fn finalize_delay(&self, round: &Round) -> Duration {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
-            said.is_some_and(|said| said.vote == round.proposal) || round.lost_voters.contains(*id)
+            said.is_some_and(|said| Some(said.vote) == round.proposal) || round.others.is_lost(*id)
         };
         let voters = self.configs.voters();
         let is_unanimous = voters
             .iter()
-            .all(|id| round.lost == Some(*id) || agrees(id));
+            .all(|id| round.former_leader == Some(*id) || agrees(id));
 
-        let candidate = round.established.get(&round.proposal.leader);
+        let candidate = round
+            .proposal
+            .and_then(|proposal| round.established.get(&proposal.leader));
         let leads =
             |said: &Received| said.state == PeerState::Leading && said.vote.round == self.clock;
         let has_begun_to_lead = candidate.is_some_and(leads);
@@ -852,7 +903,7 @@ impl Election {
     }
 }
 
-fn config_of(notification: &Notification) -> Option<Membership> {
+fn config_of(notification: &Report) -> Option<Membership> {
     crate::role::membership(notification.config.as_ref()?)
 }
 
@@ -863,9 +914,9 @@ fn supporters(votes: &BTreeMap<ServerId, Received>, heard: &Received) -> impl Fn
     }
 }
 
-fn received(notification: &Notification) -> Received {
+fn received(vote: Vote, notification: &Report) -> Received {
     Received {
-        vote: Vote::of(notification),
+        vote,
         state: notification.state,
         version: notification.version,
     }

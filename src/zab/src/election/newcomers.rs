@@ -6,17 +6,16 @@
 //! history. The response may be forged, or come from a reused address, so the refusal lasts only
 //! while responses arrive. Java has no counterpart.
 
-use base::ids::{ServerId, Zxid};
+use base::ids::ServerId;
 use base::time::PeerTime;
-use proto::election::Notification;
 
 use super::{ABSTENTION_TIMEOUT, Election, Phase, Round};
-use crate::vote::Vote;
+use crate::ballot::{Ballot, Report};
 
 impl Round {
-    /// Whether the winner of this vote would start an empty ensemble beside a voter with data.
-    pub(super) fn founds_beside_data(&self, vote: &Vote) -> bool {
-        !vote.has_history() && !self.voters_with_data.is_empty()
+    /// Whether the winner of this ballot would start an empty ensemble beside a voter with data.
+    pub(super) fn founds_beside_data(&self, ballot: Ballot) -> bool {
+        !ballot.shows_history() && !self.voters_with_data.is_empty()
     }
 }
 
@@ -26,7 +25,7 @@ impl Election {
         let Phase::Looking(round) = &self.phase else {
             return None;
         };
-        if !round.founds_beside_data(&round.proposal) {
+        if !round.founds_beside_data(round.ballot()) {
             return None;
         }
         round.voters_with_data.keys().next().copied()
@@ -38,16 +37,15 @@ impl Election {
         now: PeerTime,
         round: &mut Round,
         from: ServerId,
-        said: &Notification,
+        said: &Report,
     ) {
-        // Observers and lost voters have other zxids.
-        let is_newcomer = round.initial.zxid == Zxid::ZERO
-            && !round.initial.has_history()
+        let is_newcomer = matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. })
+            && !round.initial.shows_history()
             && self.configs.is_voter(self.settings.id)
             && !self.is_declared_new;
         // An empty voter may pass on another's vote.
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
-        let shows_data = !is_empty && Vote::of(said).has_history();
+        let shows_data = !is_empty && said.ballot.shows_history();
         if !is_newcomer || !shows_data {
             round.voters_with_data.remove(&from);
             return;
@@ -56,14 +54,14 @@ impl Election {
         round
             .voters_with_data
             .insert(from, now + ABSTENTION_TIMEOUT);
-        if round.founds_beside_data(&round.proposal) {
+        if round.founds_beside_data(round.ballot()) {
             round.keep_asking(now);
         }
     }
 
     /// Forgets the voters that no longer respond. The votes that have arrived may then be enough.
     pub(super) fn forget_silent_voters(&self, now: PeerTime, round: &mut Round) {
-        let has_waited = round.founds_beside_data(&round.proposal);
+        let has_waited = round.founds_beside_data(round.ballot());
         round.voters_with_data.retain(|_, until| *until > now);
         if has_waited {
             self.settle_if_enough(now, round);

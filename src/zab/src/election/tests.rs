@@ -25,8 +25,16 @@ fn settings(id: i64) -> ElectionSettings {
     }
 }
 
+fn lost_candidacy() -> Candidacy {
+    Candidacy {
+        standing: Standing::Intact.lost(),
+        ..candidacy(1, 0)
+    }
+}
+
 fn candidacy(epoch: i64, zxid: i64) -> Candidacy {
     Candidacy {
+        standing: Standing::Intact,
         zxid: Zxid(zxid),
         current_epoch: Epoch(epoch),
     }
@@ -56,7 +64,7 @@ impl Server {
     fn hears_at(&mut self, now: PeerTime, from: i64, n: Notification) -> Option<Outcome> {
         self.out.clear();
         self.election
-            .on_notification(now, ServerId(from), &n, &mut self.out)
+            .on_notification(now, ServerId(from), &n.into(), &mut self.out)
     }
 
     fn on_time(&mut self, now: PeerTime) -> Option<Outcome> {
@@ -212,7 +220,7 @@ fn stale_vote_for_self_starts_new_round() {
     assert_eq!(server.said()[0], (1, Looking, 2, 5, 5, 1), "a later round");
     server.hears(1, told(Looking, 2, 5, 5, 1));
     assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
-    assert_eq!(server.election.vote().zxid, Zxid(5));
+    assert_eq!(server.election.vote().unwrap().zxid, Zxid(5));
 }
 
 #[test]
@@ -231,7 +239,7 @@ fn quorum_wins_after_finalize_wait() {
     assert_eq!(server.on_time(NOW + WAIT - millis(1)), None);
     assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
     assert_eq!(server.election.deadline(), None);
-    let vote = server.election.vote();
+    let vote = server.election.vote().unwrap();
     assert_eq!(
         (vote.leader, vote.zxid, vote.round, vote.peer_epoch),
         (ServerId(3), Zxid(5), 1, Epoch(1))
@@ -375,7 +383,7 @@ fn proposal_is_resent_with_backoff() {
 #[test]
 fn notifications_do_not_postpone_the_resend() {
     for zxid in [5, -1] {
-        let mut lost = Server::looking(2, candidacy(1, -1));
+        let mut lost = Server::looking(2, lost_candidacy());
         lost.hears_at(NOW + MIN - millis(1), 3, told(Looking, 3, zxid, 1, 1));
         assert_eq!(lost.election.deadline(), Some(NOW + MIN));
     }
@@ -390,7 +398,7 @@ fn votes_that_may_have_lost_data_neither_count_nor_win() {
     server.hears(1, told(Looking, 2, 5, 1, 1));
     assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
 
-    let mut lost = Server::looking(2, candidacy(1, -1));
+    let mut lost = Server::looking(2, lost_candidacy());
     lost.hears(1, told(Looking, 3, 5, 1, 1));
     lost.hears(3, told(Looking, 3, 5, 1, 1));
     assert_eq!(lost.on_time(NOW + WAIT), None);
@@ -675,7 +683,7 @@ fn newer_config_is_returned_only_while_looking() {
     let mut election = Election::new(fixed, candidacy(1, 5), &three(), None);
     election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
     assert_eq!(
-        election.on_notification(NOW, ServerId(3), &with_config, &mut Vec::new()),
+        election.on_notification(NOW, ServerId(3), &with_config.into(), &mut Vec::new()),
         None
     );
 }

@@ -21,7 +21,6 @@ const AFTER_SILENCE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Yielding {
-    pub(super) own: Candidacy,
     length: Duration,
     /// The time starts when another voter is LOOKING. Until then the others may still be dialling
     /// this server.
@@ -29,9 +28,8 @@ pub(super) struct Yielding {
 }
 
 impl Yielding {
-    pub(super) fn new(own: Candidacy, length: Duration) -> Yielding {
+    pub(super) fn new(length: Duration) -> Yielding {
         Yielding {
-            own,
             length,
             until: None,
         }
@@ -40,11 +38,11 @@ impl Yielding {
     pub(super) fn voter_looks(&mut self, now: PeerTime) {
         self.until.get_or_insert(now + self.length);
     }
+}
 
-    /// Whether the candidate lacks nothing that this server has.
-    pub(super) fn accepts(&self, vote: &Vote) -> bool {
-        (vote.peer_epoch, vote.zxid) >= (self.own.current_epoch, self.own.zxid)
-    }
+/// Whether the candidate lacks nothing that this server has.
+pub(super) fn accepts(own: Candidacy, vote: &Vote) -> bool {
+    (vote.peer_epoch, vote.zxid) >= (own.current_epoch, own.zxid)
 }
 
 impl Election {

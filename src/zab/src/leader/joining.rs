@@ -227,15 +227,11 @@ impl Leader {
     /// is safe in an unused epoch. A copy that owes its quorum to empty voters continues none, so
     /// that the absent members keep their data.
     pub(super) fn continued_ensemble(&self, ctx: &Ctx<'_>) -> Option<EnsembleId> {
-        let own = ctx.disk.record().copy_of?;
+        let own = ctx.disk.standing().copy_of()?;
 
         let copy_of = |id| {
-            of_server(&self.links, id)?
-                .1
-                .trailer
-                .as_ref()?
-                .record
-                .copy_of
+            let (_, learner) = of_server(&self.links, id)?;
+            learner.trailer.as_ref()?.record.standing.copy_of()
         };
         let has_copy = |id| id == self.id || copy_of(id) == Some(own);
         let may_continue =

@@ -32,6 +32,7 @@ use base::time::PeerTime;
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
+use proto::additions::standing::{Lead, Standing};
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -138,11 +139,12 @@ impl Leader {
             .map_or(ctx.disk.current_epoch(), Zxid::epoch);
 
         // The leader's own promise counts like that of a learner.
-        let counts = counting != Counting::IntactVoters || ctx.disk.copy_end().is_none();
+        let counts =
+            counting != Counting::IntactVoters || ctx.disk.standing().may_lead() != Lead::FromCopy;
         let own = BTreeSet::from_iter(counts.then_some(id));
 
         let may_have_forgotten_epochs =
-            counting == Counting::AllVoters || ctx.disk.record().copy_of.is_some();
+            counting == Counting::AllVoters || ctx.disk.standing().copy_of().is_some();
         let skipped = if may_have_forgotten_epochs {
             FORGOTTEN_EPOCHS_MAX
         } else {
@@ -369,7 +371,7 @@ impl Leader {
                 let continued = self.continued_ensemble(ctx);
                 identity::choose(self.identities.values().copied(), continued, ctx);
                 let enter = |record: &mut MemberRecord| {
-                    record.mark_intact();
+                    record.standing = Standing::Intact;
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);

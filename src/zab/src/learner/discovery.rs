@@ -5,6 +5,7 @@
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::lease::Lessee;
+use proto::additions::standing::Fetch;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::syncing::Sync;
@@ -96,7 +97,8 @@ impl Learner {
         let last = ctx.disk.log().last();
         let is_from_backup = ctx.disk.is_from_backup(last);
         let prefers_snapshot = self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup;
-        self.wants_snapshot = ctx.disk.may_have_lost_data() || (prefers_snapshot && !may_count);
+        let needs_snapshot = ctx.disk.standing().must_fetch() == Fetch::Snapshot;
+        self.wants_snapshot = needs_snapshot || (prefers_snapshot && !may_count);
 
         let last = if self.wants_snapshot {
             Zxid::NONE

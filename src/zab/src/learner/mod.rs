@@ -22,6 +22,7 @@ mod syncing;
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use discovery::begin_sync;
+use proto::additions::standing::Fetch;
 use proto::additions::timeline::Timeline;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -104,7 +105,7 @@ impl Learner {
         Learner {
             leader,
             is_observer: ctx.configs.is_observer(),
-            wants_snapshot: wants_snapshot || ctx.disk.may_have_lost_data(),
+            wants_snapshot: wants_snapshot || ctx.disk.standing().must_fetch() == Fetch::Snapshot,
             began: ctx.now,
             redial_at: None,
             link: None,

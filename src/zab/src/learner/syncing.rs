@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
-use proto::additions::identity::MemberRecord;
+use proto::additions::standing::{Fetch, Standing};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -56,7 +56,7 @@ impl Learner {
         ctx: &mut Ctx<'_>,
     ) {
         let log = ctx.disk.log();
-        if snapshot > log.last() && !ctx.disk.may_have_lost_data() {
+        if snapshot > log.last() && ctx.disk.standing().must_fetch() == Fetch::Difference {
             ctx.disk.install(link, snapshot, ctx.out);
             self.phase = Phase::Syncing(Sync::new(epoch, snapshot));
             return;
@@ -92,8 +92,8 @@ impl Learner {
         let log = ctx.disk.log();
         let is_kept = |common: &Zxid| {
             let covers_delivered = *common >= ctx.disk.committed();
-            let is_log_trusted =
-                !ctx.disk.may_have_lost_data() && !ctx.disk.is_from_backup(*common);
+            let is_log_trusted = ctx.disk.standing().must_fetch() == Fetch::Difference
+                && !ctx.disk.is_from_backup(*common);
             snapshot < log.last() && covers_delivered && is_log_trusted
         };
         let committed = match common.filter(is_kept) {
@@ -111,7 +111,7 @@ impl Learner {
                 // have acknowledged.
                 if snapshot < log.last() {
                     ctx.disk
-                        .update_record(|record| record.has_lost_data = true, ctx.out);
+                        .update_record(|record| record.standing = record.standing.lost(), ctx.out);
                 }
                 ctx.disk.install(link, snapshot, ctx.out);
                 snapshot
@@ -202,7 +202,8 @@ impl Learner {
 
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a
         // crash.
-        ctx.disk.update_record(MemberRecord::mark_intact, ctx.out);
+        ctx.disk
+            .update_record(|record| record.standing = Standing::Intact, ctx.out);
         // Writes complete in order, so once the epoch is durable, so is the history before it
         // (ZOOKEEPER-4643).
         let epoch = sync.epoch;

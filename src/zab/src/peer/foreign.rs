@@ -15,10 +15,10 @@ use proto::election::{Notification, PeerState};
 
 use super::{Peer, Role};
 use crate::Output;
+use crate::ballot::{Ballot, Report};
 use crate::election::ABSTENTION_TIMEOUT;
 use crate::identity::{self, Exclusion, Foreign};
 use crate::role::End;
-use crate::vote::Vote;
 
 impl Peer {
     /// Why this server stays out, if the reason is that its data is foreign.
@@ -61,7 +61,7 @@ impl Peer {
         &mut self,
         now: PeerTime,
         from: ServerId,
-        said: &mut Notification,
+        said: &mut Report,
         out: &mut Vec<Output>,
     ) -> Result<bool, End> {
         let trailer = said.trailer.as_deref();
@@ -90,8 +90,12 @@ impl Peer {
         self.foreign.remove(&from);
         // A notification that is not foreign shows that the server with this id is no clone.
         self.end_abstention_if(|server, _| server == from, now, out);
-        if self.is_foreign(said.leader) {
-            said.leader = Vote::NOBODY;
+        if said
+            .ballot
+            .candidate()
+            .is_some_and(|id| self.is_foreign(id))
+        {
+            said.ballot = said.ballot.withheld();
         }
         Ok(!is_refusal)
     }
@@ -101,16 +105,14 @@ impl Peer {
             is_refusal: true,
             ..self.disk.trailer()
         };
-        Notification {
+        Notification::from(Report {
             state: PeerState::Looking,
-            leader: Vote::NOBODY,
-            zxid: Vote::NO_HISTORY,
-            election_epoch: 0,
-            peer_epoch: Vote::NO_EPOCH,
+            round: 0,
+            ballot: Ballot::Observer,
             version: Notification::VERSION,
             config: Some(bytes::Bytes::new()),
             trailer: Some(Box::new(trailer)),
-        }
+        })
     }
 
     /// Ends the abstention if `is_gone` holds for the successor and for the time until which it

@@ -17,12 +17,13 @@ use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::additions::identity::{MemberRecord, Trailer};
-use proto::election::{Notification, PeerState};
+use proto::election::PeerState;
 use proto::membership::{Membership, ServerLine};
 use proto::quorum::PacketKind;
 use tree_check::TreeChecker;
 pub use tree_check::TreeVerdict;
 
+use crate::ballot::Report;
 use crate::configs::Configs;
 use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
@@ -74,7 +75,7 @@ pub struct Peer {
     data_dir: DataDirHealth,
 }
 
-type DeferredNotifications = BTreeMap<ServerId, Notification>;
+type DeferredNotifications = BTreeMap<ServerId, Report>;
 
 /// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
@@ -245,24 +246,26 @@ impl Peer {
     fn take(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) -> Result<(), End> {
         match input {
             Input::Tick => return self.tick(now, out),
-            Input::Notification(from, mut notification) => {
-                if !self.screen(now, from, &mut notification, out)? {
+            Input::Notification(from, notification) => {
+                let mut said = Report::from(notification);
+                if !self.screen(now, from, &mut said, out)? {
                     return Ok(());
                 }
 
-                let looks = notification.state == PeerState::Looking;
-                let vote = Vote::of(&notification);
-                self.heard(now, from, notification, out);
+                let looks = said.state == PeerState::Looking;
+                let round = said.round;
+                let ballot = said.ballot;
+                self.heard(now, from, said, out);
 
                 if looks && self.configs.quorum().is_voter(from) {
-                    let is_later_round = vote.round > self.election.vote().round;
+                    let is_later_round = round > self.election.decided_round();
                     if let (Role::Learning(learner), ctx) = self.role(now, out) {
                         learner.other_voter_looks(is_later_round, &ctx);
                     }
                 }
 
                 if looks && self.election.was_decided_by(from) {
-                    let is_taken_back = vote != self.election.vote();
+                    let is_taken_back = ballot.vote() != self.election.vote();
                     let (role, ctx) = self.role(now, out);
                     if let Role::Leading(leader) = role {
                         if is_taken_back {
@@ -430,7 +433,7 @@ impl Peer {
     }
 
     /// Handles a notification from the election port.
-    fn heard(&mut self, now: PeerTime, from: ServerId, said: Notification, out: &mut Vec<Output>) {
+    fn heard(&mut self, now: PeerTime, from: ServerId, said: Report, out: &mut Vec<Output>) {
         if self.election.is_late_for_java(from, &said) {
             self.election.pause();
             self.role = Role::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
@@ -626,9 +629,7 @@ impl Peer {
                 // This server rejoins the same leader, and requests a snapshot. The end of the role
                 // has paused the election, which must be settled again to tell LOOKING servers who
                 // leads.
-                let vote = self.election.vote();
-                let status = self.status_under(leader);
-                self.election.designate(vote, status);
+                self.election.settle(self.status_under(leader));
                 self.join(now, leader, true, out);
             }
             Next::Designated(leader) | Next::HandedOver(leader) => {
@@ -638,7 +639,7 @@ impl Peer {
                 let vote = Vote {
                     leader,
                     zxid: self.disk.log().last(),
-                    round: self.election.vote().round,
+                    round: self.election.decided_round(),
                     peer_epoch: Epoch(-1),
                 };
                 // The election gets the current configurations, which a reconfiguration may just
@@ -677,11 +678,11 @@ impl Peer {
 
     /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch
     /// was entered, even if a crash prevented the epoch file from being written. This does not hold
-    /// for a server that may have lost data. Returns true if there is nothing to repair.
+    /// for a lost server. Returns true if there is nothing to repair.
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let last = self.disk.log().last().epoch();
         let disk = &mut self.disk;
-        if last <= disk.current_epoch() || disk.may_have_lost_data() {
+        if last <= disk.current_epoch() || !disk.standing().has_vote() {
             return true;
         }
 
@@ -872,11 +873,8 @@ impl Peer {
 
 fn candidacy(disk: &Disk) -> Candidacy {
     Candidacy {
-        zxid: if disk.may_have_lost_data() {
-            Vote::LOST_DATA
-        } else {
-            disk.log().last()
-        },
+        standing: disk.standing(),
+        zxid: disk.log().last(),
         current_epoch: disk.current_epoch(),
     }
 }

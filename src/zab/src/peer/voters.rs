@@ -22,9 +22,9 @@
 
 use base::ids::{Epoch, ServerId};
 use proto::additions::identity::Trailer;
-use proto::election::Notification;
 
 use super::{Peer, Role};
+use crate::ballot::Report;
 use crate::role::End;
 use crate::{Mark, Output, vote};
 
@@ -34,7 +34,7 @@ impl Peer {
     pub(super) fn hear_who_had_data(
         &mut self,
         from: ServerId,
-        said: &Notification,
+        said: &Report,
         out: &mut Vec<Output>,
     ) {
         let Some(trailer) = &said.trailer else { return };
@@ -47,11 +47,11 @@ impl Peer {
         // this member already has the leader's complete history, and must not be marked as lost.
         // Imported data brings its own epoch, which proves nothing.
         let is_empty = self.disk.is_empty()
-            && (self.disk.current_epoch() == Epoch(0) || self.disk.record().is_imported);
-        let has_lost_data = is_empty && known.contains(&self.config.id);
+            && (self.disk.current_epoch() == Epoch(0) || self.disk.standing().is_of_unknown_age());
+        let is_lost = is_empty && known.contains(&self.config.id);
         // This says whether the member had the right to vote until now, so it is read before the
         // record changes.
-        let has_voted = !self.disk.may_have_lost_data();
+        let has_voted = self.disk.standing().has_vote();
         let sender = (!trailer.is_empty).then_some(from);
         // After a recovery, this member may lead with the support of empty voters. That must end
         // once a quorum has its history, because the others may then commit writes without this
@@ -62,7 +62,9 @@ impl Peer {
         let configs = &self.configs;
         self.disk.update_record(
             |record| {
-                record.has_lost_data |= has_lost_data;
+                if is_lost {
+                    record.standing = record.standing.lost();
+                }
                 record.is_recovering &= !is_recovered;
                 record.had_data.extend(known.iter().copied().chain(sender));
                 // The id of a removed member is free for a new, empty server.
@@ -74,13 +76,13 @@ impl Peer {
         if !has_voted || matches!(self.role, Role::Stopped) {
             return;
         }
-        let reason = if has_lost_data {
+        let reason = if is_lost {
             format!("server {from} knows that this empty server has had data")
         } else if !is_empty && self.is_stale(from, trailer) {
             let mut record = self.disk.record().clone();
             // The files become a copy of their ensemble, so they may still lead if no voter has a
             // better history.
-            record.copy_of = record.origin();
+            record.standing = record.standing.stale(record.ensemble());
             // Only one member's claim supports this, so a restart must undo it. The record, with
             // any later changes, stays in memory until a leader's history replaces the data.
             self.disk.assume_data_lost(record);
@@ -96,7 +98,7 @@ impl Peer {
     /// If so, the others may serve without this member, which must no longer count on empty voters
     /// after a recovery.
     fn has_history_reached_quorum(&self, from: ServerId, said: &Trailer) -> bool {
-        let has_history = !said.is_empty && !said.record.has_lost_data;
+        let has_history = !said.is_empty && said.record.standing.has_vote();
         let is_reached =
             |id| [self.config.id, from].contains(&id) || said.record.reached.contains_key(&id);
         has_history

@@ -37,7 +37,7 @@ impl Store {
             current_epoch: self.current,
             log,
             delivered: self.tree_zxid,
-            may_have_lost_data: false,
+            starts_lost: false,
             is_declared_new: self.is_declared_new,
             is_restored: self.is_restored,
             record: self.record.clone(),

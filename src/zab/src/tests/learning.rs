@@ -575,7 +575,7 @@ fn unexpected_connection_is_closed() {
 #[test]
 fn a_server_that_may_have_lost_data_does_not_vote_and_gets_a_snapshot() {
     let mut durable = used(3, 3);
-    durable.may_have_lost_data = true;
+    durable.starts_lost = true;
     let mut script = Script::new(config(1, members(3, 0)), durable);
     let mut out = Vec::new();
     script.peer.step(script.now, Input::Tick, &mut out);
@@ -654,7 +654,7 @@ fn interrupted_sync_keeps_log_that_is_out_of_space() {
 #[test]
 fn server_that_may_have_lost_data_does_not_vote_after_interrupted_sync() {
     let mut durable = fresh();
-    durable.may_have_lost_data = true;
+    durable.starts_lost = true;
     let mut script = Script::asking(durable, 2);
     script.up(PacketKind::SNAP, z(1, 3));
     assert_eq!(script.up_proposal(z(1, 4)), NONE);
@@ -674,7 +674,7 @@ fn server_that_may_have_lost_data_does_not_vote_after_interrupted_sync() {
 #[test]
 fn a_server_that_may_have_lost_data_does_not_vote_with_a_history_that_has_a_hole() {
     let mut durable = fresh();
-    durable.may_have_lost_data = true;
+    durable.starts_lost = true;
     let mut script = Script::asking(durable, 2);
     script.up(PacketKind::SNAP, z(1, 3));
     script.up_proposal(z(1, 5));
@@ -846,7 +846,7 @@ fn long_history_after_snapshot_is_written_once_past_local_log() {
 #[test]
 fn a_server_that_may_have_lost_data_does_not_count_with_a_part_of_a_long_history() {
     let mut durable = fresh();
-    durable.may_have_lost_data = true;
+    durable.starts_lost = true;
     let mut script = Script::asking(durable, 2);
     script.up(PacketKind::SNAP, z(1, 3));
     script.step(very_long_proposal(z(1, 4)));

@@ -1,6 +1,7 @@
 //! Members that come back without their data.
 
 use proto::additions::identity::{MemberRecord, Trailer};
+use proto::additions::standing::Standing;
 
 use super::cluster::{Cluster, Store};
 use super::*;
@@ -23,7 +24,7 @@ fn had_data(cluster: &Cluster, id: i64) -> Vec<i64> {
 }
 
 fn has_lost_data(cluster: &Cluster, id: i64) -> bool {
-    cluster.nodes[&id].store.record.has_lost_data
+    !cluster.nodes[&id].store.record.standing.has_vote()
 }
 
 fn assert_no_leader(cluster: &mut Cluster) {
@@ -134,8 +135,7 @@ fn set_back(cluster: &mut Cluster, id: i64) {
     let record = &mut cluster.nodes.get_mut(&id).unwrap().store.record;
     *record = MemberRecord {
         timeline: record.timeline.clone(),
-        is_imported: true,
-        copy_of: record.origin(),
+        standing: record.standing.set_back(record.ensemble()),
         ..MemberRecord::default()
     };
 }
@@ -182,7 +182,9 @@ fn copies_wait_for_all_voters_and_go_on_with_the_newest() {
         for (id, node) in &cluster.nodes {
             assert_eq!(node.store.tree.len(), 6);
             assert_eq!(node.store.record.identity, ensemble);
-            assert!(!has_lost_data(&cluster, *id) && node.store.record.copy_of.is_none());
+            assert!(
+                !has_lost_data(&cluster, *id) && node.store.record.standing.copy_of().is_none()
+            );
             assert!(cluster.peer(*id).may_have_lost_writes());
         }
     }
@@ -482,7 +484,8 @@ fn copy_with_a_later_epoch_file_does_not_beat_a_longer_log() {
 fn copy_of_another_ensemble_neither_leads_nor_is_overwritten() {
     for order in [[1, 2, 3], [3, 2, 1], [1, 3, 2]] {
         let mut cluster = restored(order, &[1, 2]);
-        cluster.nodes.get_mut(&1).unwrap().store.record.copy_of = Some(EnsembleId(0xf));
+        cluster.nodes.get_mut(&1).unwrap().store.record.standing =
+            Standing::SetBack(EnsembleId(0xf));
         [3, 2, 1].into_iter().for_each(|id| cluster.start(id));
         assert_no_leader(&mut cluster);
     }
@@ -734,7 +737,7 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     cluster.crash(2);
     cluster.wipe(3);
     cluster.nodes.get_mut(&2).unwrap().store.record = MemberRecord {
-        is_imported: true,
+        standing: Standing::Imported,
         ..Default::default()
     };
     cluster.start(1);

@@ -30,7 +30,7 @@ fn assert_nothing_is_founded(cluster: &mut Cluster) {
     cluster.pass(LONG);
     for id in [4, 5] {
         assert_eq!(cluster.peer(id).current_epoch(), Epoch::ZERO);
-        assert!(!cluster.peer(id).record().has_lost_data);
+        assert!(cluster.peer(id).record().standing.has_vote());
     }
 }
 

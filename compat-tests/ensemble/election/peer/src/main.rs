@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{Clock, millis};
 use net::election::{ElectionNet, ElectionNetConfig};
+use proto::additions::standing::Standing;
 use proto::membership::Membership;
 use zab::Output;
 use zab::election::{Candidacy, Election, ElectionSettings, Outcome};
@@ -25,6 +26,7 @@ fn main() {
     let committed: Membership = text.parse().expect("members");
     let number = |text: &str| text.parse::<i64>().expect("a number");
     let candidacy = Candidacy {
+        standing: Standing::Intact,
         zxid: Zxid(number(zxid)),
         current_epoch: Epoch(number(epoch)),
     };
@@ -80,7 +82,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         let outcome = tokio::select! {
             (from, notification) = inbox.recv() => {
                 println!("heard {from} {:?} {}", notification.state, notification.leader);
-                election.on_notification(clock.now(), from, &notification, &mut out)
+                election.on_notification(clock.now(), from, &notification.into(), &mut out)
             }
             () = silence => election.on_time(clock.now(), &mut out),
         };

@@ -16,6 +16,7 @@ use context::settings::rules;
 use datatree::session::RESTORED_TIMEOUT;
 use datatree::tree::Tree;
 use proto::additions::identity::MemberRecord;
+use proto::additions::standing::Standing;
 use server::storage_config;
 use storage::view::View;
 use storage::{Epochs, Install, Storage, StorageConfig, repair};
@@ -128,8 +129,13 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
 }
 
 fn record(config: &Config) -> MemberRecord {
+    let standing = if config.is_distributed() {
+        Standing::Imported
+    } else {
+        Standing::Intact
+    };
     MemberRecord {
-        is_imported: config.is_distributed(),
+        standing,
         ..MemberRecord::default()
     }
 }

@@ -61,7 +61,7 @@ impl Member {
     }
 
     fn ensemble(&self) -> Option<EnsembleId> {
-        self.history.record.identity.map(|identity| identity.id)
+        self.history.record.ensemble()
     }
 
     fn confirmed(&self) -> Option<EnsembleId> {
@@ -100,7 +100,7 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     let Some(identity) = theirs
         .record
         .identity
-        .filter(|_| !theirs.record.has_lost_data)
+        .filter(|_| theirs.record.standing.has_vote())
     else {
         return JoinVerdict::Refuse(format!(
             "server {id} has no ensemble's history to give. Name the member that was recovered, or one that serves"
@@ -109,9 +109,9 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
 
     let ours = &own.history;
     let is_same_history = own.ensemble() == Some(identity.id) && !own.has_forked_from(source);
-    let is_intact = !ours.is_unused && !ours.is_damaged && !ours.record.has_lost_data;
+    let is_intact = !ours.is_unused && !ours.is_damaged && ours.record.standing.has_vote();
     // An interrupted join may have left some of the old files.
-    let has_data = !ours.is_unused && ours.record.awaits.is_none();
+    let has_data = !ours.is_unused && ours.record.standing.awaits().is_none();
     let is_recovered = source.succeeds(own);
 
     // Such a member gives up nothing, and the source may need its vote in order to serve. A newer
@@ -175,12 +175,12 @@ impl Survey {
     pub(super) fn successor(&self) -> Option<&Member> {
         let own = &self.own;
         let is_awaited = |other: &Member| {
-            own.history.record.awaits.is_some() && other.ensemble() == own.ensemble()
+            own.history.record.standing.awaits().is_some() && other.ensemble() == own.ensemble()
         };
         // A member that has only joined so far has none of the recovered data.
         let mut with_data = self
             .reports()
-            .filter(|other| !other.history.record.has_lost_data);
+            .filter(|other| other.history.record.standing.has_vote());
         with_data.find(|other| other.succeeds(own) || is_awaited(other))
     }
 
@@ -272,12 +272,12 @@ impl Survey {
                     reach(other),
                 )
             });
-            let has_replaced_data = record.is_imported && had_data;
+            let has_replaced_data = record.standing.is_of_unknown_age() && had_data;
             // A member adopts a newer list, but not one that the operator has edited here.
             let list = &self.own.list;
             let shares_list =
                 member.list.version < list.version || member.list.voter_ids().eq(list.voter_ids());
-            shares_list && !(record.has_lost_data || is_stale || has_replaced_data)
+            shares_list && record.standing.has_vote() && !is_stale && !has_replaced_data
         };
 
         let is_opaque = |(other, response): &(ServerId, Response)| {
