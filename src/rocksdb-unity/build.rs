@@ -234,7 +234,14 @@ fn compile_library(mut compiler: cc::Build, sources: Vec<Source>) -> Result<(), 
         let cold = compile(&compiler, 0, split(cold, part_bytes));
         (hot.join().expect("the thread only calls `cc`"), cold)
     });
-    write_library(&hot?, &cold?)
+    if is_for_macos() {
+        return write_archive(compiler, &hot?, &cold?);
+    }
+    write_linker_script(&hot?, &cold?)
+}
+
+fn is_for_macos() -> bool {
+    env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "macos")
 }
 
 /// Clang compiles unoptimised code much faster than g++. Use Clang if it works on this machine,
@@ -290,7 +297,7 @@ fn compile(
 ///   which must be the optimised copy.
 /// - The linker sees this library after all crates, including `lz4-sys`, and GNU ld does not rescan
 ///   earlier libraries.
-fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
+fn write_linker_script(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
     // Omit the directories, which are on the search path anyway, so that the target directory can
     // be moved. Quote the names, because GNU ld would drop a leading digit.
     let objects = hot.iter().chain(cold).filter_map(|file| file.file_name());
@@ -299,6 +306,17 @@ fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
         .map(|name| format!("INPUT(\"{}\")\n", name.display()))
         .collect();
     write_if_changed(Path::new("librocksdb.a"), &script)
+}
+
+/// Writes `librocksdb.a` as an archive, because Apple's linker reads no scripts. That linker
+/// rescans libraries, but may keep the unoptimised copy of a function from a header.
+fn write_archive(mut compiler: cc::Build, hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
+    compiler
+        .objects(hot.iter().chain(cold))
+        // `librocksdb-sys` names the library to the linker.
+        .cargo_metadata(false)
+        .try_compile("rocksdb")
+        .map_err(|error| format!("cannot write librocksdb.a: {error}"))
 }
 
 struct Source {
@@ -364,15 +382,35 @@ fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
     split
 }
 
-/// Mirrors the settings of `build_rocksdb` in `librocksdb-sys`'s build script, for Linux with the
-/// `lz4` feature.
+/// Mirrors the settings of `build_rocksdb` in `librocksdb-sys`'s build script, for Linux or macOS
+/// with the `lz4` feature.
 fn compiler(package: &Path) -> Result<cc::Build, String> {
     let target = variable("TARGET")?;
-    if !target.contains("linux") {
+    let of_system: &[&str] = if target.contains("linux") {
+        &[
+            "OS_LINUX",
+            "ROCKSDB_PLATFORM_POSIX",
+            "ROCKSDB_LIB_IO_POSIX",
+            "ROCKSDB_SCHED_GETCPU_PRESENT",
+            "ROCKSDB_AUXV_GETAUXVAL_PRESENT",
+            "ROCKSDB_FALLOCATE_PRESENT",
+            "ROCKSDB_RANGESYNC_PRESENT",
+        ]
+    } else if is_for_macos() {
+        &[
+            "OS_MACOSX",
+            "ROCKSDB_PLATFORM_POSIX",
+            "ROCKSDB_LIB_IO_POSIX",
+            // `librocksdb-sys` lacks this. A plain fsync on macOS leaves the data in the disk's
+            // cache.
+            "HAVE_FULLFSYNC",
+        ]
+    } else {
         return Err(format!(
-            "RocksDB is compiled in large files on Linux alone, not for {target}: set ROCKSDB_COMPILE=1"
+            "RocksDB is compiled in large files for Linux and macOS alone, not for {target}: set ROCKSDB_COMPILE=1"
         ));
-    }
+    };
+
     let mut build = cc::Build::new();
     build
         .cpp(true)
@@ -393,15 +431,11 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
         ("LZ4", Some("1")),
         ("HAVE_ALIGNED_NEW", None),
         ("HAVE_UINT128_EXTENSION", None),
-        ("OS_LINUX", None),
-        ("ROCKSDB_PLATFORM_POSIX", None),
-        ("ROCKSDB_LIB_IO_POSIX", None),
-        ("ROCKSDB_SCHED_GETCPU_PRESENT", None),
-        ("ROCKSDB_AUXV_GETAUXVAL_PRESENT", None),
-        ("ROCKSDB_FALLOCATE_PRESENT", None),
-        ("ROCKSDB_RANGESYNC_PRESENT", None),
     ] {
         build.define(name, value);
+    }
+    for name in of_system {
+        build.define(name, None);
     }
 
     let features = env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
