@@ -10,7 +10,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES, TICK};
-use crate::epoll::{Epoll, uptime};
+use crate::poller::{Poller, uptime};
 use crate::report::Meter;
 use crate::wire;
 
@@ -21,10 +21,10 @@ struct Slot {
 }
 
 pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
-    let mut epoll = Epoll::new()?;
+    let mut poller = Poller::new()?;
     let mut slots = Vec::new();
     for token in 0..limits.connections {
-        slots.push(Some(open(limits, &epoll, token)?));
+        slots.push(Some(open(limits, &poller, token)?));
     }
 
     let period = limits.period();
@@ -34,7 +34,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     let mut ready = Vec::new();
     let mut last_progress = uptime();
     while left > 0 {
-        epoll.wait(TICK, &mut ready)?;
+        poller.wait(TICK, &mut ready)?;
         for &(token, readable, ended) in &ready {
             let Some(slot) = &mut slots[token] else {
                 continue;
@@ -72,7 +72,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
 
             let is_finished = ended && slot.frames == 2;
             if still_open && !is_finished {
-                slot.conn.flush(&epoll, token)?;
+                slot.conn.flush(&poller, token)?;
             } else {
                 ensure!(
                     slot.frames == 2,
@@ -81,7 +81,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 );
                 // The server has closed its end. A reset frees our port at once, without TIME_WAIT.
                 slots[token] = if sending {
-                    Some(open(limits, &epoll, token)?)
+                    Some(open(limits, &poller, token)?)
                 } else {
                     None
                 };
@@ -100,7 +100,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
     Ok(())
 }
 
-fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
+fn open(limits: &Limits, poller: &Poller, token: usize) -> Result<Slot> {
     let begun = uptime();
     let server = limits.server(token);
     let mut conn = if server.uses_tls() {
@@ -115,9 +115,9 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
     };
 
     SockRef::from(&conn.fd()).set_linger(Some(Duration::ZERO))?;
-    epoll.add(conn.fd(), token)?;
-    // On loopback the connection is already established. Otherwise epoll reports it later.
-    conn.flush(epoll, token)?;
+    poller.add(conn.fd(), token)?;
+    // On loopback the connection is already established. Otherwise the poller reports it later.
+    conn.flush(poller, token)?;
 
     Ok(Slot {
         conn,

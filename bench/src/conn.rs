@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use anyhow::{Context, Result, bail};
 
 use crate::engine::Limits;
-use crate::epoll::Epoll;
+use crate::poller::Poller;
 use crate::server::Stream;
 use crate::wire;
 
@@ -126,7 +126,7 @@ impl Conn {
     }
 
     /// Sends as much of `out` as the socket takes.
-    pub fn flush(&mut self, epoll: &Epoll, token: usize) -> Result<()> {
+    pub fn flush(&mut self, poller: &Poller, token: usize) -> Result<()> {
         while self.sent < self.out.len() {
             match self.stream.write(&self.out[self.sent..]) {
                 Ok(0) => bail!("the server takes no more bytes"),
@@ -149,7 +149,7 @@ impl Conn {
         }
         if blocked != self.waits_for_write {
             self.waits_for_write = blocked;
-            epoll.modify(self.fd(), token, blocked)?;
+            poller.modify(self.fd(), token, blocked)?;
         }
         Ok(())
     }

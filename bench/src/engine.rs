@@ -8,10 +8,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use platform::signals::{catch_interrupt, is_interrupted};
+use platform::timer::Timer;
 
 use crate::Server;
 use crate::conn::Conn;
-use crate::epoll::{Epoll, Interrupt, Timer, uptime};
+use crate::poller::{Poller, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply};
 
@@ -98,7 +100,7 @@ struct Run<'a, W> {
     waiting: Vec<VecDeque<InFlight>>,
     in_flight: usize,
     sending: bool,
-    epoll: Epoll,
+    poller: Poller,
     last_reply: Duration,
 }
 
@@ -112,7 +114,7 @@ pub(crate) fn run<W: Workload>(limits: &Limits, work: W, meter: &mut Meter) -> R
         conns,
         in_flight: 0,
         sending: true,
-        epoll: Epoll::new()?,
+        poller: Poller::new()?,
         last_reply: uptime(),
     };
 
@@ -123,16 +125,13 @@ pub(crate) fn run<W: Workload>(limits: &Limits, work: W, meter: &mut Meter) -> R
 impl<W: Workload> Run<'_, W> {
     fn drive(&mut self) -> Result<()> {
         for (token, conn) in self.conns.iter().enumerate() {
-            self.epoll.add(conn.fd(), token)?;
+            self.poller.add(conn.fd(), token)?;
         }
         let timer = Timer::new()?;
         let timer_token = self.conns.len();
-        self.epoll.add(timer.fd(), timer_token)?;
+        self.poller.add(&timer, timer_token)?;
         // The first SIGINT ends the measurement, and a second one the process.
-        let interrupt = Interrupt::new()?;
-        let interrupt_token = timer_token + 1;
-        self.epoll.add(interrupt.fd(), interrupt_token)?;
-        let mut interrupt = Some(interrupt);
+        let mut interrupt = Some(catch_interrupt());
 
         let begun = uptime();
         let period = self.limits.period();
@@ -144,7 +143,7 @@ impl<W: Workload> Run<'_, W> {
         if self.limits.rate.is_none() {
             for token in 0..self.conns.len() {
                 self.issue(token, self.limits.depth, uptime());
-                self.conns[token].flush(&self.epoll, token)?;
+                self.conns[token].flush(&self.poller, token)?;
             }
         }
 
@@ -179,7 +178,7 @@ impl<W: Workload> Run<'_, W> {
                     self.in_flight
                 );
                 for token in to_flush {
-                    self.conns[token].flush(&self.epoll, token)?;
+                    self.conns[token].flush(&self.poller, token)?;
                 }
             }
 
@@ -188,18 +187,18 @@ impl<W: Workload> Run<'_, W> {
             } else {
                 TICK
             };
-            self.epoll.wait(wait, &mut ready)?;
+            self.poller.wait(wait, &mut ready)?;
+            if is_interrupted() {
+                interrupt = None;
+            }
             for &(token, readable, _) in &ready {
-                if token == interrupt_token {
-                    interrupt = None;
-                }
-                if token >= timer_token {
+                if token == timer_token {
                     continue;
                 }
                 if readable {
                     self.receive(token, &mut scratch)?;
                 }
-                self.conns[token].flush(&self.epoll, token)?;
+                self.conns[token].flush(&self.poller, token)?;
             }
 
             let now = uptime();

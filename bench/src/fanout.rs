@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use crate::client::create_all;
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES, TICK};
-use crate::epoll::{Epoll, uptime};
+use crate::poller::{Poller, uptime};
 use crate::report::Meter;
 use crate::wire;
 
@@ -20,13 +20,13 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
     let watchers = limits.connections;
     let mut conns = Conn::open(limits, watchers + 1)?;
     let writer = watchers;
-    let mut epoll = Epoll::new()?;
+    let mut poller = Poller::new()?;
     for (token, conn) in conns.iter_mut().enumerate() {
-        epoll.add(conn.fd(), token)?;
+        poller.add(conn.fd(), token)?;
         if token != writer {
             let xid = conn.next_xid();
             wire::add_persistent_watch(&mut conn.out, xid, &node);
-            conn.flush(&epoll, token)?;
+            conn.flush(&poller, token)?;
         }
     }
 
@@ -56,14 +56,14 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
             sent_at.push(uptime());
             wire::set(&mut conn.out, xid, &node, data);
         }
-        conn.flush(&epoll, writer)?;
+        conn.flush(&poller, writer)?;
 
         let is_drained = set_replies == sent_at.len() && notified_total == set_replies * watchers;
         if !sending && is_drained {
             break;
         }
 
-        epoll.wait(TICK, &mut ready)?;
+        poller.wait(TICK, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
                 let mut now = Duration::ZERO;
@@ -95,7 +95,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
                 })?;
                 ensure!(open, "the server closed a connection");
             }
-            conns[token].flush(&epoll, token)?;
+            conns[token].flush(&poller, token)?;
         }
 
         let now = uptime();

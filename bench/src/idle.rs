@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES};
-use crate::epoll::{Epoll, uptime};
+use crate::poller::{Poller, uptime};
 use crate::report::Meter;
 use crate::wire;
 
@@ -21,7 +21,7 @@ struct Session {
 }
 
 pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
-    let mut epoll = Epoll::new()?;
+    let mut poller = Poller::new()?;
     let mut conns: Vec<Conn> = Vec::new();
     let mut sessions: Vec<Session> = Vec::new();
     let interval = limits.session_timeout / 3;
@@ -35,7 +35,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             let more = missing.min(OPENED_TOGETHER);
             for conn in Conn::open(limits, more)? {
                 let token = conns.len();
-                epoll.add(conn.fd(), token)?;
+                poller.add(conn.fd(), token)?;
                 // The first pings are spread over the interval, like those of independent clients.
                 let share = interval * token as u32 / limits.connections as u32;
                 let ping_at = uptime() + share;
@@ -67,14 +67,14 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
             );
 
             wire::ping(&mut conns[token].out);
-            conns[token].flush(&epoll, token)?;
+            conns[token].flush(&poller, token)?;
             session.pinged_at = now;
             session.ping_at += interval;
             session.waits = true;
         }
 
         let wait = Duration::from_millis(if missing > 0 { 0 } else { 2 });
-        epoll.wait(wait, &mut ready)?;
+        poller.wait(wait, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
                 let session = &mut sessions[token];
@@ -89,7 +89,7 @@ pub(crate) fn run(limits: &Limits, meter: &mut Meter) -> Result<()> {
                 })?;
                 ensure!(open, "the server closed an idle session");
             }
-            conns[token].flush(&epoll, token)?;
+            conns[token].flush(&poller, token)?;
         }
     }
 

@@ -5,10 +5,10 @@ mod churn;
 mod client;
 pub mod conn;
 mod engine;
-pub mod epoll;
 mod fanout;
 mod idle;
 mod lock;
+pub mod poller;
 mod process;
 mod progress;
 mod report;
@@ -171,7 +171,7 @@ pub fn run(args: &Load, servers: &[Server], is_json: bool) -> Result<()> {
     ensure!(args.nodes != Some(0), "--nodes must be at least 1");
     ensure!(args.rate.is_none_or(|r| r > 0.0), "--rate must be above 0");
 
-    epoll::raise_descriptor_limit(args.connections as u64 + 50)?;
+    poller::raise_descriptor_limit(args.connections as u64 + 50)?;
     if args.kind == Kind::Clean {
         return clean(args, servers, &[&args.root, tree_shape::FILL_ROOT]);
     }

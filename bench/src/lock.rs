@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::client::create_all;
 use crate::conn::Conn;
 use crate::engine::{Limits, SCRATCH_BYTES, TICK};
-use crate::epoll::{Epoll, uptime};
+use crate::poller::{Poller, uptime};
 use crate::report::Meter;
 use crate::wire::{self, Reply, err, op};
 
@@ -45,10 +45,10 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
     create_all(limits, &[root.to_string(), directory.clone()], b"")?;
 
     let mut conns = Conn::open(limits, limits.connections)?;
-    let mut epoll = Epoll::new()?;
+    let mut poller = Poller::new()?;
     let mut contenders = Vec::new();
     for (token, conn) in conns.iter_mut().enumerate() {
-        epoll.add(conn.fd(), token)?;
+        poller.add(conn.fd(), token)?;
         let mut contender = Contender {
             directory: &directory,
             prefix: &prefix,
@@ -56,7 +56,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
         };
         contender.create(conn);
         contenders.push(contender);
-        conn.flush(&epoll, token)?;
+        conn.flush(&poller, token)?;
     }
 
     let period = limits.period();
@@ -66,7 +66,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
     let mut ready = Vec::new();
     let mut last_progress = uptime();
     while left > 0 {
-        epoll.wait(TICK, &mut ready)?;
+        poller.wait(TICK, &mut ready)?;
         for &(token, readable, _) in &ready {
             if readable {
                 let contender = &mut contenders[token];
@@ -84,7 +84,7 @@ pub(crate) fn run(limits: &Limits, root: &str, meter: &mut Meter) -> Result<()> 
                 })?;
                 ensure!(open, "the server closed a contender's connection");
             }
-            conns[token].flush(&epoll, token)?;
+            conns[token].flush(&poller, token)?;
         }
 
         let now = uptime();

@@ -1,11 +1,9 @@
-//! Samples from `/proc`: a process's CPU time, context switches and resident memory, and the
-//! machine's steal time.
+//! Samples of a process's CPU time, context switches and resident memory.
 
 use std::collections::HashMap;
-use std::fs;
 
 use anyhow::{Context, Result};
-use nix::unistd::{SysconfVar, sysconf};
+use platform::counters;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sample {
@@ -26,33 +24,16 @@ pub(crate) fn sum(pids: &[u32]) -> Result<Option<Sample>> {
 }
 
 fn sample(pid: u32) -> Result<Sample> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
-        .with_context(|| format!("no process {pid}"))?;
-    // The second field is a parenthesized name that may contain anything, so fields are counted
-    // from the last `)`.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .context("a strange /proc stat")?
-        .1
-        .split_whitespace()
-        .collect();
-    let ticks: u64 = fields.get(11).context("utime")?.parse::<u64>()?
-        + fields.get(12).context("stime")?.parse::<u64>()?;
-    let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.context("no CLK_TCK")?;
-
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let used =
+        counters::consumption(pid).with_context(|| format!("cannot measure process {pid}"))?;
     Ok(Sample {
-        cpu_us: ticks as f64 * 1e6 / ticks_per_second as f64,
-        rss_kib: field(&status, "VmRSS:")?,
+        cpu_us: used.cpu_seconds * 1e6,
+        rss_kib: used.resident_bytes >> 10,
     })
 }
 
 pub(crate) fn threads(pid: u32) -> Result<Vec<u32>> {
-    let tasks = fs::read_dir(format!("/proc/{pid}/task"));
-    let tasks = tasks.with_context(|| format!("no process {pid}"))?;
-    tasks
-        .map(|task| Ok(task?.file_name().to_string_lossy().parse()?))
-        .collect()
+    counters::threads(pid).with_context(|| format!("cannot measure process {pid}"))
 }
 
 /// The voluntary and the involuntary context switches of each thread. The kernel shows no sum for a
@@ -66,11 +47,8 @@ impl Switches {
         for &pid in pids {
             for thread in threads(pid)? {
                 // The thread may have ended meanwhile.
-                if let Ok(status) = fs::read_to_string(format!("/proc/{pid}/task/{thread}/status"))
-                {
-                    let voluntary = field(&status, "voluntary_ctxt_switches:")?;
-                    let involuntary = field(&status, "nonvoluntary_ctxt_switches:")?;
-                    switches.insert(thread, (voluntary, involuntary));
+                if let Some(counts) = counters::context_switches(pid, thread) {
+                    switches.insert(thread, counts);
                 }
             }
         }
@@ -89,55 +67,11 @@ impl Switches {
     }
 }
 
-/// The ticks of all processors, and those in which the host of a virtual machine ran something
-/// else.
-#[derive(Default)]
-pub(crate) struct Ticks {
-    all: u64,
-    stolen: u64,
-}
-
-impl Ticks {
-    pub(crate) fn sample() -> Result<Ticks> {
-        Ticks::parse(&fs::read_to_string("/proc/stat")?).context("a strange /proc/stat")
-    }
-
-    fn parse(stat: &str) -> Option<Ticks> {
-        // Steal time is the eighth number. The guest times after it are already part of the user
-        // times.
-        let numbers = stat.split_whitespace().skip(1).take(8);
-        let ticks: Vec<u64> = numbers.map(|n| n.parse().ok()).collect::<Option<_>>()?;
-        Some(Ticks {
-            all: ticks.iter().sum(),
-            stolen: *ticks.get(7)?,
-        })
-    }
-
-    pub(crate) fn steal_percent_since(&self, earlier: &Ticks) -> f64 {
-        let stolen = self.stolen.saturating_sub(earlier.stolen);
-        100.0 * stolen as f64 / self.all.saturating_sub(earlier.all).max(1) as f64
-    }
-}
-
-/// The number after `name` in a `status` file.
-fn field(status: &str, name: &str) -> Result<u64> {
-    let value = status.lines().find_map(|line| line.strip_prefix(name));
-    let value = value.with_context(|| format!("no {name} in a /proc status"))?;
-    Ok(value.trim_end_matches("kB").trim().parse()?)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use super::{Switches, Ticks};
-
-    #[test]
-    fn steal_is_a_share_of_all_ticks() {
-        let before = Ticks::parse("cpu  10 0 10 70 0 0 0 10 5 0\ncpu0 1").unwrap();
-        let after = Ticks::parse("cpu  60 0 60 120 0 0 0 60 55 0\ncpu0 1").unwrap();
-        assert_eq!(after.steal_percent_since(&before), 25.0);
-    }
+    use super::Switches;
 
     #[test]
     fn switches_include_new_threads_and_omit_ended_ones() {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
+use platform::counters::Ticks;
 
 use crate::Load;
-use crate::epoll::uptime;
-use crate::process::{self, Sample, Switches, Ticks};
+use crate::poller::uptime;
+use crate::process::{self, Sample, Switches};
 use crate::progress::Progress;
 use crate::tracepoint::{Counter, Tracepoint};
 
@@ -45,7 +46,7 @@ struct Usage {
     servers: Option<Sample>,
     own: Option<Sample>,
     switches: Switches,
-    ticks: Ticks,
+    ticks: Option<Ticks>,
     /// The value of each counter.
     counts: Vec<u64>,
 }
@@ -79,7 +80,7 @@ impl Meter {
             servers: process::sum(&self.pids)?,
             own: process::sum(&[std::process::id()])?,
             switches: Switches::sample(&self.pids)?,
-            ticks: Ticks::sample()?,
+            ticks: Ticks::sample(),
             counts: self
                 .counters
                 .iter()
@@ -163,6 +164,10 @@ impl Meter {
         Some(self.per_op(self.after.own?.cpu_us - self.before.own?.cpu_us))
     }
 
+    fn steal_percent(&self) -> Option<f64> {
+        Some(self.after.ticks?.steal_percent_since(&self.before.ticks?))
+    }
+
     /// Named events in the servers.
     fn counts_per_op(&self) -> impl Iterator<Item = (&str, f64)> {
         let mut counts = Vec::new();
@@ -201,10 +206,10 @@ impl Meter {
             }
         }
 
-        text += &format!(
-            "\nsteal {:.1} %",
-            self.after.ticks.steal_percent_since(&self.before.ticks)
-        );
+        text += &match self.steal_percent() {
+            Some(percent) => format!("\nsteal {percent:.1} %"),
+            None => "\nsteal unknown".to_owned(),
+        };
         if let Some(us) = self.cpu_us() {
             text += &format!("  server CPU {:.2} us/op", self.per_op(us));
         }
@@ -263,10 +268,7 @@ impl Meter {
                 "rss_after_kib",
                 self.after.servers.map(|s| s.rss_kib as f64),
             ),
-            (
-                "steal_percent",
-                Some(self.after.ticks.steal_percent_since(&self.before.ticks)),
-            ),
+            ("steal_percent", self.steal_percent()),
         ];
         for (name, value) in optional {
             fields.extend(value.map(|value| format!("\"{name}\":{value:.3}")));

@@ -91,7 +91,7 @@ impl Server {
 }
 
 /// A connection, blocking or not. Unlike rustls' own stream, a write never reads, which would hide
-/// input from epoll.
+/// input from the poller.
 pub(crate) struct Stream {
     pub tcp: TcpStream,
     pub tls: Option<Box<ClientConnection>>,

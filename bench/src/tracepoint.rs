@@ -1,17 +1,14 @@
-//! Counts how often the threads of some processes pass a kernel tracepoint or a uprobe, with
-//! `perf_event_open`.
+//! Counts how often the threads of some processes pass a kernel tracepoint or a uprobe.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::fd::{FromRawFd, RawFd};
+use std::fs::File;
+use std::io::Read;
 use std::str::FromStr;
 
 use anyhow::{Context, Result};
 use nix::libc;
+use platform::counters::{count_tracepoint, tracepoint_id};
 
 use crate::process;
-
-const EVENTS: &str = "/sys/kernel/tracing/events";
 
 /// The argument `NAME=GROUP:EVENT`.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,15 +27,9 @@ impl FromStr for Tracepoint {
             .filter(|(name, _)| is_word(name))
             .ok_or("expected NAME=GROUP:EVENT, such as syscalls=raw_syscalls:sys_enter")?;
 
-        let path = format!("{EVENTS}/{}/id", event.replace(':', "/"));
-        let id = fs::read_to_string(&path).map_err(|e| {
-            format!(
-                "{path}: {e}. Counting needs root, and `mount -t tracefs none /sys/kernel/tracing`"
-            )
-        })?;
         Ok(Tracepoint {
             name: name.to_string(),
-            id: id.trim().parse().map_err(|e| format!("{path}: {e}"))?,
+            id: tracepoint_id(event)?,
         })
     }
 }
@@ -55,7 +46,7 @@ impl Counter {
         let mut files = Vec::new();
         for &pid in pids {
             for thread in process::threads(pid)? {
-                match perf_event_open(tracepoint.id, thread) {
+                match count_tracepoint(tracepoint.id, thread) {
                     // The thread has ended meanwhile.
                     Err(e) if e.raw_os_error() == Some(libc::ESRCH) => {}
                     other => files.push(
@@ -77,49 +68,4 @@ impl Counter {
         }
         Ok(sum)
     }
-}
-
-fn perf_event_open(tracepoint: u64, thread: u32) -> io::Result<File> {
-    /// The first version of the kernel's `perf_event_attr`.
-    #[repr(C)]
-    #[derive(Default)]
-    struct Attributes {
-        kind: u32,
-        size: u32,
-        config: u64,
-        sampling: [u64; 3],
-        flags: u64,
-        unused: [u64; 2],
-    }
-    const TYPE_TRACEPOINT: u32 = 2;
-    const INHERIT: u64 = 1 << 1;
-    const ANY_CPU: libc::c_long = -1;
-    const NO_GROUP: libc::c_long = -1;
-    const CLOSE_ON_EXEC: libc::c_ulong = 1 << 3;
-
-    let mut attributes = Attributes {
-        kind: TYPE_TRACEPOINT,
-        size: size_of::<Attributes>() as u32,
-        config: tracepoint,
-        flags: INHERIT,
-        ..Attributes::default()
-    };
-
-    // SAFETY: the kernel accesses only `size` bytes of `attributes`, and only during the call.
-    let fd = unsafe {
-        libc::syscall(
-            libc::SYS_perf_event_open,
-            &raw mut attributes,
-            libc::c_ulong::from(thread),
-            ANY_CPU,
-            NO_GROUP,
-            CLOSE_ON_EXEC,
-        )
-    };
-    if fd < 0 {
-        return Err(io::Error::last_os_error());
-    }
-
-    // SAFETY: the descriptor is new, and has no other owner.
-    Ok(unsafe { File::from_raw_fd(fd as RawFd) })
 }

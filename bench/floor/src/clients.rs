@@ -7,7 +7,7 @@ use std::net::TcpListener;
 
 use anyhow::{Result, ensure};
 use ferrokeeper_bench::conn::Conn;
-use ferrokeeper_bench::epoll::Epoll;
+use ferrokeeper_bench::poller::Poller;
 use ferrokeeper_bench::wire;
 use ferrokeeper_bench::wire::{err, op};
 
@@ -22,7 +22,7 @@ const WRITE: &[u8] = &[];
 
 pub(crate) struct Clients {
     member: u8,
-    /// Indexed by epoll token.
+    /// Indexed by poller token.
     slots: Vec<Option<Client>>,
     free_tokens: Vec<usize>,
     /// The tokens of the clients that `apply` has left output for.
@@ -82,7 +82,7 @@ impl Clients {
         }
     }
 
-    pub(crate) fn accept(&mut self, listener: &TcpListener, epoll: &Epoll) -> Result<()> {
+    pub(crate) fn accept(&mut self, listener: &TcpListener, poller: &Poller) -> Result<()> {
         while let Ok((stream, _)) = listener.accept() {
             let token = self.free_tokens.pop().unwrap_or_else(|| {
                 self.slots.push(None);
@@ -90,7 +90,7 @@ impl Clients {
             });
             self.accepted = self.accepted.wrapping_add(1);
             self.slots[token] = Some(Client {
-                conn: register(epoll, stream, token)?,
+                conn: register(poller, stream, token)?,
                 session: u64::from(self.member) << 56
                     | u64::from(self.accepted) << 24
                     | token as u64,
@@ -109,7 +109,7 @@ impl Clients {
         closed: bool,
         scratch: &mut [u8],
         replica: &mut Replica,
-        epoll: &Epoll,
+        poller: &Poller,
     ) {
         let Some(client) = &mut self.slots[token] else {
             return;
@@ -139,7 +139,7 @@ impl Clients {
             }
             self.znodes.read(session, request, &mut conn.out)
         });
-        if closed || !open.unwrap_or(false) || client.conn.flush(epoll, token).is_err() {
+        if closed || !open.unwrap_or(false) || client.conn.flush(poller, token).is_err() {
             if client.state == State::Open {
                 replica.submit(session, &header(op::CLOSE));
             }
@@ -202,7 +202,7 @@ impl Clients {
     }
 
     /// Sends the output of `apply`. Errors are left to `receive`, which sees the connection close.
-    pub(crate) fn flush(&mut self, epoll: &Epoll) {
+    pub(crate) fn flush(&mut self, poller: &Poller) {
         if !self.notifications.is_empty() {
             for &session in &self.watchers {
                 if let Some(client) = output_to(&mut self.slots, &mut self.unflushed, session) {
@@ -214,7 +214,7 @@ impl Clients {
         for at in 0..self.unflushed.len() {
             let token = self.unflushed[at];
             if let Some(client) = &mut self.slots[token] {
-                let _ = client.conn.flush(epoll, token);
+                let _ = client.conn.flush(poller, token);
                 if client.state == State::Closed {
                     self.remove(token);
                 }

@@ -21,19 +21,19 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use clients::Clients;
 use ferrokeeper_bench::conn::Conn;
-use ferrokeeper_bench::epoll::{Epoll, raise_descriptor_limit};
+use ferrokeeper_bench::poller::{Poller, raise_descriptor_limit};
 use ferrokeeper_bench::{SCRATCH_BYTES, address, random_data};
 use log::Log;
 use replica::Replica;
 
 /// The server's allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: platform::allocator::Allocator = platform::allocator::Allocator;
 
 const CONNECTIONS_MAX: u64 = 2000;
 const FOLLOWERS: u8 = 2;
 
-/// Epoll tokens below this one are indexes of links.
+/// Poller tokens below this one are indexes of links.
 const LISTENER: usize = FOLLOWERS as usize;
 const FIRST_CLIENT: usize = LISTENER + 1;
 
@@ -79,7 +79,7 @@ enum Role {
 }
 
 struct Server {
-    epoll: Epoll,
+    poller: Poller,
     listener: TcpListener,
     links: Vec<Conn>,
     replica: Replica,
@@ -100,15 +100,15 @@ fn serve(address: SocketAddr, role: Role, directory: Option<&Path>, data: &[u8])
             (member, vec![stream], Replica::follower())
         }
     };
-    let epoll = Epoll::new()?;
+    let poller = Poller::new()?;
     let links = streams.into_iter().enumerate();
-    let links = links.map(|(token, stream)| register(&epoll, stream, token));
+    let links = links.map(|(token, stream)| register(&poller, stream, token));
     let links = links.collect::<Result<_>>()?;
     let listener = TcpListener::bind(address).with_context(|| format!("cannot bind {address}"))?;
     listener.set_nonblocking(true)?;
-    epoll.add(&listener, LISTENER)?;
+    poller.add(&listener, LISTENER)?;
     let mut server = Server {
-        epoll,
+        poller,
         listener,
         links,
         replica,
@@ -145,10 +145,10 @@ fn join_leader(address: SocketAddr) -> Result<(u8, TcpStream)> {
     Ok((member[0], stream))
 }
 
-fn register(epoll: &Epoll, stream: TcpStream, token: usize) -> Result<Conn> {
+fn register(poller: &Poller, stream: TcpStream, token: usize) -> Result<Conn> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
-    epoll.add(&stream, token)?;
+    poller.add(&stream, token)?;
     Ok(Conn::new(stream))
 }
 
@@ -157,7 +157,7 @@ impl Server {
         let mut scratch = vec![0; SCRATCH_BYTES];
         let mut ready = Vec::new();
         loop {
-            self.epoll.wait(Duration::MAX, &mut ready)?;
+            self.poller.wait(Duration::MAX, &mut ready)?;
             for &(token, _, closed) in &ready {
                 match token {
                     ..LISTENER => {
@@ -168,14 +168,14 @@ impl Server {
                             .context("the link to another member failed")?;
                         ensure!(open && !closed, "another member has ended");
                     }
-                    LISTENER => self.clients.accept(&self.listener, &self.epoll)?,
+                    LISTENER => self.clients.accept(&self.listener, &self.poller)?,
                     FIRST_CLIENT.. => {
                         self.clients.receive(
                             token,
                             closed,
                             &mut scratch,
                             &mut self.replica,
-                            &self.epoll,
+                            &self.poller,
                         );
                     }
                 }
@@ -196,11 +196,11 @@ impl Server {
         for (token, outbox) in self.replica.outboxes() {
             let link = &mut self.links[token];
             link.out.append(outbox);
-            link.flush(&self.epoll, token)?;
+            link.flush(&self.poller, token)?;
         }
         self.replica
             .apply(|session, request| self.clients.apply(session, request))?;
-        self.clients.flush(&self.epoll);
+        self.clients.flush(&self.poller);
         Ok(())
     }
 }

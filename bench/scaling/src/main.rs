@@ -15,7 +15,7 @@ use crate::reader::{Load, Paths, Reader};
 use crate::server::server;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: platform::allocator::Allocator = platform::allocator::Allocator;
 
 /// Measures how reads scale with threads, without sockets.
 #[derive(Parser)]

@@ -3,6 +3,10 @@
 //! `FUZZ_TARGET` names the target, or is `list`. If `FUZZ_SEEDS` names a directory, the target's
 //! seeds are written there before libFuzzer starts.
 
+#![expect(
+    unsafe_code,
+    reason = "replaces the allocator and the source of randomness"
+)]
 #![no_main]
 
 mod seeds;

@@ -9,7 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
-use nix::libc::{EINVAL, ENOLCK, ENOSYS, EOPNOTSUPP, O_NOFOLLOW};
+use nix::libc::O_NOFOLLOW;
+use platform::files::is_unsupported;
 
 /// Replaces the content of `path`, durably.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -101,15 +102,6 @@ pub fn sync_directory(dir: &Path) -> io::Result<()> {
         Err(error) if is_unsupported(&error) => Ok(()),
         synced => synced,
     }
-}
-
-/// Whether a link, a lock or the fsync of a directory has failed because the file system has no
-/// such operation.
-pub fn is_unsupported(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(EINVAL | ENOLCK | ENOSYS | EOPNOTSUPP)
-    )
 }
 
 /// Size limit for reads, since the file may have been replaced with arbitrary content.

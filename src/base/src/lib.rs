@@ -5,7 +5,6 @@
 pub mod address_family;
 pub mod atomic_file;
 pub mod atomics;
-mod cgroup;
 pub mod escape;
 pub mod hashing;
 pub mod hooks;
@@ -14,7 +13,6 @@ pub mod java_text;
 pub mod locks;
 pub mod memory;
 mod named_enum;
-pub mod proc_file;
 pub mod threads;
 pub mod time;
 pub mod time_slice;

@@ -14,11 +14,9 @@
 //! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and
 //! shrinks late. That only raises an alarm. Java has no such budget: its heap overflows.
 
-use std::fs;
 use std::sync::Arc;
 
 use crate::atomics::{AtomicU64, AtomicUsize, Ordering};
-use crate::cgroup::{self, Cgroup};
 
 /// The granularity of [`Reservation::resize_in_steps`].
 pub const STEP_BYTES: usize = 64 << 10;
@@ -264,34 +262,6 @@ impl Drop for Reservation {
     }
 }
 
-/// The memory that this process may use: the machine's, or the cgroup limit if that is lower.
-/// `None` if both are unknown.
-pub fn available_bytes() -> Option<u64> {
-    let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    let cgroup = cgroup::lowest(Cgroup::limit_bytes);
-    machine.into_iter().chain(cgroup).min()
-}
-
-/// The memory that no process uses yet: of the machine, or below a cgroup's limit if that is less.
-/// The page cache counts as free. `None` if both are unknown.
-pub fn free_bytes() -> Option<u64> {
-    let machine =
-        crate::proc_file::number("/proc/meminfo", "MemAvailable:", 0).map(|kib| kib << 10);
-    let cgroup = cgroup::lowest(Cgroup::free_bytes);
-    machine.into_iter().chain(cgroup).min()
-}
-
-/// The memory that this process holds, without mapped files, which the kernel can drop. `None` if
-/// unknown.
-pub fn held_bytes() -> Option<u64> {
-    crate::proc_file::number("/proc/self/status", "RssAnon:", 0)?.checked_mul(1024)
-}
-
-fn machine_bytes(meminfo: &str) -> Option<u64> {
-    let kilobytes = crate::proc_file::number_in(meminfo, "MemTotal:", 0)?;
-    kilobytes.checked_mul(1024)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -339,12 +309,5 @@ mod tests {
         assert_eq!(account.used(), STEP_BYTES);
         drop(first);
         assert_eq!(account.used(), 0);
-    }
-
-    #[test]
-    fn machine_memory_is_parsed() {
-        let meminfo = "MemTotal:     2048 kB\nMemFree: 1 kB\n";
-        assert_eq!(machine_bytes(meminfo), Some(2 << 20));
-        assert_eq!(machine_bytes(""), None);
     }
 }

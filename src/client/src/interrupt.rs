@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::LazyLock;
 
-use libc::c_int;
+use platform::signals::{Signal, is_ignored, restore_default};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ pub(crate) fn subscribe() -> watch::Receiver<bool> {
 
 /// Call once, before the first session. A signal that the parent process has set to be ignored
 /// stays ignored.
-pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
+pub fn close_sessions_at(signals: &[Signal]) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -34,33 +34,18 @@ pub fn close_sessions_at(signals: &[c_int]) -> io::Result<()> {
 
     let _context = handle.enter();
     for &number in signals.iter().filter(|number| !is_ignored(**number)) {
-        let mut received = signal(SignalKind::from_raw(number))?;
+        let mut received = signal(SignalKind::from_raw(number as i32))?;
         tokio::spawn(async move {
             received.recv().await;
-            // A second signal ends the process at once. SAFETY: the default action is no handler of
-            // ours.
-            unsafe { libc::signal(number, libc::SIG_DFL) };
+            // A second signal ends the process at once.
+            restore_default(number);
 
             IS_INTERRUPTED.send_replace(true);
             let _ = timeout(CLOSE_LIMIT, IS_INTERRUPTED.closed()).await;
 
-            // A shell stops its script only if the signal has ended the process. SAFETY: as above.
-            unsafe { libc::raise(number) };
+            // A shell stops its script only if the signal has ended the process.
+            let _ = nix::sys::signal::raise(number);
         });
     }
     Ok(())
-}
-
-fn is_ignored(signal: c_int) -> bool {
-    action(signal).sa_sigaction == libc::SIG_IGN
-}
-
-/// What the process now does at this signal.
-pub(crate) fn action(signal: c_int) -> libc::sigaction {
-    // SAFETY: the structure may be all zeros, and the call writes only to the structure.
-    unsafe {
-        let mut action = std::mem::zeroed();
-        libc::sigaction(signal, std::ptr::null(), &mut action);
-        action
-    }
 }

@@ -2,9 +2,6 @@
 //! applies as it does to host names; `hickory-resolver` would be a second resolver with its own
 //! configuration. Priorities and weights are ignored. Corresponds to Java's `DnsSrvHostProvider`.
 
-use std::ffi::{CString, c_char, c_int, c_void};
-
-const INTERNET: c_int = 1;
 const SRV: u16 = 33;
 const HEADER_BYTES: usize = 12;
 /// A name has at most 127 labels, and each may be reached through a compression pointer.
@@ -12,52 +9,11 @@ const STEPS_MAX: usize = 256;
 
 /// Returns at least one host and port, or what has failed. Blocks.
 pub(crate) fn look_up(name: &str) -> Result<Vec<(String, u16)>, &'static str> {
-    match servers(&ask(name)?) {
+    match servers(&platform::dns::query_srv(name)?) {
         None => Err("malformed DNS response"),
         Some(servers) if servers.is_empty() => Err("the records list no server"),
         Some(servers) => Ok(servers),
     }
-}
-
-type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
-
-/// Looks up `res_search` at run time. Before glibc 2.34 the symbol had another name and was in
-/// another library, and one binary must run with both.
-fn search() -> Option<Search> {
-    // SAFETY: the names are NUL-terminated, both symbols have that signature, and the library is
-    // never closed.
-    unsafe {
-        let mut found = libc::dlsym(libc::RTLD_DEFAULT, c"res_search".as_ptr());
-        if found.is_null() {
-            let library = libc::dlopen(c"libresolv.so.2".as_ptr(), libc::RTLD_NOW);
-            if !library.is_null() {
-                found = libc::dlsym(library, c"__res_search".as_ptr());
-            }
-        }
-        std::mem::transmute::<*mut c_void, Option<Search>>(found)
-    }
-}
-
-fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
-    let search = search().ok_or("the C library has no res_search")?;
-    let name = CString::new(name).map_err(|_| "invalid DNS name")?;
-
-    let room = u16::MAX;
-    let mut answer = vec![0; room.into()];
-    // SAFETY: the name is NUL-terminated, and the buffer is `room` bytes long.
-    let len = unsafe {
-        search(
-            name.as_ptr(),
-            INTERNET,
-            SRV.into(),
-            answer.as_mut_ptr(),
-            room.into(),
-        )
-    };
-
-    let len = usize::try_from(len).map_err(|_| "no SRV records, or no response from DNS")?;
-    answer.truncate(len);
-    Ok(answer)
 }
 
 /// Parses a DNS response (RFC 1035, RFC 2782).
@@ -133,10 +89,5 @@ mod tests {
             assert_eq!(servers(&RESPONSE[..len]), None, "{len}");
         }
         assert_eq!(name(b"\x01a\xc0\0", 0), None);
-    }
-
-    #[test]
-    fn the_c_library_has_a_resolver() {
-        assert!(search().is_some());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::atomics::{AtomicU64, Ordering};
 use base::ids::ServerId;
 use base::locks::Mutex;
-use base::memory::{self, MemoryBudget};
+use base::memory::MemoryBudget;
 use config::{
     Config, ConnectionThrottleSettings, GroupCommitSettings, LargeRequestSettings, Reloadable,
     RequestThrottleSettings,
@@ -174,7 +174,9 @@ pub fn settings(config: &Config) -> Settings {
 }
 
 fn memory_budget(config: &Config) -> MemoryBudget {
-    let total = config.memory_limit_bytes.or_else(memory::available_bytes);
+    let total = config
+        .memory_limit_bytes
+        .or_else(platform::memory::available_bytes);
     total.map_or_else(MemoryBudget::unlimited, |bytes| {
         MemoryBudget::new(bytes as usize)
     })

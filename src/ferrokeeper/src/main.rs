@@ -19,44 +19,7 @@ use server::ServerError;
 use telemetry::logging;
 use telemetry::logging::LogFormat;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a
-/// large tree is accessed randomly and with small pages address translation dominates. The first
-/// arena uses small pages and is committed on demand, because it exists before the server knows
-/// whether its memory limit can afford huge pages. They would take 9 MB of that limit at once.
-///
-/// mimalloc reads its options and creates the first arena at the first allocation, which happens
-/// before `main`.
-#[used]
-#[unsafe(link_section = ".init_array")]
-static LEAN_HEAP: extern "C" fn() = {
-    extern "C" fn lean_heap() {
-        // SAFETY: no other thread runs before `main`, and all strings are NUL-terminated. Variables
-        // that are already set are not overwritten.
-        unsafe {
-            libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
-            libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
-            // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other
-            // threads.
-            #[cfg(target_env = "gnu")]
-            libc::mallopt(libc::M_ARENA_MAX, 1);
-        }
-    }
-    lean_heap
-};
-
-/// Makes mimalloc commit new arenas eagerly, and therefore request huge pages for them.
-fn huge_pages_from_now_on() {
-    const ARENA_EAGER_COMMIT: libc::c_int = 4;
-    unsafe extern "C" {
-        fn mi_option_set(option: libc::c_int, value: libc::c_long);
-    }
-    // SAFETY: the call only sets an integer option, and is part of the linked allocator's stable
-    // API.
-    unsafe { mi_option_set(ARENA_EAGER_COMMIT, 1) };
-}
+platform::install_allocator!();
 
 /// `docker/compile` adds the commit and date. Defined here because this file recompiles in seconds,
 /// unlike the library.
@@ -72,7 +35,7 @@ const ADMIN_SERVER: u8 = 4;
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(abort_on_panic));
-    huge_pages_from_now_on();
+    platform::allocator::use_huge_pages();
     unset_empty_variables();
 
     if java::is_called() {
@@ -89,6 +52,7 @@ fn main() -> ExitCode {
 }
 
 /// Templates often define a variable as empty, which clap would reject as a file name.
+#[expect(unsafe_code, reason = "only `main` knows that no other thread runs")]
 fn unset_empty_variables() {
     for (name, value) in std::env::vars_os() {
         if value.is_empty() && name.as_encoded_bytes().starts_with(b"FERROKEEPER_") {

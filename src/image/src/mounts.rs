@@ -21,7 +21,7 @@ pub(crate) struct Mounts(pub Vec<(PathBuf, Backing)>);
 
 impl Mounts {
     pub(crate) fn of_process() -> Mounts {
-        let bytes = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+        let bytes = platform::files::mount_table().unwrap_or_default();
         Mounts::parse(&String::from_utf8_lossy(&bytes))
     }
 

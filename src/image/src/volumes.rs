@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
-use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
+use nix::unistd::{Gid, Uid, setgid, setuid};
+use platform::users::set_groups;
 use storage::Contents;
 use storage::java::VERSION_DIR;
 
@@ -130,8 +131,8 @@ pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
     }
 
     // The user is changed last, because only root may change the groups.
-    setgroups(&[])
-        .and_then(|()| setgid(Gid::from_raw(gid)))
-        .and_then(|()| setuid(Uid::from_raw(uid)))
+    set_groups(&[])
+        .and_then(|()| Ok(setgid(Gid::from_raw(gid))?))
+        .and_then(|()| Ok(setuid(Uid::from_raw(uid))?))
         .with_context(|| format!("cannot become the user {owner}"))
 }

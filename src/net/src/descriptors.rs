@@ -1,4 +1,4 @@
-//! Raises the file descriptor limit, and reserves some descriptors for everything but clients. If
+//! Reserves some file descriptors for everything but clients. If
 //! connections could use up all descriptors, the log could not open a new file and the server would
 //! stop.
 //!
@@ -8,12 +8,11 @@
 //! could exhaust the reserve, so they get only a share.
 
 use std::io;
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
 use nix::fcntl::{FcntlArg, fcntl};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use platform::descriptors::{is_socket, limit};
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -43,25 +42,11 @@ const PORTS_PART: u64 = 4;
 /// The kernel's descriptor table is grown to this size at startup.
 const TABLE_MIN: u64 = 8192;
 
-/// Raises the soft limit to the hard limit. Returns the new limit.
-pub fn raise_limit() -> io::Result<u64> {
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    if soft < hard {
-        setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-    }
-    Ok(hard)
-}
-
 /// Grows the descriptor table up front. Each doubling of the table stalls a thread in the kernel
 /// for milliseconds, and clients should not see that latency.
 pub fn grow_table(limit: u64) {
     let last = limit.min(TABLE_MIN).saturating_sub(1) as libc::c_int;
     let _ = fcntl(io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)).and_then(nix::unistd::close);
-}
-
-/// The soft limit.
-pub fn limit() -> io::Result<u64> {
-    Ok(getrlimit(Resource::RLIMIT_NOFILE)?.0)
 }
 
 /// Fails if the descriptor of this socket belongs to the reserve.
@@ -113,15 +98,6 @@ fn is_one_too_many(number: u64, limit: u64) -> bool {
     let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));
     number >= limit - reserve.min(2 * FILES_MAX)
         && sockets.count() as u64 > reserve - for_files(limit)
-}
-
-fn is_socket(number: u64) -> bool {
-    let mut about = MaybeUninit::<libc::stat>::uninit();
-    // SAFETY: `fstat` only writes the given struct, and has initialized the struct on success.
-    unsafe {
-        libc::fstat(number as libc::c_int, about.as_mut_ptr()) == 0
-            && about.assume_init().st_mode & libc::S_IFMT == libc::S_IFSOCK
-    }
 }
 
 fn is_reserved(number: u64, limit: u64) -> bool {
@@ -196,12 +172,5 @@ mod tests {
             assert!(check_for_files(4).is_ok());
             assert!(check_for_files(9).is_err());
         });
-    }
-
-    #[test]
-    fn the_limit_is_raised() {
-        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        assert_eq!(raise_limit().unwrap(), hard);
-        assert_eq!(limit().unwrap(), hard);
     }
 }

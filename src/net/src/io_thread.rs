@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::task::Context;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::locks::Mutex;
-use nix::time::{ClockId, clock_gettime};
+use platform::threads::cpu_time;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
@@ -24,7 +24,7 @@ pub fn runtime() -> io::Result<Runtime> {
     let begin_idle = move || {
         if parking
             .lock()
-            .begin_idle(Instant::now(), WORK.get(), thread_cpu)
+            .begin_idle(Instant::now(), WORK.get(), cpu_time)
         {
             should_spin.notify_one();
         }
@@ -80,11 +80,6 @@ async fn spin(policy: Arc<Mutex<ParkPolicy>>, should_spin: Arc<Notify>) {
         let took = began.elapsed();
         policy.lock().record_spin(took, WORK.get(), in_vain);
     }
-}
-
-/// The CPU time that this thread has used.
-fn thread_cpu() -> Duration {
-    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
 #[cfg(test)]

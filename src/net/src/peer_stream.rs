@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use platform::sockets::send_flags;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 use security::tls::session::{Handshake, Session};
@@ -146,7 +147,7 @@ impl PeerStream {
         let tcp = &self.0.tcp;
         match self.tls() {
             None => tcp.try_io(Interest::WRITABLE, || {
-                SockRef::from(tcp).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
+                SockRef::from(tcp).send_vectored_with_flags(parts, send_flags(false))
             }),
             Some(tls) => tls.try_write_vectored(&mut Raw(tcp), parts),
         }
@@ -175,6 +176,10 @@ impl PeerStream {
         let _ = SockRef::from(&self.0.tcp).shutdown(std::net::Shutdown::Both);
     }
 
+    #[expect(
+        unsafe_code,
+        reason = "zeroing the buffer before each read would cost more than the read"
+    )]
     fn try_read(&self, out: &mut ReadBuf<'_>) -> io::Result<()> {
         match self.tls() {
             None => {

@@ -60,7 +60,7 @@ mod tests {
             resolve(&ListenAddress::new(Some(host), 2181), PreferredFamily::Ipv4)
                 .map(|at| at.preferred)
         };
-        let loopback = resolved("::1%lo").unwrap();
+        let loopback = resolved("::1%lo").or_else(|_| resolved("::1%lo0")).unwrap();
         assert_eq!(loopback.ip(), Ipv6Addr::LOCALHOST);
         assert_eq!(resolved("::1%1").unwrap().port(), 2181);
         let told = resolved("::1%nowhere").unwrap_err().to_string();

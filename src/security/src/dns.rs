@@ -1,7 +1,6 @@
 //! Reverse DNS, for the host names in certificates and principals. Corresponds to the JDK's
 //! `InetAddress`.
 
-use std::ffi::CStr;
 use std::net::{IpAddr, ToSocketAddrs};
 
 /// The name that reverse DNS gives to the address of `host`, like Java's
@@ -14,23 +13,7 @@ pub fn canonical_host(host: &str) -> Option<String> {
 
 /// Forward-confirmed reverse DNS lookup. Blocks.
 pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
-    let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
-    let mut name = [0u8; 1025];
-    // SAFETY: both pointers are valid for the lengths passed with them.
-    let failed = unsafe {
-        libc::getnameinfo(
-            raw.as_ptr().cast(),
-            raw.len(),
-            name.as_mut_ptr().cast(),
-            name.len() as libc::socklen_t,
-            std::ptr::null_mut(),
-            0,
-            libc::NI_NAMEREQD,
-        )
-    };
-
-    let name = CStr::from_bytes_until_nul(&name).ok()?.to_str().ok()?;
-    (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
+    platform::dns::name_of(address).filter(|name| resolves_to(name, address))
 }
 
 /// Whether `name` resolves to `address`. The owner of an address can give it any reverse DNS name,

@@ -92,8 +92,7 @@ pub(crate) fn load(
 fn avoid_huge_pages_if_small(total_bytes: usize) {
     const SMALL_BYTES_MAX: usize = 512 << 20;
     if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
-        // A failure changes nothing.
-        let _ = nix::sys::prctl::set_thp_disable(true);
+        platform::memory::avoid_huge_pages();
     }
 }
 

@@ -64,6 +64,9 @@ pub fn run(
 ) -> ! {
     signals::ignore_until_started();
     sasl::select_krb5_conf(&config.sasl.kerberos);
+    if let Some(weaknesses) = platform::WEAKNESSES {
+        tracing::warn!("{weaknesses}. See `ferrokeeper help development`");
+    }
 
     if data::has_other_voter(config)
         && let Err(e) = restart::enable()
@@ -183,7 +186,7 @@ fn serve<Stop: Future<Output = ()>>(
 }
 
 fn raise_descriptor_limit() {
-    match descriptors::raise_limit() {
+    match platform::descriptors::raise_limit() {
         Ok(limit) => {
             tracing::debug!("{limit} file descriptors");
             descriptors::grow_table(limit);

@@ -6,7 +6,6 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +14,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use base::threads::spawn_named;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use platform::other_processes::ExitWatch;
 use storage::Locks;
 use storage::java::VERSION_DIR;
 use telemetry::process::exit;
@@ -73,31 +72,14 @@ pub(crate) fn wait_for_previous_stop(data_dir: &Path) {
         && let Err(TryLockError::WouldBlock) = dir.try_lock()
     {
         tracing::info!("waiting for the previous server to stop");
-        let process = Locks::holder(data_dir).and_then(open_process);
+        let process = Locks::holder(data_dir).and_then(ExitWatch::open);
         let _ = dir.lock();
         // An exiting process releases its locks and ports in no particular order.
-        wait_for_exit(process, EXIT_TIMEOUT);
+        match process {
+            Some(process) => process.wait(EXIT_TIMEOUT),
+            None => std::thread::sleep(EXIT_TIMEOUT),
+        }
     }
-}
-
-/// A descriptor that becomes readable when the process has ended and closed all its files.
-fn open_process(pid: i32) -> Option<OwnedFd> {
-    // SAFETY: the call takes no pointers.
-    let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    // SAFETY: the descriptor is new, and nobody else owns it.
-    (fd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
-}
-
-/// Blocks until the process has exited, or until the timeout. Waits the whole timeout for an
-/// unknown process.
-fn wait_for_exit(process: Option<OwnedFd>, timeout: Duration) {
-    let exit = process
-        .as_ref()
-        .map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN));
-    let _ = poll(
-        &mut Vec::from_iter(exit),
-        timeout.try_into().unwrap_or(PollTimeout::MAX),
-    );
 }
 
 /// Executes `program` in place of this process, with the same arguments. Returns only on failure.
@@ -106,21 +88,4 @@ fn replace_process(program: &Path) -> io::Error {
     let name = arguments.next().unwrap_or_default();
     telemetry::logging::flush();
     Command::new(program).arg0(name).args(arguments).exec()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[test]
-    fn the_wait_ends_with_the_previous_process() {
-        let mut previous = Command::new("sleep").arg("0.7").spawn().unwrap();
-        let process = open_process(previous.id().cast_signed());
-        assert!(process.is_some());
-        wait_for_exit(process, Duration::MAX);
-        let status = previous.try_wait().unwrap();
-        previous.wait().unwrap();
-        assert!(status.is_some());
-    }
 }

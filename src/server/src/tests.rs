@@ -83,15 +83,19 @@ fn config_in(dir: &Path, port: u16) -> Config {
     Config::load(&file, &Default::default()).unwrap().0
 }
 
-extern "C" fn clean_up() {
-    std::process::abort();
+#[expect(unsafe_code, reason = "only the C library has exit handlers")]
+fn abort_in_exit_handler() {
+    extern "C" fn abort() {
+        std::process::abort();
+    }
+    // SAFETY: `abort` is safe to call at any time.
+    unsafe { libc::atexit(abort) };
 }
 
 #[test]
 fn fatal_error_skips_exit_handlers() {
     let code = exit_code_of(|_| {
-        // SAFETY: `clean_up` is safe to call at any time.
-        unsafe { libc::atexit(clean_up) };
+        abort_in_exit_handler();
         process::exit(10, &"the disk has failed");
     });
     assert_eq!(code, Some(10));
@@ -102,8 +106,7 @@ fn failed_start_skips_exit_handlers() {
     let code = exit_code_of(|dir| {
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let config = config_in(dir, other.local_addr().unwrap().port());
-        // SAFETY: `clean_up` is safe to call at any time.
-        unsafe { libc::atexit(clean_up) };
+        abort_in_exit_handler();
         run(&config, &Default::default(), |error| match error {
             ServerError::Listen { .. } => 10,
             _ => 1,

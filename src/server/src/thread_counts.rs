@@ -28,7 +28,7 @@ impl ThreadCounts {
     /// Chooses the counts for this process, and logs the choice.
     pub(crate) fn choose(config: &Config, memory: &MemoryBudget) -> ThreadCounts {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let descriptors = net::descriptors::limit().unwrap_or(u64::MAX);
+        let descriptors = platform::descriptors::limit().unwrap_or(u64::MAX);
         let default = ThreadCounts::within(cores, memory, descriptors);
 
         // Java's setting may only raise the count, because there it counts only selector threads.

@@ -35,6 +35,8 @@ mod image;
 mod network;
 mod operator;
 mod oracle;
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "replaces functions of the C library")]
 pub mod real;
 mod requests;
 mod restores;

@@ -7,7 +7,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use base::atomic_file;
-use nix::sys::statvfs::statvfs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -65,8 +64,7 @@ impl LineFile {
     /// Replaces the file with a copy, because its other hard link may belong to a running server.
     /// The file stays shared on a nearly full disk, where the transaction log needs the space.
     fn unshare(&self) -> io::Result<()> {
-        let disk = statvfs(&self.path)?;
-        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
+        let (free_bytes, _) = platform::files::disk_space(&self.path)?;
         if free_bytes < FREE_BYTES_FOR_COPY {
             return Ok(());
         }

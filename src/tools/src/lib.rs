@@ -36,8 +36,8 @@ use common::progress;
 use config::SystemProperties;
 use development::{bench, dev};
 use files::{backup, history, recover, restore};
-use net::descriptors;
 use online::{ensemble, events, lock, log_level, report, session, slow, status, top, tree, znodes};
+use platform::signals::Signal;
 
 #[derive(Debug, PartialEq, Subcommand)]
 pub enum Tool {
@@ -85,14 +85,14 @@ pub enum Tool {
 
 pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitCode {
     // A view keeps all of a server's tables open, and there may be thousands.
-    if let Err(e) = descriptors::raise_limit() {
+    if let Err(e) = platform::descriptors::raise_limit() {
         tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
 
     // Before the first thread. A tool that needs Kerberos reports a failure when it logs in.
     let _ = client::sasl::select_krb5_conf(client);
 
-    // The load generator reads SIGINT from a descriptor, which a second thread would prevent.
+    // The load generator reports its own progress.
     if !matches!(tool, Tool::Bench(_)) {
         progress::enable();
     }
@@ -100,7 +100,7 @@ pub fn run(tool: &Tool, server: &SystemProperties, client: &Properties) -> ExitC
     // `bench` and `dev` handle these signals themselves. If this call fails, a signal leaves the
     // sessions to expire.
     if !matches!(tool, Tool::Bench(_) | Tool::Dev(_)) {
-        let _ = client::interrupt::close_sessions_at(&[libc::SIGINT, libc::SIGTERM]);
+        let _ = client::interrupt::close_sessions_at(&[Signal::SIGINT, Signal::SIGTERM]);
     }
 
     exit(dispatch(tool, &Environment { server, client }))

@@ -59,7 +59,7 @@ impl Fit {
 
         let memory = config
             .memory_limit_bytes
-            .or_else(base::memory::available_bytes);
+            .or_else(platform::memory::available_bytes);
         if memory.is_some_and(|memory| memory < fit.memory_bytes) {
             findings.step(format!(
                 "give the server {} of memory",

@@ -24,7 +24,6 @@ use tools::common::progress::Progress;
 
 use crate::ended_sessions::EndedSessions;
 use crate::findings::{Findings, JavaFault, Location, Outcome, Subject, Unchecked};
-use crate::interrupt;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A poll reads the current log file from its start, so the trial rests this many times as long as
@@ -204,9 +203,10 @@ impl History {
         self.advance(Zxid::MAX, &mut Unwatched, findings)?;
 
         let mut rest = POLL_INTERVAL;
-        interrupt::catch();
+        // Ctrl-C ends `--for` with a report.
+        std::mem::forget(platform::signals::catch_interrupt());
         while let Some(left) = duration.checked_sub(start.elapsed())
-            && !interrupt::has_arrived()
+            && !platform::signals::is_interrupted()
         {
             let zxid = self.tree.applied_zxid();
             let _progress = Progress::new(format!("following the log after zxid {zxid}"), 0);

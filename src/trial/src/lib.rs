@@ -25,7 +25,6 @@ mod findings;
 mod fit;
 mod history;
 mod installation;
-mod interrupt;
 mod report;
 mod restraint;
 mod traffic;
@@ -66,7 +65,7 @@ pub struct TrialArgs {
 }
 
 pub fn run(arguments: &TrialArgs, properties: &SystemProperties) -> Result<(), Error> {
-    restraint::lower_priority();
+    platform::process::yield_to_other_processes();
     restraint::limit_memory(arguments.memory)?;
     tools::common::progress::enable();
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::hooks;
 use base::locks::Mutex;
-use base::memory::{self, Account, MemoryBudget, Reservation};
+use base::memory::{Account, MemoryBudget, Reservation};
 use pipeline::Pipeline;
 use telemetry::alarms::AlarmKind;
 
@@ -112,7 +112,7 @@ fn process_warning(budget: &MemoryBudget, was_low: bool) -> Option<String> {
         return None;
     }
 
-    let bytes = memory::held_bytes()? as usize;
+    let bytes = platform::memory::held_bytes()? as usize;
     let bytes_max = budget.total_bytes;
     is_low(bytes / (bytes_max / 10).max(1), PROCESS_WARNING_TENTHS, was_low).then(|| {
         format!(

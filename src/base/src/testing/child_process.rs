@@ -60,7 +60,7 @@ pub fn in_mount_namespace(test: impl FnOnce()) {
 
 /// Runs `test` in a child process that may open 256 files.
 pub fn with_low_limit(test: impl FnOnce()) {
-    run_under(&["prlimit", "--nofile=256"], test);
+    run_under(&["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"], test);
 }
 
 /// Takes all free file descriptors below this number.

@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
+use platform::signals::{Signal, ignore_for_now};
+
 /// Space between two columns.
 const GAP: usize = 2;
 /// The fallback if the terminal does not report its size.
@@ -19,20 +21,10 @@ pub struct Size {
 
 /// The size of the terminal at stdout.
 pub fn size() -> Size {
-    // SAFETY: the structure may be all zeros, and the call writes only to it.
-    let told = unsafe {
-        let mut told: libc::winsize = std::mem::zeroed();
-        libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &mut told);
-        told
-    };
-
-    match (told.ws_col, told.ws_row) {
-        (0, _) | (_, 0) => SIZE,
-        (columns, rows) => Size {
-            columns: columns.into(),
-            rows: rows.into(),
-        },
-    }
+    platform::machine::terminal_size().map_or(SIZE, |(columns, rows)| Size {
+        columns: columns.into(),
+        rows: rows.into(),
+    })
 }
 
 /// Lays out as many names per line as fit. The order is row-major, so that it continues from page
@@ -64,10 +56,9 @@ pub fn show(text: &str) -> io::Result<()> {
         pager.env("LESS", "FRX");
     }
 
-    let before = crate::interrupt::action(libc::SIGINT);
-    // Ctrl-C is for the pager, and must not end the session. SAFETY: this installs no handler.
-    unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
-    let shown = match pager.stdin(Stdio::piped()).spawn() {
+    // Ctrl-C is for the pager, and must not end the session.
+    let _ignored = ignore_for_now(Signal::SIGINT);
+    match pager.stdin(Stdio::piped()).spawn() {
         Ok(mut pager) => {
             if let Some(mut to) = pager.stdin.take() {
                 // If the user quits the pager, the rest is not read.
@@ -76,11 +67,7 @@ pub fn show(text: &str) -> io::Result<()> {
             pager.wait().map(drop)
         }
         Err(_) => io::stdout().write_all(text.as_bytes()),
-    };
-
-    // SAFETY: the action was installed before.
-    unsafe { libc::sigaction(libc::SIGINT, &before, std::ptr::null_mut()) };
-    shown
+    }
 }
 
 #[cfg(test)]

@@ -213,6 +213,10 @@ impl Node {
         self.flags.set(NULL_DATA, data.is_none());
     }
 
+    #[expect(
+        unsafe_code,
+        reason = "every lookup compares names, and cannot validate them again"
+    )]
     pub fn name(&self) -> &str {
         // SAFETY: `fill` wrote exactly the bytes of a `str` of this length there.
         unsafe { std::str::from_utf8_unchecked(&self.buf[..self.name_len as usize]) }

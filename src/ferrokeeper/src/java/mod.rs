@@ -74,7 +74,7 @@ fn run(line: &CommandLine) -> Result<ExitCode, String> {
 fn serve(line: &CommandLine) -> ExitCode {
     // For `pgrep java`. The restart for a self-repair executes the link's target, which renames the
     // process.
-    let _ = fs::write("/proc/self/comm", "java");
+    platform::process::set_name("java");
 
     let properties = SystemProperties::of_jvm(&line.flags);
     let logger = properties.get("zookeeper.root.logger").unwrap_or_default();
@@ -157,7 +157,7 @@ fn four_letter_command(line: &CommandLine) -> Result<String, String> {
 /// Replaces the process with the next other `java` on the PATH. Returns if there is none.
 fn exec_real_java() {
     let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
-    let own = identity(Path::new("/proc/self/exe"));
+    let own = platform::process::program().and_then(|path| identity(&path));
     let prefix = format!("{}:", process::id());
     let searched = crate::variable(SEARCHED);
     let searched = searched

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use base::atomic_file;
 use config::{is_membership_key, properties};
 use datatree::auth::digest::{self, Algorithm};
-use nix::sys::signal::{SigHandler, Signal, signal};
+use platform::signals::{self, Signal};
 use proto::membership::Membership;
 use storage::{Contents, INITIALIZE};
 
@@ -60,8 +60,8 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
         .spawn();
     background.context("cannot start the process that joins the ensemble")?;
     // The server inherits that child, and never waits for it. Ignoring the signal prevents a
-    // zombie. SAFETY: no handler is installed.
-    unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
+    // zombie.
+    signals::ignore(Signal::SIGCHLD);
 
     let [program, argument] = SERVER_COMMAND;
     execute(chart.variables().command(program).arg(argument))

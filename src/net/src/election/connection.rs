@@ -58,7 +58,8 @@ pub(super) async fn run(
 ) {
     if shared.configs.lock().is_listed(peer) {
         // After an error, the handshake's longer timeout still applies.
-        let _ = SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(RETRANSMIT_MAX));
+        let _ =
+            platform::sockets::limit_retransmission(&SockRef::from(stream.tcp()), RETRANSMIT_MAX);
     }
 
     let ended = tokio::select! {

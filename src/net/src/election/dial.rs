@@ -249,6 +249,7 @@ pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::R
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     // By default TCP would retransmit for 15 minutes.
-    socket.set_tcp_user_timeout(Some(config.handshake_timeout.min(USER_TIMEOUT_MAX)))?;
+    let timeout = config.handshake_timeout.min(USER_TIMEOUT_MAX);
+    platform::sockets::limit_retransmission(&socket, timeout)?;
     socket.set_keepalive(config.tcp_keepalive)
 }

@@ -542,6 +542,8 @@ async fn liveness_probe_succeeds_under_overload() {
     server.abort();
 }
 
+/// Needs many loopback addresses.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn busy_source_does_not_starve_others() {
     let site = Arc::new(Worker::default());

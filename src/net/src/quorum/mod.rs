@@ -357,7 +357,7 @@ impl Links {
         slot: Option<ConnectionSlot>,
     ) {
         let _ = stream.tcp().set_nodelay(true);
-        let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(NOT_SENT_BYTES);
+        platform::sockets::limit_unsent(&SockRef::from(stream.tcp()), NOT_SENT_BYTES);
 
         let input = stream.clone();
         let link = Arc::new(Link {

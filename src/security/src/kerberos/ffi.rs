@@ -8,6 +8,8 @@
 //! The crate `libgssapi` is not used, because it links MIT's library, and the binary must start
 //! without that library.
 
+#![expect(unsafe_code, reason = "the bindings to a C library")]
+
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::path::Path;
@@ -16,7 +18,6 @@ use std::sync::LazyLock;
 
 use super::Error;
 
-const LIBRARY: &str = "libgssapi_krb5.so.2";
 /// Selects `krb5.conf`. GSSAPI has no parameter for that.
 pub(super) const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
@@ -50,7 +51,7 @@ macro_rules! api {
                 // SAFETY: the library's initializers have no preconditions. The signatures are
                 // those of its headers, and the pointers stay valid because `Api` owns the library.
                 unsafe {
-                    let library = libloading::Library::new(LIBRARY)?;
+                    let library = libloading::Library::new(platform::GSSAPI_LIBRARY)?;
                     Ok(Api {
                         $($name: *library.get(stringify!($name).as_bytes())?,)*
                         _library: library,
@@ -114,8 +115,7 @@ fn api() -> Result<&'static Api, Error> {
 
 /// Sets `KRB5_CONFIG` to `path`, unless the process has several threads.
 pub(super) fn set_config_variable(path: &Path) {
-    let threads = std::fs::read_dir("/proc/self/task").map(Iterator::count);
-    if threads.ok() == Some(1) && !path.as_os_str().as_encoded_bytes().contains(&0) {
+    if platform::threads::is_only_thread() && !path.as_os_str().as_encoded_bytes().contains(&0) {
         // SAFETY: no other thread exists that could read the environment.
         unsafe { std::env::set_var(CONFIG_VARIABLE, path) };
     }

@@ -14,14 +14,13 @@ pub mod local_name;
 pub mod principal;
 
 use std::ffi::{CStr, CString};
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
 pub(crate) use ffi::Context;
 use ffi::{CONFIG_VARIABLE, Credentials, Name, Profile, Usage};
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use platform::files::MemoryFile;
 use principal::Principal;
 
 /// Why a Kerberos operation failed. Contains no key material.
@@ -29,7 +28,7 @@ use principal::Principal;
 pub enum Error {
     #[error(
         "Kerberos needs MIT's GSSAPI library, version 1.18 or later: install the package libgssapi-krb5-2 (Debian, \
-         Ubuntu) or krb5-libs (Red Hat, Fedora): {0}"
+         Ubuntu), krb5-libs (Red Hat, Fedora) or krb5 (Homebrew): {0}"
     )]
     NoLibrary(String),
     /// `why` is the library's message.
@@ -81,15 +80,15 @@ pub fn default_realm() -> Result<Option<String>, Error> {
 pub struct Acceptor {
     keytab: CString,
     principal: String,
-    /// A file in memory. The library's default is in `/var/tmp`, which a container may lack or
-    /// mount read-only.
-    replay_cache: OwnedFd,
+    /// A file in memory, if the system has such files. The library's default is in `/var/tmp`,
+    /// which a container may lack or mount read-only.
+    replay_cache: Option<MemoryFile>,
 }
 
 impl Acceptor {
     /// Fails unless the keytab has a key of `principal`.
     pub fn new(keytab: &Path, principal: &str) -> Result<Acceptor, Error> {
-        let replay_cache = memfd_create(c"kerberos-replay-cache", MFdFlags::MFD_CLOEXEC)
+        let replay_cache = MemoryFile::create(c"kerberos-replay-cache")
             .map_err(|e| Error::failed("create the replay cache", e))?;
         let acceptor = Acceptor {
             keytab: file_name(keytab)?,
@@ -114,9 +113,12 @@ impl Acceptor {
 
     fn credentials(&self) -> Result<Credentials, Error> {
         let name = Name::new(&self.principal)?;
-        let descriptor = self.replay_cache.as_raw_fd();
-        let replay_cache = c_string(format!("file2:/proc/self/fd/{descriptor}"))?;
-        let store = [(c"keytab", &*self.keytab), (c"rcache", &*replay_cache)];
+        let replay_cache = self.replay_cache.as_ref();
+        let replay_cache = replay_cache.map(|file| c_string(format!("file2:{}", file.path())));
+        let replay_cache = replay_cache.transpose()?;
+
+        let mut store = vec![(c"keytab", &*self.keytab)];
+        store.extend(replay_cache.as_deref().map(|name| (c"rcache", name)));
         Credentials::acquire(Usage::Accept, Some(&name), &store)
     }
 }

@@ -5,6 +5,8 @@
 //! Java here. Key usage is left to the caller, because Java checks it in the leaf only, and accepts
 //! anyExtendedKeyUsage.
 
+#![expect(unsafe_code, reason = "the bindings to a C library")]
+
 use std::ffi::{CStr, c_int, c_long, c_ulong};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;

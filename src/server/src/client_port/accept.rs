@@ -97,7 +97,7 @@ impl ClientPort {
 }
 
 async fn next_connection(listener: &AsyncFd<Arc<Raw>>) -> io::Result<(Raw, SocketAddr)> {
-    let accept = |raw: &Arc<Raw>| raw.accept4(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC);
+    let accept = |raw: &Arc<Raw>| platform::sockets::accept(raw);
     let (socket, remote) = listener.async_io(Interest::READABLE, accept).await?;
     let remote = remote.as_socket().ok_or(io::ErrorKind::InvalidData)?;
     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());

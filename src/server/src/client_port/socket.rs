@@ -4,7 +4,6 @@
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
-use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
@@ -12,6 +11,7 @@ use std::time::Duration;
 
 use connection::client::Sink;
 use net::{descriptors, handshakes};
+use platform::sockets::{Queued, queued_bytes, send_flags};
 use rustls::ServerConfig;
 use security::tls::session::{Handshake, Session};
 use socket2::Socket as Raw;
@@ -66,6 +66,10 @@ struct Output {
 }
 
 /// Registers the socket with this thread's reactor.
+#[expect(
+    unsafe_code,
+    reason = "tokio cannot check that the descriptor stays open"
+)]
 pub(crate) fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
     // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the
     // `AsyncFd` earlier.
@@ -104,6 +108,7 @@ impl Socket {
     }
 
     /// Peeks at the first bytes to detect a TLS handshake.
+    #[expect(unsafe_code, reason = "`socket2` peeks only into `MaybeUninit`")]
     pub(crate) async fn begins_with_tls(&self) -> io::Result<bool> {
         loop {
             let mut ready = self.fd.readable().await?;
@@ -296,26 +301,11 @@ impl Read for Metered<'_> {
 
 impl Write for Metered<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.raw.send_with_flags(bytes, libc::MSG_NOSIGNAL)
+        self.raw.send_with_flags(bytes, send_flags(false))
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// The flags for `send`. On the `last` write, `MSG_MORE` puts the FIN into the same segment as the
-/// last bytes.
-fn send_flags(last: bool) -> libc::c_int {
-    libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
-}
-
-impl Output {
-    fn queued_bytes(&self, request: libc::Ioctl) -> Option<usize> {
-        let mut bytes: libc::c_int = 0;
-        // SAFETY: the ioctls for the size of a queue only write the given integer.
-        let result = unsafe { libc::ioctl(self.raw.as_raw_fd(), request, &raw mut bytes) };
-        (result == 0).then_some(bytes as usize)
     }
 }
 
@@ -348,11 +338,11 @@ impl Sink for Output {
 
     /// Bytes in the kernel's send queue that the peer has not acknowledged yet.
     fn under_way(&self) -> usize {
-        self.queued_bytes(libc::TIOCOUTQ).unwrap_or(0)
+        queued_bytes(&self.raw, Queued::Unacknowledged).unwrap_or(0)
     }
 
     fn unsent(&self) -> Option<usize> {
-        self.queued_bytes(libc::SIOCOUTQNSD as _)
+        queued_bytes(&self.raw, Queued::Unsent)
     }
 
     fn is_secure(&self) -> bool {

@@ -12,9 +12,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::posix_fallocate;
-use nix::sys::statvfs::statvfs;
-
 use super::layout::Directory;
 use crate::{StorageError, warn_or_exit};
 
@@ -235,13 +232,8 @@ pub(crate) fn is_same_disk(one: &Path, other: &Path) -> bool {
 /// them.
 pub fn disk_space(dir: &Path) -> Option<(u64, u64)> {
     // Some network and FUSE file systems do not report a size. Others report an unlimited size.
-    let stat = statvfs(dir).ok().filter(|stat| stat.blocks() > 0)?;
-    let bytes = |blocks: u64| {
-        blocks
-            .saturating_mul(stat.fragment_size())
-            .min(i64::MAX as u64)
-    };
-    Some((bytes(stat.blocks_available()), bytes(stat.blocks())))
+    let (free, total) = platform::files::disk_space(dir).ok()?;
+    (total > 0).then_some((free.min(i64::MAX as u64), total.min(i64::MAX as u64)))
 }
 
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
@@ -252,8 +244,7 @@ pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
 fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
     base::atomic_file::remove_if_linked(path)?;
     let file = File::create(path)?;
-    let len = len.try_into().map_err(io::Error::other)?;
-    posix_fallocate(&file, 0, len)?;
+    platform::files::allocate(&file, len)?;
     file.sync_all()?;
     base::atomic_file::sync_parent(path)
 }
@@ -287,6 +278,7 @@ mod tests {
     }
 
     /// Like some network file systems, /proc does not report a size.
+    #[cfg(target_os = "linux")]
     #[test]
     fn disk_of_unknown_size_is_not_full() {
         let budget = DiskBudget::of(Path::new("/proc"));

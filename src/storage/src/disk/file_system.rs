@@ -9,9 +9,9 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use base::atomic_file::is_unsupported;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
+use platform::files::is_unsupported;
 
 use super::layout::Layout;
 use crate::StorageError;

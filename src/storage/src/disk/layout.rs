@@ -14,7 +14,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use base::locks::Mutex;
@@ -27,7 +27,7 @@ use super::mark::{ACK_MARK, AckMark};
 use crate::epochs::{ACCEPTED, CURRENT, RECORD};
 use crate::java::log_file::LogFile;
 use crate::java::{self, VERSION_DIR};
-use crate::os::{create_dir, list, memory, remove};
+use crate::os::{create_dir, list, remove};
 use crate::{DirectoryKind, StorageConfig, StorageError};
 
 /// The format of the directory `ferrokeeper`.
@@ -132,11 +132,10 @@ impl Directory {
     pub(crate) fn create_staged(&self, name: &str) -> io::Result<(PathBuf, File)> {
         self.create()?;
 
-        // Tests whether both directories are on one mount, by renaming a file that does not exist.
-        // Linux reports EXDEV before ENOENT.
-        let path = match fs::rename(self.own.join(".none"), self.files.join(".none")) {
-            Err(e) if e.kind() == ErrorKind::CrossesDevices => self.files.join(name),
-            _ => self.own.join(name),
+        let path = if platform::files::are_on_different_mounts(&self.own, &self.files) {
+            self.files.join(name)
+        } else {
+            self.own.join(name)
         };
 
         // After a power failure, a leftover may be a second name of a file in use.
@@ -239,7 +238,7 @@ fn forget_failed_writes(log_dir: &Path) {
     if let Some((_, newest)) = java::logs(log_dir).unwrap_or_default().pop()
         && let Ok(file) = File::open(newest)
     {
-        memory::evict_all(&file);
+        platform::files::evict_all(&file);
     }
 }
 
@@ -361,11 +360,7 @@ pub fn try_writes(config: &StorageConfig) -> Result<(), StorageError> {
 /// Creates a file without a name, because a name that vanishes makes `cp` and `tar` fail. Not all
 /// file systems can.
 fn create_unnamed(dir: &Path) -> io::Result<File> {
-    let unnamed = File::options()
-        .write(true)
-        .custom_flags(nix::libc::O_TMPFILE)
-        .open(dir);
-    unnamed.or_else(|_| {
+    platform::files::create_unnamed(dir).or_else(|_| {
         let path = dir.join("next-check.tmp");
         let file = File::create(&path)?;
         fs::remove_file(path).map(|()| file)

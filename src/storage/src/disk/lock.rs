@@ -7,11 +7,13 @@
 //! On a file system without locks, the lock counts as taken while the recorded process has the file
 //! open.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use base::atomic_file::{self, is_unsupported};
+use base::atomic_file;
+use platform::files::is_unsupported;
+use platform::other_processes;
 
 use crate::StorageError;
 
@@ -79,7 +81,7 @@ pub(crate) fn holder(dir: &Path) -> Option<i32> {
 
 /// Whether the last process that locked `dir` is another one, and still has the `LOCK` file open.
 pub(crate) fn is_holder_running(dir: &Path) -> bool {
-    holder(dir).is_some_and(|pid| is_open_in_other_process(&dir.join("LOCK"), pid))
+    holder(dir).is_some_and(|pid| other_processes::has_open(pid, &dir.join("LOCK")))
 }
 
 /// Locks `file`, which is `dir` or its `LOCK`. Returns false if another process uses the directory.
@@ -90,20 +92,6 @@ fn try_lock(file: &File, dir: &Path) -> io::Result<bool> {
         Err(TryLockError::Error(e)) if is_unsupported(&e) => Ok(!is_holder_running(dir)),
         Err(TryLockError::Error(e)) => Err(e),
     }
-}
-
-fn is_open_in_other_process(path: &Path, pid: i32) -> bool {
-    // In a restarted container, the old PID may belong to one of our own threads.
-    if !Path::new(&format!("/proc/self/task/{pid}")).exists()
-        && let Ok(path) = path.canonicalize()
-        && let Ok(descriptors) = fs::read_dir(format!("/proc/{pid}/fd"))
-    {
-        let mut open = descriptors
-            .flatten()
-            .flat_map(|fd| fs::read_link(fd.path()));
-        return open.any(|file| file == path);
-    }
-    false
 }
 
 impl Drop for DirectoryLock {

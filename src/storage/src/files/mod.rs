@@ -400,7 +400,7 @@ impl StagedSnapshot {
         self.file.write_all(bytes).map_err(|e| self.failed(e))?;
         if self.bytes / SYNC_BYTES > steps {
             self.file.sync_data().map_err(|e| self.failed(e))?;
-            crate::os::memory::evict(&self.file, self.bytes);
+            platform::files::evict(&self.file, self.bytes);
         }
         Ok(())
     }

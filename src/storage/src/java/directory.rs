@@ -1,8 +1,8 @@
 //! Lists and purges the files in `version-2`. The functions take a dataDir or a dataLogDir.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
@@ -110,27 +110,6 @@ pub fn purge(
 
 /// The PID of a process that has a file in `version-2` open for writing, among the processes this
 /// user can inspect.
-pub fn writer(dir: &Path) -> Option<String> {
-    let dir = dir.join(VERSION_DIR).canonicalize().ok()?;
-    let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
-    let writes = |fd: fs::DirEntry| {
-        // The permissions of a descriptor's symlink reflect the mode the file was opened with.
-        let may_write = fd
-            .metadata()
-            .is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
-        // In another container, the same path names another file.
-        let is_here = |file: PathBuf| file.starts_with(&dir) && inode(&file) == inode(&fd.path());
-        may_write && fs::read_link(fd.path()).is_ok_and(is_here)
-    };
-
-    let entries = fs::read_dir("/proc").ok()?.flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut processes = names.filter(|name| name.parse::<u32>().is_ok());
-    // A child that another thread is spawning briefly holds copies of this process's descriptors.
-    let parent = format!("\nPPid:\t{}\n", std::process::id());
-    processes.find(|process| {
-        let status = || fs::read_to_string(format!("/proc/{process}/status"));
-        fs::read_dir(format!("/proc/{process}/fd")).is_ok_and(|fds| fds.flatten().any(writes))
-            && status().is_ok_and(|status| !status.contains(&parent))
-    })
+pub fn writer(dir: &Path) -> Option<u32> {
+    platform::other_processes::writer_below(&dir.join(VERSION_DIR))
 }

@@ -21,7 +21,6 @@ use crate::disk::layout::{Directory, Layout};
 use crate::disk::mark::AckMark;
 use crate::group::Txns;
 use crate::java::log_file::{ENTRY_HEAD_BYTES, HEADER_BYTES, put_entry, put_header};
-use crate::os::memory;
 use crate::{epochs, quarantine};
 
 const BLOCK_BYTES: usize = 4 << 10;
@@ -254,7 +253,7 @@ impl ActiveFile {
         self.end = end;
         buffer.clear();
         if is_large && end / CACHED_BYTES > start / CACHED_BYTES {
-            memory::evict(&self.file, start.saturating_sub(CACHED_BYTES));
+            platform::files::evict(&self.file, start.saturating_sub(CACHED_BYTES));
         }
         Ok(last)
     }

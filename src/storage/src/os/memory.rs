@@ -1,8 +1,8 @@
 //! Allocator tuning that keeps the process's memory footprint small.
 //!
-//! Rust code allocates through mimalloc, and RocksDB through glibc's malloc. Both keep free memory
-//! for reuse, because faulting in a fresh page costs several times as much as filling the page.
-//! Neither allocator has a timer, so an idle server calls [`release_memory`].
+//! On Linux, Rust code allocates through mimalloc, and RocksDB through glibc's malloc. Both keep
+//! free memory for reuse, because faulting in a fresh page costs several times as much as filling
+//! the page. Neither allocator has a timer, so an idle server calls [`release_memory`].
 //!
 //! In mimalloc each thread owns pages of up to 4 MiB for every block size that it has used, and
 //! only that thread can return them. These empty pages belong to no memory account, and can be half
@@ -13,18 +13,10 @@
 //! touched. So an idle server also frees the large buffers that it keeps for reuse.
 
 use std::cell::Cell;
-use std::fs::File;
 
 use base::atomics::{AtomicU64, Ordering};
 use base::hooks;
-// Always link mimalloc, even when the global allocator is the system's, as in tests.
-use mimalloc as _;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-
-// SAFETY: part of mimalloc's stable API, callable from any thread at any time.
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-}
+use platform::allocator;
 
 /// Counts the calls of [`release_memory`].
 static RELEASES: AtomicU64 = AtomicU64::new(0);
@@ -43,14 +35,9 @@ pub fn release_memory() {
 
     // This also purges the pages that no thread owns. That can take long, so the other threads are
     // asked afterwards.
-    mi_collect(true);
+    allocator::release_thread_pages();
     RELEASES.fetch_add(1, Ordering::Relaxed);
-
-    #[cfg(target_env = "gnu")]
-    // SAFETY: `malloc_trim` has no precondition.
-    unsafe {
-        libc::malloc_trim(0);
-    }
+    allocator::release_c_heap();
 }
 
 /// Releases this thread's free pages, once for each call of [`release_memory`]. Returns `true` if
@@ -64,20 +51,7 @@ pub fn release_thread_memory_if_asked(free_buffers: impl FnOnce()) -> bool {
     let is_asked = SEEN.replace(releases) != releases;
     if is_asked {
         free_buffers();
-        mi_collect(true);
+        allocator::release_thread_pages();
     }
     is_asked
-}
-
-/// Drops the first `len` bytes of a file from the page cache.
-pub(crate) fn evict(file: &File, len: u64) {
-    if len > 0 {
-        // Only a hint.
-        let _ = posix_fadvise(file, 0, len as i64, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-    }
-}
-
-/// Drops all clean pages of a file from the page cache, where the file system supports that.
-pub(crate) fn evict_all(file: &File) {
-    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
 }

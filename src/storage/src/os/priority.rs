@@ -23,24 +23,5 @@ pub fn lower_background_priority() {
         return;
     }
 
-    set_nice(0);
-
-    let Ok(threads) = std::fs::read_dir("/proc/self/task") else {
-        return;
-    };
-    for thread in threads.flatten() {
-        let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
-        let id = thread.file_name().to_str().and_then(|id| id.parse().ok());
-        if let (Some(id), "rocksdb:low" | "rocksdb:high") = (id, name.trim_end()) {
-            set_nice(id);
-        }
-    }
-}
-
-/// Lowers the priority of one thread. Thread 0 is the calling thread.
-fn set_nice(thread: libc::id_t) {
-    // SAFETY: a plain system call. On Linux it affects a single thread, and failure is harmless.
-    unsafe {
-        libc::setpriority(libc::PRIO_PROCESS, thread, NICE);
-    }
+    platform::threads::set_nice(NICE, &["rocksdb:low", "rocksdb:high"]);
 }

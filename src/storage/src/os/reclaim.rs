@@ -7,26 +7,22 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use nix::sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
+use platform::files::{are_all_readers_known, is_only_open_here};
 
 use crate::error::{StorageError, warn_or_exit};
 
 /// How many files of one purge are kept open. A usual purge has one snapshot and five logs.
 pub(crate) const FILES_MAX: usize = 8;
 const STEP_BYTES: u64 = 2 << 20;
-/// The crate `libc` lacks this command of `fcntl`.
-const F_SETSIG: libc::c_int = 10;
 
-/// Opens a file that is about to be deleted, if the file is large. Only ext4 and XFS qualify,
-/// because an overlay or a network file system may not know of all readers.
+/// Opens a file that is about to be deleted, if the file is large, and its file system knows of all
+/// readers.
 pub(crate) fn open(path: &Path) -> Option<File> {
-    let kind = statfs(path).ok()?.filesystem_type();
     let is_large = path.metadata().ok()?.len() > STEP_BYTES;
-    if !is_large || ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind) {
+    if !is_large || !are_all_readers_known(path) {
         return None;
     }
 
@@ -60,18 +56,6 @@ pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io:
         file.set_len(len)?;
     }
     Ok(())
-}
-
-/// Asks for a write lease, which Linux grants only if no other descriptor or mapping refers to the
-/// file. The lease ends when the file is closed.
-fn is_only_open_here(file: &File) -> bool {
-    let fd = file.as_raw_fd();
-    // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the
-    // default ends the process. SAFETY: `fd` is open, and both commands take an integer.
-    unsafe {
-        libc::fcntl(fd, F_SETSIG, libc::SIGURG) == 0
-            && libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) == 0
-    }
 }
 
 #[cfg(test)]
@@ -110,7 +94,12 @@ mod tests {
 
     #[test]
     fn deleted_file_shrinks_in_steps() {
-        assert_eq!(sizes_while_deleted(|_| (), true), [3, 2, 1, 0]);
+        let expected: &[u64] = if platform::IS_PORTABLE {
+            &[3]
+        } else {
+            &[3, 2, 1, 0]
+        };
+        assert_eq!(sizes_while_deleted(|_| (), true), expected);
     }
 
     #[test]

@@ -44,8 +44,7 @@ enum LogDir {
 fn a_write_that_fails_half_way_stops_the_log_and_loses_nothing() {
     if let Some(dir) = child_process::directory() {
         let (mut storage, _) = open(&StorageConfig::new(dir)).unwrap();
-        // SAFETY: ignoring a signal installs no code.
-        unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+        platform::signals::ignore(platform::signals::Signal::SIGXFSZ);
         setrlimit(Resource::RLIMIT_FSIZE, 150_000, 150_000).unwrap();
         fill(&mut storage);
         assert_eq!(storage.read_from(0).unwrap(), [1, 2, 3]);

@@ -39,12 +39,17 @@ fn each_start_epoch_snapshot_and_full_file_begins_a_linked_file() {
 }
 
 /// This is the figure that `iotop` shows. Only a file system with large folios can inflate it.
+#[cfg(target_os = "linux")]
 #[test]
 fn small_append_is_accounted_as_a_few_pages() {
     const APPENDS: i64 = 200;
-    let accounted = || base::proc_file::number("/proc/thread-self/io", "write_bytes:", 0).unwrap();
-    let page_bytes =
-        base::proc_file::number("/proc/self/smaps", "KernelPageSize:", 0).unwrap() << 10;
+    let number = |file, row| -> u64 {
+        let text = fs::read_to_string(file).unwrap();
+        let (_, rest) = text.split_once(row).unwrap();
+        rest.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let accounted = || number("/proc/thread-self/io", "write_bytes:");
+    let page_bytes = number("/proc/self/smaps", "KernelPageSize:") << 10;
     let mut server = Server::new();
     server.config.force_sync = true;
     let mut storage = server.open();

@@ -15,7 +15,7 @@ mod repair;
 mod rollback;
 mod salvage;
 mod state;
-#[cfg(target_arch = "x86_64")]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod steps;
 mod stop_mark;
 

@@ -98,7 +98,13 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
         .stdout(Stdio::from(output.try_clone().unwrap()))
         .stderr(Stdio::null());
     // SAFETY: a plain system call between fork and exec.
-    unsafe { command.pre_exec(|| Ok(ptrace::traceme()?)) };
+    #[expect(
+        unsafe_code,
+        reason = "the child must ask to be traced before it executes"
+    )]
+    unsafe {
+        command.pre_exec(|| Ok(ptrace::traceme()?))
+    };
     let mut child = command.spawn().unwrap();
     let reached = trace(Pid::from_raw(child.id() as i32), at, fault);
     // `trace` has already reaped the child.

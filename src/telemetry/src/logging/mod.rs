@@ -359,6 +359,7 @@ mod tests {
         assert!(trouble.should_log("timed out", soon));
     }
 
+    #[cfg(target_os = "linux")]
     #[test]
     fn unwritable_log_does_not_crash_the_process() {
         if child_process::directory().is_some() {

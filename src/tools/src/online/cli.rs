@@ -41,7 +41,7 @@ pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -
 
     if !as_java {
         // If this call fails, Ctrl-C leaves the session to expire.
-        let _ = client::interrupt::close_sessions_at(&[libc::SIGINT]);
+        let _ = client::interrupt::close_sessions_at(&[platform::signals::Signal::SIGINT]);
     }
     Ok(shell::run(arguments, &server, security))
 }

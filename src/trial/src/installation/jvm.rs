@@ -1,11 +1,11 @@
-//! Finds the running ZooKeeper server in `/proc`.
+//! Finds the running ZooKeeper server among the processes.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use base::proc_file;
 use nix::unistd::Uid;
+use platform::other_processes::{self, Process};
 use tools::common::java_command_line::CommandLine;
 use tools::files::common::owner::User;
 
@@ -36,18 +36,18 @@ impl Jvm {
 pub(super) fn find(config: &Path) -> Option<Jvm> {
     let config = config.canonicalize().ok()?;
     let owner = data_owner(&config);
-    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
-        let user = User::of(&process.path())
-            .filter(|user| user.uid.is_root() || Some(user.uid) == owner)?;
-        let line = server_command_line(&process.path())?;
-        let directory = process.path().join("cwd");
+    other_processes::all().find_map(|process| {
+        let user =
+            User::of(&process).filter(|user| user.uid.is_root() || Some(user.uid) == owner)?;
+        let line = server_command_line(&process)?;
+        let directory = process.working_directory();
         let file = directory.join(line.arguments.first()?);
         (file.canonicalize().ok()? == config).then(|| Jvm {
             user,
             directory,
             main_class: line.main,
             flags: line.flags,
-            descriptors_max: proc_file::number(process.path().join("limits"), "Max open files", 1),
+            descriptors_max: process.hard_descriptor_limit(),
         })
     })
 }
@@ -59,11 +59,13 @@ fn data_owner(config: &Path) -> Option<Uid> {
     Some(files.metadata().ok()?.uid().into())
 }
 
-fn server_command_line(process: &Path) -> Option<CommandLine> {
+fn server_command_line(process: &Process) -> Option<CommandLine> {
     let is_server = |word: &String| word.starts_with("org.apache.zookeeper.server.");
-    let words = strings(&process.join("cmdline")).filter(|words| words.iter().any(is_server))?;
+    let words = process
+        .command_line()
+        .filter(|words| words.iter().any(is_server))?;
 
-    let environment = strings(&process.join("environ"))?;
+    let environment = process.environment()?;
     let variable = |name: &str| {
         let value = environment
             .iter()
@@ -72,10 +74,4 @@ fn server_command_line(process: &Path) -> Option<CommandLine> {
     };
     let line = CommandLine::parse(words.into_iter().skip(1), variable).ok()?;
     is_server(&line.main).then_some(line)
-}
-
-fn strings(file: &Path) -> Option<Vec<String>> {
-    let bytes = fs::read(file).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    Some(text.split_terminator('\0').map(str::to_owned).collect())
 }

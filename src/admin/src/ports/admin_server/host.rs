@@ -24,10 +24,9 @@ impl Hosts {
             .flatten()
             .filter_map(|at| at.host.clone());
 
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let machine = names_of_machine(
-            &read("/proc/sys/kernel/hostname"),
-            &read("/etc/resolv.conf"),
+            &platform::machine::host_name().unwrap_or_default(),
+            &std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
         );
 
         let allowed = config.admin.allowed_hosts.iter().cloned();

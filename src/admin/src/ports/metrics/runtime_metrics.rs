@@ -4,8 +4,8 @@
 //!
 //! Corresponds to Java's `DefaultExports`.
 
+use platform::process::Usage;
 use telemetry::process;
-use telemetry::process::Usage;
 use telemetry::prometheus::{Exposition, Kind};
 
 /// Java's thread states. All threads of this server are reported as `WAITING`.

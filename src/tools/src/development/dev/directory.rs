@@ -14,8 +14,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{geteuid, mkdtemp};
+use platform::signals::{self, Signal};
 
 use crate::common::error::{Result, bail, in_file};
 use crate::common::output::print_line;
@@ -122,8 +122,7 @@ pub(super) fn open_log(path: &Path) -> Result<File> {
 
 pub(super) fn run_janitor() -> Result<()> {
     for ignored in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM] {
-        // SAFETY: no handler is installed.
-        unsafe { signal(ignored, SigHandler::SigIgn) }.map_err(io::Error::from)?;
+        signals::ignore(ignored);
     }
 
     let template = path::absolute(env::temp_dir().join(format!("{PREFIX}XXXXXX")))?;

@@ -12,7 +12,7 @@ use proto::four_letter::Command;
 use super::directory::Directory;
 use super::member::{LOG_FILE, Member, POLL_INTERVAL};
 use super::narration::{Baseline, narrate};
-use super::proxy::{MEMBER_IP, Proxy};
+use super::proxy::Proxy;
 use crate::common::error::{Error, Result, bail, in_file};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,9 +71,10 @@ impl Ensemble {
         let servers: String = self.members.iter().map(Member::server_line).collect();
         for member in &self.members {
             let home = &member.home;
-            let [client, admin, ..] = member.ports;
+            let [_, admin, ..] = member.ports;
+            let (host, client) = member.backend_host_and_port();
             let config = format!(
-                "{settings}\ndataDir={}\nclientPortAddress={MEMBER_IP}\nclientPort={client}\n\
+                "{settings}\ndataDir={}\nclientPortAddress={host}\nclientPort={client}\n\
                  admin.serverPort={admin}\n4lw.commands.whitelist=*\nstandaloneEnabled=false\n{servers}",
                 home.display()
             );

@@ -1,22 +1,24 @@
 //! Starts, signals and queries the process of one member of `dev`.
 
-use std::os::unix::process::{CommandExt, parent_id};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{self, Child, Command};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
 use admin::report::Report;
 use client::four_letter;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use platform::child::{TiedChild, TiedCommand};
+use platform::sockets::SECOND_LOOPBACK;
 use proto::four_letter::Command as FourLetter;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::directory::{Directory, open_log};
 use super::port::{Port, port_error};
-use super::proxy::{MEMBER_IP, Proxy};
+use super::proxy::Proxy;
 use crate::common::error::{Result, in_file};
 
 /// Short, because this is also the resolution of the times that `dev` reports.
@@ -28,13 +30,15 @@ pub(super) struct Member {
     pub home: PathBuf,
     /// For clients, the AdminServer, the quorum and elections.
     pub ports: [u16; 4],
+    /// Where the member itself listens for clients, behind the proxy.
+    pub backend: SocketAddr,
     pub is_frozen: bool,
     /// As the leader reported last. `ensemble remove` takes a vote away.
     pub is_voter: bool,
-    command: Command,
+    command: TiedCommand,
     /// With the proxy's listener, so that a dead member refuses connections.
-    process: Option<(Child, JoinHandle<()>)>,
-    _reservations: [Port; 4],
+    process: Option<(TiedChild, JoinHandle<()>)>,
+    _reservations: Vec<Port>,
 }
 
 impl Member {
@@ -46,6 +50,18 @@ impl Member {
         directory: &Directory,
     ) -> Result<Self> {
         let reservations = [port, Port::free()?, Port::free()?, Port::free()?];
+        let ports = reservations.each_ref().map(Port::number);
+        let mut reservations = Vec::from(reservations);
+        let backend = match SECOND_LOOPBACK {
+            Some(address) => (address, ports[0]),
+            None => {
+                let port = Port::free()?;
+                let number = port.number();
+                reservations.push(port);
+                (Ipv4Addr::LOCALHOST, number)
+            }
+        };
+
         let home = directory.home(id);
         fs::create_dir_all(&home).map_err(in_file(&home))?;
 
@@ -56,17 +72,14 @@ impl Member {
         command.stdout(directory.pin()?);
         command.stderr(open_log(&home.join(LOG_FILE))?);
 
-        let supervisor = process::id();
-        // SAFETY: the closure only makes system calls, and does not allocate.
-        unsafe { command.pre_exec(move || die_with(supervisor)) };
-
         Ok(Member {
             id,
             home,
-            ports: reservations.each_ref().map(|port| port.number),
+            ports,
+            backend: backend.into(),
             is_frozen: false,
             is_voter: true,
-            command,
+            command: TiedCommand::new(command),
             process: None,
             _reservations: reservations,
         })
@@ -74,6 +87,10 @@ impl Member {
 
     pub(super) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.ports[0])
+    }
+
+    pub(super) fn backend_host_and_port(&self) -> (String, u16) {
+        (self.backend.ip().to_string(), self.backend.port())
     }
 
     pub(super) fn dashboard(&self) -> String {
@@ -95,7 +112,7 @@ impl Member {
         if self.process.is_none() {
             let [port, ..] = self.ports;
             let listener = Proxy::bind(port).map_err(port_error(port))?;
-            let accept = proxy.clone().accept(self.id, listener);
+            let accept = proxy.clone().accept(self.id, self.backend, listener);
             self.process = Some((self.command.spawn()?, tokio::spawn(accept)));
         }
         Ok(())
@@ -107,13 +124,12 @@ impl Member {
             return Ok(());
         };
 
-        let pid = Pid::from_raw(child.id().cast_signed());
+        let pid = Pid::from_raw(child.process.id().cast_signed());
         kill(pid, signal)?;
         self.is_frozen = signal == Signal::SIGSTOP;
 
         if self.is_frozen {
-            let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-            waitid(Id::Pid(pid), flags)?;
+            child.wait_until_stopped()?;
         } else if signal != Signal::SIGCONT {
             // A frozen process does not act on SIGTERM.
             kill(pid, Signal::SIGCONT)?;
@@ -128,7 +144,7 @@ impl Member {
     /// closed.
     pub(super) async fn reap(&mut self) -> io::Result<bool> {
         if let Some((child, listener)) = &mut self.process
-            && child.try_wait()?.is_some()
+            && child.process.try_wait()?.is_some()
         {
             listener.abort();
             let _ = listener.await;
@@ -145,8 +161,8 @@ impl Member {
             return None;
         }
 
-        let port = self.ports[0];
-        let ask = move || four_letter::ask((MEMBER_IP, port), None, command);
+        let (host, port) = self.backend_host_and_port();
+        let ask = move || four_letter::ask((&host, port), None, command);
         spawn_blocking(ask).await.ok()?.ok()
     }
 
@@ -165,17 +181,8 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         if let Some((child, _)) = &mut self.process {
-            let _ = child.kill();
-            let _ = child.wait();
+            let _ = child.process.kill();
+            let _ = child.process.wait();
         }
     }
-}
-
-/// Has the kernel kill the calling process, even a frozen one, when its parent ends.
-fn die_with(parent: u32) -> io::Result<()> {
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-    if parent_id() != parent {
-        return Err(io::ErrorKind::NotFound.into());
-    }
-    Ok(())
 }

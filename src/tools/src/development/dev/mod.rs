@@ -7,6 +7,8 @@
 //!                             ^                        ^
 //! `dev kill`, HTTP -----> control ------ signals ------+
 //! ```
+//!
+//! On a machine that has only 127.0.0.1, the member listens there, on another port.
 
 mod control;
 mod detach;
@@ -238,7 +240,7 @@ fn prepare(arguments: &DevArgs, flags: &[String], credentials: &str) -> Result<E
         ensemble.directory.keep_data_in(path, arguments.members)?;
     }
 
-    if arguments.port.is_none() && ports[0].number != DEFAULT_PORT {
+    if arguments.port.is_none() && ports[0].number() != DEFAULT_PORT {
         progress::note(format!(
             "Port {DEFAULT_PORT} is in use: other commands need --server or FERROKEEPER_SERVER to reach this ensemble."
         ));

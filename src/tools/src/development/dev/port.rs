@@ -1,28 +1,22 @@
 //! Reserves ports for a member for as long as `dev` runs, even while the member is down.
 
-use std::net::Ipv4Addr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::{io, iter};
 
-use tokio::net::TcpSocket;
+use platform::sockets::PortReservation;
 
 use crate::common::error::Result;
 
 /// Where clients and the tools look by default.
 pub(super) const DEFAULT_PORT: u16 = 2181;
 
-pub(super) struct Port {
-    pub number: u16,
-    /// Keeps the kernel from assigning the port. The socket does not listen, so `SO_REUSEADDR`
-    /// still lets the member and the proxy listen there.
-    _socket: TcpSocket,
-    /// Keeps out another `dev`, which `SO_REUSEADDR` would let in too. An abstract name has the
-    /// scope of a port.
-    _claim: UnixDatagram,
-}
+/// Keeps out another `dev`, but lets the member and the proxy listen.
+pub(super) struct Port(PortReservation);
 
 impl Port {
+    pub(super) fn number(&self) -> u16 {
+        self.0.number
+    }
+
     pub(super) fn free() -> Result<Port> {
         Port::reserve(0)
     }
@@ -42,18 +36,8 @@ impl Port {
     }
 
     fn reserve(wanted: u16) -> Result<Port> {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        let address = (Ipv4Addr::UNSPECIFIED, wanted).into();
-        socket.bind(address).map_err(port_error(wanted))?;
-
-        let number = socket.local_addr()?.port();
-        let name = SocketAddr::from_abstract_name(format!("ferrokeeper-dev-{number}"))?;
-        Ok(Port {
-            number,
-            _socket: socket,
-            _claim: UnixDatagram::bind_addr(&name).map_err(port_error(number))?,
-        })
+        let reservation = PortReservation::new(wanted).map_err(port_error(wanted))?;
+        Ok(Port(reservation))
     }
 }
 

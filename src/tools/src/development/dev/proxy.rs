@@ -20,8 +20,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::narration::narrate;
 
-/// Where the members listen, each on the same port as the proxy.
-pub(super) const MEMBER_IP: &str = "127.0.0.2";
 /// Less than the length that a four-letter command or a TLS handshake appears to announce.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 /// For each connection. With more responses waiting for the client, the member feels backpressure.
@@ -92,16 +90,23 @@ impl Proxy {
         TcpListener::from_std(socket.into())
     }
 
-    pub(super) async fn accept(self, member_id: u16, listener: TcpListener) {
+    pub(super) async fn accept(self, member_id: u16, backend: SocketAddr, listener: TcpListener) {
         loop {
             match listener.accept().await {
-                Ok((client, _)) => drop(tokio::spawn(self.clone().serve(member_id, client))),
+                Ok((client, _)) => {
+                    drop(tokio::spawn(self.clone().serve(member_id, backend, client)))
+                }
                 Err(_) => sleep(ACCEPT_RETRY).await,
             }
         }
     }
 
-    async fn serve(self, member_id: u16, mut client: TcpStream) -> io::Result<()> {
+    async fn serve(
+        self,
+        member_id: u16,
+        backend: SocketAddr,
+        mut client: TcpStream,
+    ) -> io::Result<()> {
         let key = (member_id, client.peer_addr()?);
         let request = read_frame(&mut client).await?;
         let connect = jute::from_slice::<ConnectRequest<'_>>(&request[HEADER_LEN..]);
@@ -115,7 +120,7 @@ impl Proxy {
             }
         }
 
-        let mut member = TcpStream::connect((MEMBER_IP, client.local_addr()?.port())).await?;
+        let mut member = TcpStream::connect(backend).await?;
         member.set_nodelay(true)?;
         member.write_all(&request).await?;
         if connect.is_err() {

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::ensemble::{Ensemble, Group, Term};
 use super::member::{Member, POLL_INTERVAL};
 use super::narration::Baseline;
-use super::proxy::{Loss, MEMBER_IP, Proxy};
+use super::proxy::{Loss, Proxy};
 use crate::common::error::{Error, Result, bail};
 use crate::common::remote::Remote;
 use crate::common::text::count;
@@ -72,8 +72,8 @@ type Outcome = (String, Value);
 
 impl Supervisor {
     pub(super) fn new(ensemble: Ensemble, credentials: &str) -> Supervisor {
-        let address = |member: &Member| (MEMBER_IP.to_string(), member.ports[0]);
-        let servers = ConnectString::of(ensemble.members.iter().map(address).collect());
+        let addresses = ensemble.members.iter().map(Member::backend_host_and_port);
+        let servers = ConnectString::of(addresses.collect());
         let mut administrator = Remote::of_servers(servers, None);
         administrator.auth = vec![("digest".to_owned(), credentials.to_owned())];
 

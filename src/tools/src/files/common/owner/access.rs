@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::IntoRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -72,14 +71,15 @@ pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
     if user.run(|| is_denied(existing, AccessFlags::F_OK))?
         && let Ok(opened) = options.open(existing)
         && may_write(user, &opened.metadata()?)
+        && let Some(alias) = platform::files::alias_of(opened)
     {
-        let alias = format!("/proc/self/fd/{}", opened.into_raw_fd());
         note(format!(
-            "note: user {} owns the data but cannot reach {}, so messages call that directory {alias}",
+            "note: user {} owns the data but cannot reach {}, so messages call that directory {}",
             user.uid,
-            existing.display()
+            existing.display(),
+            alias.display()
         ));
-        return Ok(Path::new(&alias).join(missing));
+        return Ok(alias.join(missing));
     }
     Ok(dir.to_owned())
 }
@@ -87,7 +87,8 @@ pub(super) fn reachable_path(user: &User, dir: &Path) -> io::Result<PathBuf> {
 /// Whether a directory is meant for the user's files. Volumes often belong to root, and are open to
 /// a group or to all.
 fn may_write(user: &User, dir: &fs::Metadata) -> bool {
-    dir.uid() == user.uid.as_raw() || dir.mode() & (libc::S_IWGRP | libc::S_IWOTH) != 0
+    const BY_GROUP_OR_OTHERS: u32 = 0o022;
+    dir.uid() == user.uid.as_raw() || dir.mode() & BY_GROUP_OR_OTHERS != 0
 }
 
 /// Splits a path into the part that exists, and the rest.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use access::Access;
 use choice::{Choice, Evidence};
 use config::Config;
-use nix::unistd::{geteuid, getresuid};
+use nix::unistd::geteuid;
 pub use user::User;
 
 use crate::common::error::{Error, Result, bail};
@@ -41,7 +41,7 @@ pub(crate) fn become_writer(config: Config) -> Result<Config> {
 
 /// Runs `work` as root, if root has started the tool.
 pub(crate) fn as_root<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let was_root = getresuid().is_ok_and(|ids| ids.saved.is_root());
+    let was_root = platform::users::was_root();
     Owner(was_root.then_some(User::ROOT)).run(work)
 }
 

@@ -2,10 +2,11 @@
 //! keeps the other user from tracing the process.
 
 use std::ffi::CString;
-use std::path::Path;
-use std::{fs, io};
+use std::io;
 
-use nix::unistd::{self, Gid, Uid, getgrouplist, getgroups, setgroups, setresgid, setresuid};
+use nix::unistd::{self, Gid, Uid};
+use platform::other_processes::Process;
+use platform::users;
 
 /// A user with its groups.
 pub struct User {
@@ -21,23 +22,9 @@ impl User {
         groups: Vec::new(),
     };
 
-    /// `process` is a directory in `/proc`.
-    pub fn of(process: &Path) -> Option<User> {
-        let status = fs::read_to_string(process.join("status")).ok()?;
-        let row = |name| {
-            let cells = status.lines().find_map(|line| line.strip_prefix(name))?;
-            Some(
-                cells
-                    .split_whitespace()
-                    .filter_map(|cell| cell.parse().ok()),
-            )
-        };
-
-        Some(User {
-            uid: Uid::from_raw(row("Uid:")?.next()?),
-            gid: Gid::from_raw(row("Gid:")?.next()?),
-            groups: row("Groups:")?.map(Gid::from_raw).collect(),
-        })
+    pub fn of(process: &Process) -> Option<User> {
+        let (uid, gid, groups) = process.credentials()?;
+        Some(User { uid, gid, groups })
     }
 
     /// The owner of a file, with the groups of its account. In a container there may be no account.
@@ -51,7 +38,7 @@ impl User {
         };
 
         let name = CString::new(account.name).unwrap_or_default();
-        let mut groups = getgrouplist(&name, account.gid).unwrap_or_default();
+        let mut groups = users::groups_of(&name, account.gid);
         // A service may have a group that its account lacks. But root's group is what `chown USER`
         // leaves behind.
         groups.extend((gid != User::ROOT.gid).then_some(gid));
@@ -73,7 +60,7 @@ impl User {
         let before = User {
             uid,
             gid: Gid::current(),
-            groups: getgroups()?,
+            groups: users::groups()?,
         };
         let result = self.switch().map(|()| work());
         // A failed switch may have changed the groups.
@@ -90,10 +77,7 @@ impl User {
     }
 
     fn switch(&self) -> io::Result<()> {
-        unistd::seteuid(unistd::ROOT)?;
-        setgroups(&self.groups)?;
-        setresgid(self.gid, self.gid, self.gid)?;
-        // `access` judges by the real user.
-        Ok(setresuid(self.uid, self.uid, unistd::ROOT)?)
+        // This changes the real user too, by which `access` judges.
+        users::switch(self.uid, self.gid, &self.groups)
     }
 }

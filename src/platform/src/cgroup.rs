@@ -1,10 +1,9 @@
 //! Reads the memory limits of the cgroups that contain this process, such as those of a service or
 //! container.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::proc_file;
+use crate::procfs;
 
 /// The names in which the two versions of cgroups differ.
 struct Names {
@@ -45,13 +44,13 @@ impl Cgroup {
     }
 
     fn read(&self, file: &str, row: &str) -> Option<u64> {
-        proc_file::number(self.dir.join(file), row, 0)
+        procfs::number(self.dir.join(file), row, 0)
     }
 }
 
 /// The lowest value of `measure` among this process's cgroups and their ancestors.
 pub(crate) fn lowest(measure: fn(&Cgroup) -> Option<u64>) -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let groups = procfs::read("/proc/self/cgroup").ok()?;
     lowest_of(Path::new("/sys/fs/cgroup"), &groups, measure)
 }
 
@@ -74,8 +73,10 @@ fn lowest_of(mounted: &Path, groups: &str, measure: fn(&Cgroup) -> Option<u64>) 
     values.min()
 }
 
-#[cfg(test)]
+#[cfg(all(test, linux))]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

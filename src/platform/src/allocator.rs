@@ -1,0 +1,82 @@
+//! The program's allocator: mimalloc for Rust code on Linux, and otherwise the system's. RocksDB
+//! always uses the system's.
+
+#[cfg(not(linux))]
+pub use std::alloc::System as Allocator;
+
+// This also links mimalloc where the global allocator is the system's, as in tests.
+#[cfg(linux)]
+pub use mimalloc::MiMalloc as Allocator;
+
+// SAFETY: part of mimalloc's stable API, callable from any thread at any time.
+#[cfg(linux)]
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+    safe fn mi_option_set(option: libc::c_int, value: libc::c_long);
+}
+
+/// Makes [`Allocator`] the global allocator, with a heap that starts small. For a program's
+/// `main.rs`, which should call [`use_huge_pages`] too.
+///
+/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a
+/// large tree is accessed randomly and with small pages address translation dominates. The first
+/// arena uses small pages and is committed on demand, because it exists before the server knows
+/// whether its memory limit can afford huge pages. They would take 9 MB of that limit at once.
+///
+/// mimalloc reads its options and creates the first arena at the first allocation, which happens
+/// before `main`.
+#[macro_export]
+macro_rules! install_allocator {
+    () => {
+        #[global_allocator]
+        static ALLOCATOR: $crate::allocator::Allocator = $crate::allocator::Allocator;
+
+        #[cfg(target_os = "linux")]
+        #[used]
+        #[unsafe(link_section = ".init_array")]
+        static LEAN_HEAP: unsafe extern "C" fn() = $crate::allocator::lean_heap;
+    };
+}
+
+/// Sets the options that `install_allocator` describes, unless their variables are set already.
+///
+/// # Safety
+///
+/// No other thread may run, as before `main`.
+#[doc(hidden)]
+pub unsafe extern "C" fn lean_heap() {
+    #[cfg(linux)]
+    // SAFETY: no other thread runs, and all strings are NUL-terminated.
+    unsafe {
+        libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
+        libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
+        // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other
+        // threads.
+        #[cfg(target_env = "gnu")]
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
+/// Makes mimalloc commit new arenas eagerly, and therefore request huge pages for them.
+pub fn use_huge_pages() {
+    #[cfg(linux)]
+    {
+        const ARENA_EAGER_COMMIT: libc::c_int = 4;
+        mi_option_set(ARENA_EAGER_COMMIT, 1);
+    }
+}
+
+/// Returns the free pages of this thread to the system, and those that no thread owns.
+pub fn release_thread_pages() {
+    #[cfg(linux)]
+    mi_collect(true);
+}
+
+/// Returns the free pages of the C library's heap to the system.
+pub fn release_c_heap() {
+    #[cfg(all(linux, target_env = "gnu"))]
+    // SAFETY: `malloc_trim` has no precondition.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
