@@ -7,8 +7,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::IS_PORTABLE;
 
-/// macOS starts a process with a soft limit of 256 and no hard limit, but does not grant any number.
-/// This is its `OPEN_MAX`.
+/// macOS starts a process with a soft limit of 256 and no hard limit, but does not grant any
+/// number. This is its `OPEN_MAX`.
 const PORTABLE_LIMIT: u64 = 10_240;
 
 /// The soft limit.

@@ -13,8 +13,8 @@
 //! `File::sync_all` and `File::sync_data` use `F_FULLFSYNC` there, and `rocksdb-unity` makes
 //! RocksDB do the same.
 //!
-//! Every call goes through the C library, where the simulator of real servers intercepts it. So this
-//! crate uses `nix`, and not `rustix`.
+//! Every call goes through the C library, where the simulator of real servers intercepts it. So
+//! this crate uses `nix`, and not `rustix`.
 
 #![expect(unsafe_code, reason = "this crate wraps the calls into the C library")]
 
