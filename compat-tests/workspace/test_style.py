@@ -15,6 +15,11 @@ pytestmark = pytest.mark.quick
 RUFF = [sys.executable, "-m", "ruff", "--config", TESTS / "pyproject.toml"]
 # The width of rustfmt, which leaves comments alone.
 RUST_WIDTH = 100
+SYSTEM_SPECIFIC = re.compile(
+    r'["\':]/(proc|sys)\b|\btarget_(os|env|vendor|family)\b|\bos::linux\b|consts::OS|IS_PORTABLE'
+)
+# Besides `platform`: what compiles RocksDB, the simulator of real servers, tests and microbenchmarks.
+MAY_KNOW_THE_SYSTEM = re.compile(r"^src/(platform|rocksdb-unity|sim)/|^compat-tests/|^bench/benches/|/tests(/|\.rs$)")
 
 
 def project_files(suffix, *interpreters):
@@ -54,6 +59,28 @@ def test_rust_comments_are_as_wide_as_the_code():
     files = {file: Path(file).read_text() for file in project_files(".rs")}
     assert files
     assert not [f"{file}:{number}" for file, source in files.items() for number in wide_comments(source)]
+
+
+def system_specific_lines(source):
+    """The numbers of the lines that ask which system this is, or read Linux's tables. Tests and comments may."""
+    before_tests = re.split(r"^#\[cfg\(test\)\]\nmod \w+ \{", source, flags=re.M)[0]
+    for number, line in enumerate(before_tests.splitlines(), 1):
+        if not line.lstrip().startswith("//") and SYSTEM_SPECIFIC.search(line):
+            yield number
+
+
+def test_system_specific_lines_are_found():
+    found = ['read("/proc/stat")', 'format!("file2:/sys/x")', '#[cfg(target_os = "x")]', "if platform::IS_PORTABLE {"]
+    allowed = ['// "/proc/stat"', '"/process"', "#[cfg(test)]", "mod tests {", *found]
+    assert list(system_specific_lines("\n".join(found + allowed))) == [1, 2, 3, 4]
+
+
+def test_only_platform_knows_the_system():
+    """The link for macOS finds the calls that only Linux has, and the lint `unsafe_code` finds raw ones."""
+    files = [Path(file).relative_to(ROOT) for file in project_files(".rs")]
+    checked = [file for file in files if not MAY_KNOW_THE_SYSTEM.search(str(file))]
+    assert Path("src/server/src/lib.rs") in checked
+    assert not [f"{file}:{line}" for file in checked for line in system_specific_lines((ROOT / file).read_text())]
 
 
 @pytest.mark.parametrize("command", [["check"], ["format", "--check"]], ids=["check", "format"])
