@@ -1,0 +1,110 @@
+"""The portable side of `src/platform`: run on Linux, and linked for macOS. Nothing here runs on a Mac."""
+
+import os
+import shutil
+import struct
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness import python
+from harness.needs import UNSHARE
+from harness.project import ROOT, TARGET, TESTS, cached
+from operations.machines.test_environments import WITH_LOOPBACK
+
+# Cargo locks the target directory.
+pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.xdist_group("cargo"), pytest.mark.timeout(9000)]
+
+PORTABLE = "--features=platform/portable"
+MAC = "aarch64-apple-darwin"
+CONDA_PACKAGES = ["rust=1.96", f"rust-std-{MAC}=1.96"]
+# How a Mach-O program begins: the magic number, the processor, its subtype, and the kind of file.
+ARM64_PROGRAM = struct.pack("<4I", 0xFEEDFACF, 0x0100000C, 0, 2)
+
+
+def cargo(sandbox, *arguments, **variables):
+    return sandbox.run(["cargo", *arguments], cwd=ROOT, env={"CARGO_TARGET_DIR": TARGET} | variables, patience=None)
+
+
+@pytest.fixture(scope="module")
+def portable(module_sandbox):
+    """The program with the portable implementation."""
+    build = ["build", "--locked", "--release", "--package=ferrokeeper"]
+    cargo(module_sandbox, *build, PORTABLE)
+    program = shutil.copy(TARGET / "release/ferrokeeper", module_sandbox.path)
+    # Leaves the usual program in the target directory.
+    cargo(module_sandbox, *build)
+    return program
+
+
+def test_start_says_once_what_is_weaker(start_server, portable):
+    for binary, count in ((portable, 1), (None, 0)):
+        server = start_server(kind="ferrokeeper", start=False)
+        server.binary = binary or server.binary
+        server.start()
+        assert server.log().count("production needs Linux") == count
+
+
+@pytest.mark.java
+@pytest.mark.parametrize("tests", [["--tier=standard"], ["operations/test_dev.py"]], ids=["standard", "dev"])
+def test_passes_with_the_portable_program(sandbox, portable, tests):
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--numprocesses=2", *tests]
+    sandbox.run(command, cwd=TESTS, env={"FERROKEEPER": portable})
+
+
+@pytest.mark.namespaces
+def test_three_members_survive_a_crash_without_proc(sandbox, portable):
+    scenario = [sys.executable, "-m", "operations.machines.scenario", "no /proc or /sys"]
+    variables = {"FERROKEEPER": portable, "TMPDIR": sandbox.path}
+    sandbox.run([*UNSHARE, *WITH_LOOPBACK, *scenario], cwd=TESTS, env=variables)
+
+
+def test_unit_tests(sandbox):
+    cargo(sandbox, "test", "--locked", "--no-fail-fast", PORTABLE)
+
+
+def test_clippy(sandbox):
+    cargo(sandbox, "clippy", "--locked", "--package=platform", "--all-targets", "--all-features", "--", "-Dwarnings")
+
+
+def install_rust(directory):
+    options = ["--yes", "--quiet", "--channel=conda-forge", f"--prefix={directory / 'rust'}"]
+    subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
+
+
+@pytest.fixture(scope="module")
+def for_mac():
+    """The variables with which `cargo zigbuild` compiles for macOS. Zig has that system's C headers, and a linker."""
+    rust = cached("rust-macos", CONDA_PACKAGES, install_rust) / "rust/bin"
+    zig = python.packages("macos")
+    return {
+        "PATH": f"{rust}:{zig / 'bin'}:{os.environ['PATH']}",
+        "PYTHONPATH": zig,
+        "CARGO_ZIGBUILD_PYTHON_PATH": sys.executable,
+        # Another compiler would replace what has been compiled for the host.
+        "CARGO_TARGET_DIR": TARGET / "macos",
+        "CARGO_BUILD_BUILD_DIR": TARGET / "macos",
+    }
+
+
+@pytest.mark.micromamba
+def test_program_links_for_macos_and_syncs_through_the_cache_of_the_disk(sandbox, for_mac):
+    cargo(sandbox, "zigbuild", "--locked", f"--target={MAC}", "--package=ferrokeeper", **for_mac)
+    program = (TARGET / "macos" / MAC / "debug/ferrokeeper").read_bytes()
+    assert program.startswith(ARM64_PROGRAM)
+
+    # Only `fcntl` with F_FULLFSYNC is durable there. RocksDB's error messages show which calls were compiled.
+    assert b"while fcntl(F_FULLFSYNC)" in program
+    assert b"While fdatasync" not in program
+
+    printed = sandbox.run(["rustc", f"--target={MAC}", "--print=target-libdir"], env=for_mac).stdout
+    [library] = [file.read_bytes() for file in Path(printed.strip()).glob("libstd-*.rlib")]
+    assert [name for name in (b"fcntl", b"fsync", b"fdatasync") if b"\0_%s\0" % name in library] == [b"fcntl"]
+
+
+@pytest.mark.micromamba
+def test_unit_tests_compile_for_macos(sandbox, for_mac):
+    check = ["cargo-zigbuild", "check", "--locked", f"--target={MAC}", "--tests"]
+    sandbox.run(check, cwd=ROOT, env=for_mac, patience=None)
