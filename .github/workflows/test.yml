@@ -68,6 +68,42 @@ jobs:
       - run: compat-tests/run quick workspace/test_cargo.py::test_unit_tests ensemble/faults
       - if: failure()
         uses: ./.github/actions/keep-failures
+  # A developer's Mac. compat-tests needs Linux, so this runs the unit tests, the README's quick start, `dev` and the jar.
+  macos:
+    runs-on: macos-15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+      - run: brew install krb5
+      - run: ulimit -Sn 10240 && cargo test --locked --no-fail-fast
+      - run: cargo build --locked --release
+      - run: echo "$PWD/target/release" >> "$GITHUB_PATH"
+      - name: Quick start
+        working-directory: ${{ runner.temp }}
+        timeout-minutes: 10
+        run: |
+          ulimit -Sn 256
+          ferrokeeper server &
+          server=$!
+          until ferrokeeper status; do kill -0 "$server"; sleep 1; done
+          ferrokeeper create /hello world
+          ferrokeeper rm /hello
+          ferrokeeper history /hello
+          ferrokeeper tree dump /hello --zxid 0x2 | ferrokeeper tree load
+          test "$(ferrokeeper get /hello)" = world
+          kill "$server"
+          wait "$server"
+      - name: Kill the leader
+        run: |
+          ferrokeeper dev --detach
+          ferrokeeper bench set --seconds 2
+          ferrokeeper dev kill leader
+          ferrokeeper create /still-serving
+          ferrokeeper dev stop
+      - run: mvn --batch-mode -f compat-tests/clients/embedded install
+      - run: mvn --batch-mode -f compat-tests/clients/embedded/example test
   oldest-rust:
     needs: rust
     runs-on: ubuntu-24.04
