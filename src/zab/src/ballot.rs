@@ -1,7 +1,8 @@
 //! What a notification says, decoded.
 //!
-//! On the wire, a server that casts no vote fills the vote's fields with sentinels. Only this module
-//! knows those: the election sees a [`Ballot`]. Java uses the same sentinels, but never defers.
+//! On the wire, a server that casts no vote fills the vote's fields with sentinels. Only this
+//! module knows those: the election sees a [`Ballot`]. Java uses the same sentinels, but never
+//! defers.
 //!
 //! | Ballot | leader | zxid | epoch |
 //! |---|---|---|---|

@@ -73,7 +73,8 @@ pub enum Lead {
 /// What a member must get from a leader before it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fetch {
-    /// What its log lacks, as in ZooKeeper: by DIFF or TRUNC, or by a snapshot if the leader prefers.
+    /// What its log lacks, as in ZooKeeper: by DIFF or TRUNC, or by a snapshot if the leader
+    /// prefers.
     Difference,
     /// A snapshot, because its log cannot be trusted.
     Snapshot,

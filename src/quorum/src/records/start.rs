@@ -1,4 +1,4 @@
-//! Reads the records at startup, and decides whether the member may have lost data.
+//! Reads the records at startup, and decides whether the member starts lost.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -142,7 +142,7 @@ impl Election {
         }
 
         let theirs = said.trailer.as_ref();
-        let data = if !self.has_lost_data(from, said) {
+        let data = if !self.counts_as_lost(from, said) {
             VoterData::Intact
         } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs)) {
             VoterData::LostMaybeAhead
@@ -154,8 +154,8 @@ impl Election {
         before.is_none_or(|(before, _)| before != data)
     }
 
-    /// Whether a LOOKING server says that it has lost data, or is empty and has had data.
-    fn has_lost_data(&self, from: ServerId, said: &Report) -> bool {
+    /// Whether a LOOKING server says that it is lost, or is empty and has had data.
+    fn counts_as_lost(&self, from: ServerId, said: &Report) -> bool {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));

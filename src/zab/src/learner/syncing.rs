@@ -282,7 +282,7 @@ impl Comparison {
     }
 
     /// Whether the packet comes after all history, or far beyond the local log. In both cases the
-    /// rest of the history cannot change the outcome. A server that may have lost data has no vote
+    /// rest of the history cannot change the outcome. A lost server has no vote
     /// before NEWLEADER either way.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
