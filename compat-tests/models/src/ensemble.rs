@@ -13,7 +13,7 @@
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use datatree::session::owner::{Origin, Owner, Ownership};
 use proto::additions::identity::{EnsembleId, Trailer};
-use proto::additions::standing::{Lead, Standing};
+use proto::additions::standing::{Lead, MemberStanding};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
 use zab::vote::{self, Vote};
@@ -236,11 +236,11 @@ impl Member {
     }
 
     /// The standing that the member knows of.
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> MemberStanding {
         match self.volume {
-            Volume::Damaged => Standing::Intact.damaged(),
-            Volume::Copy => Standing::Intact.stale(Some(EnsembleId(0xa))),
-            _ => Standing::Intact,
+            Volume::Damaged => MemberStanding::Intact.damaged(),
+            Volume::Copy => MemberStanding::Intact.stale(Some(EnsembleId(0xa))),
+            _ => MemberStanding::Intact,
         }
     }
 

@@ -6,7 +6,7 @@
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::EnsembleId;
-use proto::additions::standing::{Lead, Standing};
+use proto::additions::standing::{Lead, MemberStanding};
 use stateright::{Model, Property};
 use zab::vote;
 
@@ -45,7 +45,7 @@ struct State {
     /// In the order of their starts.
     running: Vec<Files>,
     /// In the same order.
-    standings: Vec<Standing>,
+    standings: Vec<MemberStanding>,
     /// Where the leader's history ends. Later starts only join that leader, so the run ends here.
     elected: Option<Zxid>,
     /// The leader has drawn a new identity, to which a later start from whole files is foreign.
@@ -140,9 +140,9 @@ impl Model for Restores {
         let mut state = before.clone();
         state.running.push(files);
         let at_start = if files.is_set_back {
-            Standing::Intact.set_back(ENSEMBLE)
+            MemberStanding::Intact.set_back(ENSEMBLE)
         } else {
-            Standing::Intact
+            MemberStanding::Intact
         };
         state.standings.push(if is_lost {
             at_start.stale(ENSEMBLE)
@@ -154,8 +154,10 @@ impl Model for Restores {
         for at in 0..state.running.len() {
             let standing = state.standings[at];
             state.standings[at] = match standing {
-                Standing::SetBack(_) if is_told => standing.lost(),
-                Standing::Intact if state.is_stale(&state.running[at]) => standing.stale(ENSEMBLE),
+                MemberStanding::SetBack(_) if is_told => standing.lost(),
+                MemberStanding::Intact if state.is_stale(&state.running[at]) => {
+                    standing.stale(ENSEMBLE)
+                }
                 _ => standing,
             };
         }
@@ -188,7 +190,7 @@ impl Model for Restores {
             Property::<Self>::always(PROTECTED, |model, state| {
                 let absent = model.voters - state.running.len();
                 let standings = state.standings.iter();
-                let old = standings.filter(|standing| **standing != Standing::Intact);
+                let old = standings.filter(|standing| **standing != MemberStanding::Intact);
                 state.elected.is_none()
                     || absent == 0
                     || !state.has_witness()

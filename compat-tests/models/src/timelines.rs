@@ -12,7 +12,7 @@
 
 use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::EnsembleId;
-use proto::additions::standing::{Fetch, Lead, Loss, Standing};
+use proto::additions::standing::{Fetch, Lead, Loss, MemberStanding};
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use stateright::{Model, Property};
 use zab::timeline::Lineage;
@@ -66,13 +66,13 @@ struct Disk {
     log: Vec<Txn>,
     timeline: Timeline,
     /// A restored member that nobody can date is intact.
-    standing: Standing,
+    standing: MemberStanding,
 }
 
 /// Set back, and without a witness: the member votes, and skips epochs as a leader.
-const SET_BACK: Standing = Standing::SetBack(EnsembleId(1));
-/// A candidate without a vote.
-const COPY: Standing = Standing::Lost(Loss::Stale(EnsembleId(1)));
+const SET_BACK: MemberStanding = MemberStanding::SetBack(EnsembleId(1));
+/// A candidate without a vote. It stands for a wiped member too, which could do less.
+const COPY: MemberStanding = MemberStanding::Lost(Loss::Stale(EnsembleId(1)));
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Leader {
@@ -110,7 +110,7 @@ enum Action {
     /// The leader and these members log a write. The others have left.
     Write(&'static [usize]),
     Copy(usize),
-    Fault(usize, Fault, Standing),
+    Fault(usize, Fault, MemberStanding),
 }
 
 /// The writes with which a member enters an epoch, in order.
@@ -231,7 +231,7 @@ impl Timelines {
             .filter(|disk| disk.standing.has_vote())
             .count();
         let mut epoch = members.map(|disk| disk.accepted).max()?.next();
-        if own.standing != Standing::Intact || votes < QUORUM {
+        if own.standing != MemberStanding::Intact || votes < QUORUM {
             epoch.0 += FORGOTTEN_EPOCHS_MAX;
         }
 
@@ -297,7 +297,7 @@ impl Timelines {
         }
         if stored == Stored::Epoch {
             disk.current = leader.epoch;
-            disk.standing = Standing::Intact;
+            disk.standing = MemberStanding::Intact;
             leader.links[at] = Link::Entered;
             return Some(());
         }
@@ -335,7 +335,7 @@ impl Timelines {
         Some(())
     }
 
-    fn fault(state: &mut State, at: usize, fault: Fault, standing: Standing) -> Option<()> {
+    fn fault(state: &mut State, at: usize, fault: Fault, standing: MemberStanding) -> Option<()> {
         spend(&mut state.left.faults)?;
         let disk = &mut state.disks[at];
         match fault {
@@ -385,7 +385,7 @@ impl Model for Timelines {
             current: epoch,
             log: vec![txn],
             timeline: timeline.clone(),
-            standing: Standing::Intact,
+            standing: MemberStanding::Intact,
         });
         vec![State {
             copies: disks.clone(),
@@ -420,7 +420,7 @@ impl Model for Timelines {
             actions.extend((left.copies > 0).then_some(Action::Copy(at)));
             if left.faults > 0 {
                 let faults = [
-                    (Fault::Restore, Standing::Intact),
+                    (Fault::Restore, MemberStanding::Intact),
                     (Fault::Restore, SET_BACK),
                     (Fault::Restore, COPY),
                     (Fault::Cut, COPY),
@@ -446,7 +446,7 @@ impl Model for Timelines {
             Action::Write(members) => Self::write(&mut state, members)?,
             Action::Copy(at) => {
                 spend(&mut state.left.copies)?;
-                require(state.disks[at].standing == Standing::Intact)?;
+                require(state.disks[at].standing == MemberStanding::Intact)?;
                 state.copies[at] = state.disks[at].clone();
             }
             Action::Fault(at, fault, standing) => Self::fault(&mut state, at, fault, standing)?,

@@ -174,7 +174,7 @@ impl World {
     pub(crate) fn would_found_ensemble(&self, node: NodeIx) -> bool {
         let is_blank = |server: &Server| {
             let record = &server.disk.stable.record;
-            server.data == Data::Lost && record.standing.has_vote() && record.identity.is_none()
+            server.data == Data::Lost && !record.standing.is_lost() && record.identity.is_none()
         };
         let starting = &self.servers[node];
         let runs = |server: &Server| server.process.is_some() || server.id == starting.id;

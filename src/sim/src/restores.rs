@@ -15,7 +15,7 @@
 use base::ids::Zxid;
 use datatree::ops;
 use proto::additions::identity::{Identity, MemberRecord};
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 use zab::{Status, vote};
 
 use crate::checkers::{Verdict, violated};
@@ -80,7 +80,7 @@ impl World {
     pub(crate) fn copy_disk(&mut self, node: NodeIx) {
         let server = &mut self.servers[node];
         let record = &server.disk.stable.record;
-        if record.confirmed_identity().is_some() && record.standing.has_vote() {
+        if record.confirmed_identity().is_some() && !record.standing.is_lost() {
             server.copy = Some(server.disk.stable.clone());
         } else {
             self.schedule(self.now + 100 * MS, Event::Copy(node));
@@ -160,7 +160,9 @@ impl World {
         let whole = copy.record;
         let set_back = MemberRecord {
             timeline: whole.timeline.clone(),
-            standing: whole.origin().map_or(Standing::Imported, Standing::SetBack),
+            standing: whole
+                .origin()
+                .map_or(MemberStanding::Imported, MemberStanding::SetBack),
             ..MemberRecord::default()
         };
         let cut = MemberRecord {

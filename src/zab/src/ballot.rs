@@ -30,17 +30,18 @@ pub enum Ballot {
     /// The server proposes this leader, or has it.
     For(Vote),
     /// The server is lost, and has no vote. It names itself unless it also yields or abstains, and
-    /// may then lead if it has a copy.
+    /// may then lead if it has a copy. The trailer says where that ends.
     Lost {
         candidate: Option<ServerId>,
         epoch: Epoch,
     },
-    /// The server has no candidate, because it yields, abstains or is no voter. It gives its own
-    /// history.
+    /// The server has no candidate, and gives its own history. It is no voter, yields after it has
+    /// failed to lead, or abstains because its ensemble has been recovered elsewhere.
     Withheld { zxid: Zxid, epoch: Epoch },
     /// The server waits for the invitation from a copy.
     Deferred { zxid: Zxid },
-    /// The server takes no part, like an observer that has heard no vote yet.
+    /// The server takes no part: it is an observer that has heard no vote yet, or is foreign to the
+    /// receiver.
     Observer,
 }
 
@@ -69,8 +70,13 @@ impl Ballot {
     /// Whether the ballot shows that some server has logged a transaction or entered an epoch, and
     /// has not lost that.
     pub fn shows_history(self) -> bool {
-        let (_, zxid, epoch) = self.fields();
-        zxid != LOST_DATA && (epoch > Epoch::ZERO || zxid > Zxid::ZERO)
+        let (zxid, epoch) = match self {
+            Ballot::For(vote) => (vote.zxid, vote.peer_epoch),
+            Ballot::Withheld { zxid, epoch } => (zxid, epoch),
+            Ballot::Deferred { zxid } => (zxid, Epoch::ZERO),
+            Ballot::Lost { .. } | Ballot::Observer => return false,
+        };
+        zxid > Zxid::ZERO || (zxid == Zxid::ZERO && epoch > Epoch::ZERO)
     }
 
     /// The same ballot without its candidate.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::identity::{MemberRecord, Trailer};
-use proto::additions::standing::{Lead, Standing};
+use proto::additions::standing::{Lead, MemberStanding};
 
 use super::pop_if;
 use crate::timeline::Lineage;
@@ -75,7 +75,7 @@ impl Disk {
             durable: last,
             committed: durable.delivered,
             after_delivery: VecDeque::new(),
-            is_lost: durable.starts_lost || !durable.record.standing.has_vote(),
+            is_lost: durable.starts_lost || durable.record.standing.is_lost(),
             is_empty: durable.record.standing.is_of_unknown_age() || has_no_history,
             restored: durable.is_restored.then_some(last),
             has_tree: true,
@@ -113,7 +113,7 @@ impl Disk {
         let mut record = self.record.clone();
         change(&mut record);
 
-        self.is_record_provisional &= !record.standing.has_vote();
+        self.is_record_provisional &= record.standing.is_lost();
         if self.is_record_provisional {
             self.record = record;
         } else if record != self.record {
@@ -121,8 +121,8 @@ impl Disk {
         }
     }
 
-    /// Stops voting, and uses this record in memory only. The disk keeps the former record until a
-    /// leader's snapshot replaces the data, so a restart undoes the step.
+    /// Stops voting, and uses this record of a lost member in memory only. The disk keeps the
+    /// former record until a leader's snapshot replaces the data, so a restart undoes the step.
     pub(super) fn assume_data_lost(&mut self, record: MemberRecord) {
         self.record = record;
         self.is_lost = true;
@@ -183,11 +183,11 @@ impl Disk {
     }
 
     /// The standing by which this server acts.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> MemberStanding {
         match self.record.standing {
             recorded if self.is_lost => recorded.lost(),
             // A witness has spoken while this server was about to enter its own epoch.
-            Standing::Lost(_) => Standing::Intact,
+            MemberStanding::Lost(_) => MemberStanding::Intact,
             recorded => recorded,
         }
     }
@@ -288,7 +288,7 @@ impl Disk {
             Write::Record(record) => {
                 self.record.clone_from(record);
                 self.record_changes += 1;
-                self.is_lost |= !record.standing.has_vote();
+                self.is_lost |= record.standing.is_lost();
             }
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }

@@ -12,7 +12,7 @@
 
 use base::ids::{ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
-use proto::additions::standing::{Loss, Standing};
+use proto::additions::standing::{Loss, MemberStanding};
 
 use crate::disk::Disk;
 use crate::role::End;
@@ -60,7 +60,7 @@ pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid)
 /// `source`.
 pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
     MemberRecord {
-        standing: Standing::Lost(Loss::Joined(source)),
+        standing: MemberStanding::Lost(Loss::Joined(source)),
         ..without_history(ensemble)
     }
 }
@@ -70,7 +70,7 @@ pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
 fn without_history(ensemble: Identity) -> MemberRecord {
     MemberRecord {
         identity: Some(ensemble),
-        standing: Standing::Lost(Loss::Missing),
+        standing: MemberStanding::Lost(Loss::Missing),
         ..MemberRecord::default()
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use base::ids::{Epoch, ServerId, Zxid};
 
 use super::lease::Lessee;
-use super::standing::{Keys, Standing};
+use super::standing::{Keys, MemberStanding};
 use super::timeline::Timeline;
 use crate::membership::ListenAddress;
 use crate::membership::address::listen_address;
@@ -78,7 +78,7 @@ pub struct MemberRecord {
     pub had_data: BTreeSet<ServerId>,
     /// For each voter, a committed zxid that the voter is known to have had on disk.
     pub reached: BTreeMap<ServerId, Zxid>,
-    pub standing: Standing,
+    pub standing: MemberStanding,
     /// The ensemble starts from this member's data, after a recovery or a standalone run, and has
     /// not served yet. That is a fact about the ensemble, and stays if this member becomes lost.
     pub is_recovering: bool,
@@ -95,7 +95,8 @@ pub struct Trailer {
     /// timeline counts.
     pub log_end: Option<Zxid>,
     pub current_epoch: Option<Epoch>,
-    /// The end of the sender's log, if the sender [may lead](Standing::may_lead) only from a copy.
+    /// The end of the sender's log, if the sender [may lead](MemberStanding::may_lead) only from a
+    /// copy.
     pub copy_end: Option<Zxid>,
     /// The sender has no history, or only an imported one.
     pub is_empty: bool,

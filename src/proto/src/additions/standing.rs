@@ -5,23 +5,28 @@
 //! `zab/PROTOCOL.md` has the same states as a table, and the arguments. Java has no counterpart.
 //!
 //! ```text
-//!            has a vote             :               has no vote
-//!                                   :
-//!               set_back            :  lost
-//!   Intact -------+--> Imported ----:-------> Lost(Imported)
-//!     |           |       ^         :              ^ damaged
-//!     |           |       | snapshot:  lost        |
-//!     |           +--> SetBack -----:-------> Lost(SetBack) ---+
-//!     |                             :                          | snapshot
-//!     |  stale                      :                          |
-//!     +-----------------------------:-------> Lost(Stale) -----+ snapshot, damaged
-//!     |  lost, damaged              :                          |
-//!     +-----------------------------:-------> Lost(Missing) <--+
-//!                                   :
-//!   any -- ensemble recover --join -:-------> Lost(Joined)
-//!   any -- restore, recover --> Imported
-//!   any -- enters an epoch, ensemble recover --> Intact
+//!        has a vote               :           has no vote
+//!                                 :
+//!   Intact --- lost, damaged -----:--------> Lost(Missing) <--------------+
+//!    |  |                         :                                       |
+//!    |  +----- stale -------------:--------> Lost(Stale) -- snapshot, ----+
+//!    |                            :                         damaged       |
+//!    | set_back                   :                                       |
+//!    +--> SetBack -- lost, stale -:--------> Lost(SetBack) -- snapshot ---+
+//!    |       |                    :           ^      |
+//!    |       | snapshot   +-------:-- stale --+      | damaged
+//!    |       v            |       :                  v
+//!    +--> Imported -------+- lost :--------> Lost(Imported)
 //! ```
+//!
+//! These lead from any standing:
+//!
+//! | Event | To |
+//! |---|---|
+//! | entering an epoch, `ensemble recover`, a standalone run that logs something | `Intact` |
+//! | `restore`, `recover`; `used_by_java` unless the member is intact | `Imported` |
+//! | `set_back` | `SetBack` if the files are a copy, and otherwise `Imported` |
+//! | `ensemble recover --join` | `Lost(Joined)` |
 
 use base::ids::ServerId;
 
@@ -29,7 +34,7 @@ use super::identity::EnsembleId;
 
 /// What a member's data is worth to the ensemble.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Standing {
+pub enum MemberStanding {
     /// As far as the member knows, it has all that it has acknowledged. So has a new member.
     #[default]
     Intact,
@@ -49,7 +54,7 @@ pub enum Loss {
     /// No usable history: the files are gone or damaged, or a leader's history has arrived in part.
     Missing,
     /// No history, because the operator has let the member join the ensemble of this server. Only
-    /// the alarm and the tools tell this from `Missing`.
+    /// the alarm `lost_data` and the tools tell this from `Missing`.
     Joined(ServerId),
     /// Imported data, which may be newer than that of any other voter. No election that needs this
     /// member succeeds without the operator.
@@ -81,31 +86,35 @@ pub enum Fetch {
 }
 
 /// The questions.
-impl Standing {
+impl MemberStanding {
     /// Whether the member's vote, and its promise in discovery, count towards a quorum.
     pub fn has_vote(self) -> bool {
-        !matches!(self, Standing::Lost(_))
+        !self.is_lost()
     }
 
     pub fn may_lead(self) -> Lead {
         match self {
-            Standing::Intact | Standing::Imported | Standing::SetBack(_) => Lead::IfElected,
-            Standing::Lost(Loss::SetBack(_) | Loss::Stale(_)) => Lead::FromCopy,
-            Standing::Lost(Loss::Missing | Loss::Joined(_) | Loss::Imported) => Lead::Never,
+            Self::Intact | Self::Imported | Self::SetBack(_) => Lead::IfElected,
+            Self::Lost(Loss::SetBack(_) | Loss::Stale(_)) => Lead::FromCopy,
+            Self::Lost(Loss::Missing | Loss::Joined(_) | Loss::Imported) => Lead::Never,
         }
     }
 
     pub fn must_fetch(self) -> Fetch {
         match self {
-            Standing::Intact | Standing::Imported | Standing::SetBack(_) => Fetch::Difference,
-            Standing::Lost(_) => Fetch::Snapshot,
+            Self::Intact | Self::Imported | Self::SetBack(_) => Fetch::Difference,
+            Self::Lost(_) => Fetch::Snapshot,
         }
+    }
+
+    pub fn is_lost(self) -> bool {
+        matches!(self, Self::Lost(_))
     }
 
     /// If the files are a **copy**: the ensemble of whose history they hold a prefix.
     pub fn copy_of(self) -> Option<EnsembleId> {
         match self {
-            Standing::SetBack(of) | Standing::Lost(Loss::SetBack(of) | Loss::Stale(of)) => Some(of),
+            Self::SetBack(of) | Self::Lost(Loss::SetBack(of) | Loss::Stale(of)) => Some(of),
             _ => None,
         }
     }
@@ -114,39 +123,37 @@ impl Standing {
     pub fn is_of_unknown_age(self) -> bool {
         matches!(
             self,
-            Standing::Imported
-                | Standing::SetBack(_)
-                | Standing::Lost(Loss::Imported | Loss::SetBack(_))
+            Self::Imported | Self::SetBack(_) | Self::Lost(Loss::Imported | Loss::SetBack(_))
         )
     }
 
     /// The server whose ensemble the operator has let the member join.
     pub fn awaits(self) -> Option<ServerId> {
         match self {
-            Standing::Lost(Loss::Joined(source)) => Some(source),
+            Self::Lost(Loss::Joined(source)) => Some(source),
             _ => None,
         }
     }
 }
 
 /// The events. `identity` is the one in the member's record.
-impl Standing {
+impl MemberStanding {
     /// The start finds files that may lack writes, or that have no record.
     #[must_use]
-    pub fn set_back(self, identity: Option<EnsembleId>) -> Standing {
+    pub fn set_back(self, identity: Option<EnsembleId>) -> Self {
         let copy_of = match self {
-            Standing::Intact => identity,
+            Self::Intact => identity,
             _ => self.copy_of(),
         };
-        copy_of.map_or(Standing::Imported, Standing::SetBack)
+        copy_of.map_or(Self::Imported, Self::SetBack)
     }
 
     /// The start cannot read the files, and continues with empty stores.
     #[must_use]
-    pub fn damaged(self) -> Standing {
+    pub fn damaged(self) -> Self {
         match self.lost() {
-            Standing::Lost(Loss::SetBack(_)) => Standing::Lost(Loss::Imported),
-            Standing::Lost(Loss::Stale(_)) => Standing::Lost(Loss::Missing),
+            Self::Lost(Loss::SetBack(_)) => Self::Lost(Loss::Imported),
+            Self::Lost(Loss::Stale(_)) => Self::Lost(Loss::Missing),
             lost => lost,
         }
     }
@@ -154,10 +161,10 @@ impl Standing {
     /// The start finds that Java has run on the files. Java may have done so without meeting a
     /// leader, so a doubt about the data remains.
     #[must_use]
-    pub fn used_by_java(self) -> Standing {
+    pub fn used_by_java(self) -> Self {
         match self {
-            Standing::Intact => Standing::Intact,
-            _ => Standing::Imported,
+            Self::Intact => Self::Intact,
+            _ => Self::Imported,
         }
     }
 
@@ -165,21 +172,22 @@ impl Standing {
     /// and a witness says that it has had data. Or it takes a snapshot that ends before its log, or
     /// starts without an epoch under `db.autocreate=false`.
     #[must_use]
-    pub fn lost(self) -> Standing {
-        Standing::Lost(match self {
-            Standing::Intact => Loss::Missing,
-            Standing::Imported => Loss::Imported,
-            Standing::SetBack(of) => Loss::SetBack(of),
-            Standing::Lost(loss) => loss,
+    pub fn lost(self) -> Self {
+        Self::Lost(match self {
+            Self::Intact => Loss::Missing,
+            Self::Imported => Loss::Imported,
+            Self::SetBack(of) => Loss::SetBack(of),
+            Self::Lost(loss) => loss,
         })
     }
 
-    /// A witness has recorded a position for the member that is beyond the member's history.
+    /// A witness shows that the member has acknowledged more than its history has. Without an
+    /// identity nobody could tell whose history the files are a copy of.
     #[must_use]
-    pub fn stale(self, identity: Option<EnsembleId>) -> Standing {
+    pub fn stale(self, identity: Option<EnsembleId>) -> Self {
         match (self, identity) {
-            (Standing::Intact, Some(of)) => Standing::Lost(Loss::Stale(of)),
-            (Standing::Imported, Some(of)) => Standing::Lost(Loss::SetBack(of)),
+            (Self::Intact, Some(of)) => Self::Lost(Loss::Stale(of)),
+            (Self::Imported, Some(of)) => Self::Lost(Loss::SetBack(of)),
             _ => self.lost(),
         }
     }
@@ -187,10 +195,10 @@ impl Standing {
     /// A leader's snapshot is about to replace the files, which are then no copy any more. Without
     /// the transactions after it, the snapshot must neither win an election nor hold one up.
     #[must_use]
-    pub fn snapshot(self) -> Standing {
+    pub fn snapshot(self) -> Self {
         match self {
-            Standing::SetBack(_) => Standing::Imported,
-            Standing::Lost(Loss::SetBack(_) | Loss::Stale(_)) => Standing::Lost(Loss::Missing),
+            Self::SetBack(_) => Self::Imported,
+            Self::Lost(Loss::SetBack(_) | Loss::Stale(_)) => Self::Lost(Loss::Missing),
             _ => self,
         }
     }
@@ -205,10 +213,10 @@ pub(super) struct Keys {
     pub(super) awaits: Option<ServerId>,
 }
 
-impl From<Standing> for Keys {
-    fn from(standing: Standing) -> Keys {
+impl From<MemberStanding> for Keys {
+    fn from(standing: MemberStanding) -> Keys {
         Keys {
-            lost_data: !standing.has_vote(),
+            lost_data: standing.is_lost(),
             imported: standing.is_of_unknown_age(),
             copy_of: standing.copy_of(),
             awaits: standing.awaits(),
@@ -217,16 +225,16 @@ impl From<Standing> for Keys {
 }
 
 /// No release writes the other combinations. They never gain a vote by being read.
-impl From<Keys> for Standing {
-    fn from(keys: Keys) -> Standing {
+impl From<Keys> for MemberStanding {
+    fn from(keys: Keys) -> MemberStanding {
         match (keys.lost_data, keys.imported, keys.copy_of) {
-            (false, false, None) => Standing::Intact,
-            (false, true, None) => Standing::Imported,
-            (false, _, Some(of)) => Standing::SetBack(of),
-            (true, false, None) => Standing::Lost(keys.awaits.map_or(Loss::Missing, Loss::Joined)),
-            (true, true, None) => Standing::Lost(Loss::Imported),
-            (true, true, Some(of)) => Standing::Lost(Loss::SetBack(of)),
-            (true, false, Some(of)) => Standing::Lost(Loss::Stale(of)),
+            (false, false, None) => Self::Intact,
+            (false, true, None) => Self::Imported,
+            (false, _, Some(of)) => Self::SetBack(of),
+            (true, false, None) => Self::Lost(keys.awaits.map_or(Loss::Missing, Loss::Joined)),
+            (true, true, None) => Self::Lost(Loss::Imported),
+            (true, true, Some(of)) => Self::Lost(Loss::SetBack(of)),
+            (true, false, Some(of)) => Self::Lost(Loss::Stale(of)),
         }
     }
 }
@@ -239,28 +247,28 @@ mod tests {
     const OWN: EnsembleId = EnsembleId(0xa);
 
     /// Each standing, and its text. Data directories and other releases depend on that text.
-    const ALL: [(Standing, &str); 8] = [
-        (Standing::Intact, ""),
-        (Standing::Imported, "imported=true\n"),
+    const ALL: [(MemberStanding, &str); 8] = [
+        (MemberStanding::Intact, ""),
+        (MemberStanding::Imported, "imported=true\n"),
         (
-            Standing::SetBack(OWN),
+            MemberStanding::SetBack(OWN),
             "imported=true\ncopy-of=000000000000000a\n",
         ),
-        (Standing::Lost(Loss::Missing), "lost-data=true\n"),
+        (MemberStanding::Lost(Loss::Missing), "lost-data=true\n"),
         (
-            Standing::Lost(Loss::Joined(ServerId(3))),
+            MemberStanding::Lost(Loss::Joined(ServerId(3))),
             "lost-data=true\nawaits=3\n",
         ),
         (
-            Standing::Lost(Loss::Imported),
+            MemberStanding::Lost(Loss::Imported),
             "lost-data=true\nimported=true\n",
         ),
         (
-            Standing::Lost(Loss::SetBack(OWN)),
+            MemberStanding::Lost(Loss::SetBack(OWN)),
             "lost-data=true\nimported=true\ncopy-of=000000000000000a\n",
         ),
         (
-            Standing::Lost(Loss::Stale(OWN)),
+            MemberStanding::Lost(Loss::Stale(OWN)),
             "lost-data=true\ncopy-of=000000000000000a\n",
         ),
     ];

@@ -384,7 +384,7 @@ impl QuorumPeer {
     }
 
     pub(crate) fn serve_read_only(&self) {
-        if !self.core.lock().peer.record().standing.has_vote() {
+        if self.core.lock().peer.record().standing.is_lost() {
             tracing::warn!("not serving read-only: this member has lost its data");
             return;
         }

@@ -147,8 +147,7 @@ impl Records {
     /// whenever the member record is written.
     pub(crate) fn report_lost_data(&self, peer: &Peer) {
         let standing = peer.record().standing;
-        let is_lost = !standing.has_vote();
-        if is_lost {
+        if standing.is_lost() {
             reached("lost data");
         }
 
@@ -159,7 +158,7 @@ impl Records {
         };
         self.context
             .alarms
-            .set(AlarmKind::LostData, is_lost.then(advice));
+            .set(AlarmKind::LostData, standing.is_lost().then(advice));
     }
 
     /// The text of the alarm `lost_data`, if the cause is damage or a missing log.

@@ -78,7 +78,7 @@ pub(crate) fn successor(peer: &Peer, from: ServerId, said: &Notification) -> Opt
 /// has yielded counts as having lost data, and so does not go back and forth between two other
 /// ensembles.
 fn has_missed_recovery(peer: &Peer) -> bool {
-    peer.record().standing.has_vote() && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
+    !peer.record().standing.is_lost() && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
 }
 
 impl Records {

@@ -74,7 +74,7 @@ impl Synchroniser {
     pub(super) fn leads_up_to(&self, snapshot: Zxid, last: Zxid) -> bool {
         let epoch = self.records.epochs.read(|epochs| {
             // Restored files may have other transactions under the same zxids.
-            let is_restored = epochs.is_restored() || !epochs.record().standing.has_vote();
+            let is_restored = epochs.is_restored() || epochs.record().standing.is_lost();
             // Java may store an epoch before the history that belongs to it (ZOOKEEPER-4643).
             let is_ours = epochs.record().confirmed_identity().is_some();
             epochs.current().filter(|_| is_ours && !is_restored)
@@ -97,7 +97,7 @@ impl Synchroniser {
             let both = epochs.accepted().zip(epochs.current());
             let has_skipped = both
                 .is_some_and(|(accepted, current)| accepted.0 - current.0 >= FORGOTTEN_EPOCHS_MAX);
-            has_skipped && record.confirmed_identity().is_some() && record.standing.has_vote()
+            has_skipped && record.confirmed_identity().is_some() && !record.standing.is_lost()
         })
     }
 
@@ -125,7 +125,7 @@ impl Synchroniser {
 
         // The commit mark of a copy lags behind its log, so the rest of the log may have been
         // committed too.
-        let lacks_end_of_copy = epochs.read(|epochs| !epochs.record().standing.has_vote())
+        let lacks_end_of_copy = epochs.read(|epochs| epochs.record().standing.is_lost())
             && self.leader_history.lock().has(last) == Some(false);
         let end = match has {
             Some(false) => return self.keep_lost_writes(install, committed),

@@ -121,7 +121,7 @@ impl World {
         lost.retain(|at| {
             let node = &self.nodes[*at];
             let has_cause = node.has_truncated_log || !matches!(node.data, Data::Own);
-            has_cause && !self.record(*at).standing.has_vote()
+            has_cause && self.record(*at).standing.is_lost()
         });
         let mut torn = lost.clone();
         torn.retain(|at| self.nodes[*at].has_truncated_log);

@@ -16,7 +16,7 @@ use base::ids::Zxid;
 use base::{atomic_file, hooks};
 use datatree::tree::Tree;
 use proto::additions::identity::{Identity, MemberRecord};
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 use view::View;
 
 use crate::disk::budget::DiskBudget;
@@ -243,10 +243,10 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         let has_had_data = last > Zxid::ZERO || may_lack_writes;
         let record = view.epochs.record();
         let standing = if !has_had_data || view.config.replay != Replay::None {
-            Standing::Intact
+            MemberStanding::Intact
         } else if record.standalone.is_some() {
             // What a standalone server has written is no prefix of an ensemble's history.
-            Standing::Imported
+            MemberStanding::Imported
         } else {
             record.standing.set_back(record.ensemble())
         };

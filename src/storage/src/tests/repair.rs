@@ -23,7 +23,7 @@ fn open_member(server: &Server) -> Result<Storage, StorageError> {
 fn open_interim(server: &Server) -> Storage {
     let storage = open_member(server).unwrap();
     assert_eq!(storage.log.last_zxid(), Zxid::ZERO);
-    assert!(!storage.epochs.record().standing.has_vote() && storage.files.damage().is_some());
+    assert!(storage.epochs.record().standing.is_lost() && storage.files.damage().is_some());
     assert_eq!(
         (storage.epochs.accepted(), storage.epochs.current()),
         (Some(Epoch(3)), None)
@@ -52,7 +52,7 @@ fn damage_of_any_kind_of_file_is_repaired() {
         drop(storage);
         assert_eq!(server.history(), [20], "{name}");
         assert_eq!(server.open().read_from(0).unwrap(), [21]);
-        assert!(!server.open().epochs.record().standing.has_vote(), "{name}");
+        assert!(server.open().epochs.record().standing.is_lost(), "{name}");
         assert_eq!(server.quarantined("damaged"), Vec::from_iter(1..=readable));
     }
 }
@@ -78,7 +78,7 @@ fn member_has_its_data_again_when_the_log_volume_returns() {
         (log.last_zxid(), epochs.accepted(), epochs.current()),
         (Zxid(4), Some(Epoch(4)), Some(Epoch(3)))
     );
-    assert!(epochs.record().standing.has_vote());
+    assert!(!epochs.record().standing.is_lost());
 }
 
 #[test]
@@ -131,12 +131,12 @@ fn second_repair_within_an_hour_is_refused_unless_the_operator_has_deleted_the_f
     delete(&server.file("log.1"));
     delete(&server.file(""));
     assert!(
-        !open_member(&server)
+        open_member(&server)
             .unwrap()
             .epochs
             .record()
             .standing
-            .has_vote()
+            .is_lost()
     );
 }
 

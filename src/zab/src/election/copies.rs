@@ -1,4 +1,4 @@
-//! Lets a **copy** lead: a lost voter's files of this ensemble, which are stale or set back.
+//! Lets a lost voter lead from its **copy**: files of this ensemble that are stale or set back.
 //!
 //! A copy is a candidate, but has no vote. The best copy leads if an intact quorum defers to it, or
 //! if all other voters rank below it. Nobody votes for a lost voter, so that voter compares the

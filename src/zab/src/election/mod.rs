@@ -30,7 +30,7 @@ use copies::Deferral;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LookingVoters, invitation};
 use proto::additions::identity::Trailer;
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
@@ -66,7 +66,7 @@ pub struct ElectionSettings {
 /// server a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidacy {
-    pub standing: Standing,
+    pub standing: MemberStanding,
     /// The end of the durable log, committed or not.
     pub zxid: Zxid,
     pub current_epoch: Epoch,

@@ -27,14 +27,14 @@ fn settings(id: i64) -> ElectionSettings {
 
 fn lost_candidacy() -> Candidacy {
     Candidacy {
-        standing: Standing::Intact.lost(),
+        standing: MemberStanding::Intact.lost(),
         ..candidacy(1, 0)
     }
 }
 
 fn candidacy(epoch: i64, zxid: i64) -> Candidacy {
     Candidacy {
-        standing: Standing::Intact,
+        standing: MemberStanding::Intact,
         zxid: Zxid(zxid),
         current_epoch: Epoch(epoch),
     }

@@ -32,7 +32,7 @@ use base::time::PeerTime;
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
-use proto::additions::standing::{Lead, Standing};
+use proto::additions::standing::{Lead, MemberStanding};
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -371,7 +371,7 @@ impl Leader {
                 let continued = self.continued_ensemble(ctx);
                 identity::choose(self.identities.values().copied(), continued, ctx);
                 let enter = |record: &mut MemberRecord| {
-                    record.standing = Standing::Intact;
+                    record.standing = MemberStanding::Intact;
                     recovery::note_position(record, self.id, self.proposals.last());
                 };
                 ctx.disk.update_record(enter, ctx.out);

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
-use proto::additions::standing::{Fetch, Standing};
+use proto::additions::standing::{Fetch, MemberStanding};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -203,7 +203,7 @@ impl Learner {
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a
         // crash.
         ctx.disk
-            .update_record(|record| record.standing = Standing::Intact, ctx.out);
+            .update_record(|record| record.standing = MemberStanding::Intact, ctx.out);
         // Writes complete in order, so once the epoch is durable, so is the history before it
         // (ZOOKEEPER-4643).
         let epoch = sync.epoch;

@@ -682,7 +682,7 @@ impl Peer {
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let last = self.disk.log().last().epoch();
         let disk = &mut self.disk;
-        if last <= disk.current_epoch() || !disk.standing().has_vote() {
+        if last <= disk.current_epoch() || disk.standing().is_lost() {
             return true;
         }
 

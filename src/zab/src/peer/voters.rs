@@ -98,7 +98,7 @@ impl Peer {
     /// If so, the others may serve without this member, which must no longer count on empty voters
     /// after a recovery.
     fn has_history_reached_quorum(&self, from: ServerId, said: &Trailer) -> bool {
-        let has_history = !said.is_empty && said.record.standing.has_vote();
+        let has_history = !said.is_empty && !said.record.standing.is_lost();
         let is_reached =
             |id| [self.config.id, from].contains(&id) || said.record.reached.contains_key(&id);
         has_history

@@ -1,7 +1,7 @@
 //! Members that come back without their data.
 
 use proto::additions::identity::{MemberRecord, Trailer};
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 
 use super::cluster::{Cluster, Store};
 use super::*;
@@ -24,7 +24,7 @@ fn had_data(cluster: &Cluster, id: i64) -> Vec<i64> {
 }
 
 fn has_lost_data(cluster: &Cluster, id: i64) -> bool {
-    !cluster.nodes[&id].store.record.standing.has_vote()
+    cluster.nodes[&id].store.record.standing.is_lost()
 }
 
 fn assert_no_leader(cluster: &mut Cluster) {
@@ -485,7 +485,7 @@ fn copy_of_another_ensemble_neither_leads_nor_is_overwritten() {
     for order in [[1, 2, 3], [3, 2, 1], [1, 3, 2]] {
         let mut cluster = restored(order, &[1, 2]);
         cluster.nodes.get_mut(&1).unwrap().store.record.standing =
-            Standing::SetBack(EnsembleId(0xf));
+            MemberStanding::SetBack(EnsembleId(0xf));
         [3, 2, 1].into_iter().for_each(|id| cluster.start(id));
         assert_no_leader(&mut cluster);
     }
@@ -737,7 +737,7 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     cluster.crash(2);
     cluster.wipe(3);
     cluster.nodes.get_mut(&2).unwrap().store.record = MemberRecord {
-        standing: Standing::Imported,
+        standing: MemberStanding::Imported,
         ..Default::default()
     };
     cluster.start(1);

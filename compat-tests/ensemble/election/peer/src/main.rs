@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{Clock, millis};
 use net::election::{ElectionNet, ElectionNetConfig};
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 use proto::membership::Membership;
 use zab::Output;
 use zab::election::{Candidacy, Election, ElectionSettings, Outcome};
@@ -26,7 +26,7 @@ fn main() {
     let committed: Membership = text.parse().expect("members");
     let number = |text: &str| text.parse::<i64>().expect("a number");
     let candidacy = Candidacy {
-        standing: Standing::Intact,
+        standing: MemberStanding::Intact,
         zxid: Zxid(number(zxid)),
         current_epoch: Epoch(number(epoch)),
     };

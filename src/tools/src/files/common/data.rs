@@ -113,7 +113,7 @@ pub(crate) fn check_and_warn(config: &Config, view: &View) -> Result<()> {
         );
     }
 
-    if view.log.last_zxid() == Zxid::ZERO && !view.epochs.record().standing.has_vote() {
+    if view.log.last_zxid() == Zxid::ZERO && view.epochs.record().standing.is_lost() {
         return Err(no_data(&config.data_dir));
     }
     Ok(())

@@ -16,7 +16,7 @@ use context::settings::rules;
 use datatree::session::RESTORED_TIMEOUT;
 use datatree::tree::Tree;
 use proto::additions::identity::MemberRecord;
-use proto::additions::standing::Standing;
+use proto::additions::standing::MemberStanding;
 use server::storage_config;
 use storage::view::View;
 use storage::{Epochs, Install, Storage, StorageConfig, repair};
@@ -130,9 +130,9 @@ fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Resul
 
 fn record(config: &Config) -> MemberRecord {
     let standing = if config.is_distributed() {
-        Standing::Imported
+        MemberStanding::Imported
     } else {
-        Standing::Intact
+        MemberStanding::Intact
     };
     MemberRecord {
         standing,

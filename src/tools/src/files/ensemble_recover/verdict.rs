@@ -100,7 +100,7 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     let Some(identity) = theirs
         .record
         .identity
-        .filter(|_| theirs.record.standing.has_vote())
+        .filter(|_| !theirs.record.standing.is_lost())
     else {
         return JoinVerdict::Refuse(format!(
             "server {id} has no ensemble's history to give. Name the member that was recovered, or one that serves"
@@ -109,7 +109,7 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
 
     let ours = &own.history;
     let is_same_history = own.ensemble() == Some(identity.id) && !own.has_forked_from(source);
-    let is_intact = !ours.is_unused && !ours.is_damaged && ours.record.standing.has_vote();
+    let is_intact = !ours.is_unused && !ours.is_damaged && !ours.record.standing.is_lost();
     // An interrupted join may have left some of the old files.
     let has_data = !ours.is_unused && ours.record.standing.awaits().is_none();
     let is_recovered = source.succeeds(own);
@@ -180,7 +180,7 @@ impl Survey {
         // A member that has only joined so far has none of the recovered data.
         let mut with_data = self
             .reports()
-            .filter(|other| other.history.record.standing.has_vote());
+            .filter(|other| !other.history.record.standing.is_lost());
         with_data.find(|other| other.succeeds(own) || is_awaited(other))
     }
 
