@@ -14,7 +14,7 @@ use base::ids::{ServerId, Zxid};
 use config::dynamic::{self, DynamicFiles};
 use config::{Config, properties};
 use nix::unistd::{AccessFlags, access, geteuid};
-use proto::membership::Membership;
+use proto::membership::{ListenAddress, Membership};
 
 use crate::common::error::{Result, bail};
 use crate::common::progress::note;
@@ -286,32 +286,44 @@ fn missing_settings(config: &Config, id: ServerId, members: &Membership) -> Vec<
         lines.push("standaloneEnabled=false".to_owned());
     }
 
-    // A list without ports expects them in zoo.cfg, from which an earlier list may have moved them.
-    if !own.has_client_ports() && !has_port_in_zoo_cfg(config) {
-        let ports = [
-            ("clientPort", &config.client_address),
-            ("secureClientPort", &config.secure_client_address),
-        ];
-        for (key, address) in ports {
-            let Some(address) = address else { continue };
-            lines.push(format!("{key}={}", address.port));
-            lines.extend(
-                address
-                    .host
-                    .iter()
-                    .map(|host| format!("{key}Address={host}")),
-            );
-        }
+    if !own.has_client_ports() {
+        lines.extend(missing_ports(config));
     }
     lines
 }
 
-fn has_port_in_zoo_cfg(config: &Config) -> bool {
+/// The lines that let the server keep its client ports under a list without ports. Such a list
+/// leaves the ports to zoo.cfg, which an earlier list may have overruled or emptied.
+fn missing_ports(config: &Config) -> Vec<String> {
     let entries = properties::parse(config.source.text.as_bytes()).unwrap_or_default();
-    entries.iter().any(|entry| {
-        let is_port = matches!(entry.key.as_str(), "clientPort" | "secureClientPort");
-        is_port && entry.value != "0" && !is_of_closed_port(config, &entry.key)
-    })
+    let is_set = |key: &str| {
+        let last = entries.iter().rfind(|entry| entry.key == key);
+        last.is_some_and(|entry| !matches!(entry.value.as_str(), "" | "0"))
+    };
+    let set = |key: &str, address: &ListenAddress| {
+        let host = address
+            .host
+            .iter()
+            .map(|host| format!("{key}Address={host}"));
+        Vec::from_iter(host.chain([format!("{key}={}", address.port)]))
+    };
+
+    let mut lines = match &config.client_address {
+        None if is_set("clientPort") => vec!["clientPort=0".to_owned()],
+        // Beside a TLS port in zoo.cfg, such a list is how the plaintext port is closed.
+        Some(plain) if !is_set("clientPort") && !is_set("secureClientPort") => {
+            set("clientPort", plain)
+        }
+        _ => Vec::new(),
+    };
+    if let Some(secure) = config
+        .secure_client_address
+        .as_ref()
+        .filter(|_| !is_set("secureClientPort"))
+    {
+        lines.extend(set("secureClientPort", secure));
+    }
+    lines
 }
 
 fn is_of_closed_port(config: &Config, key: &str) -> bool {
@@ -495,21 +507,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn list_without_ports_leaves_a_member_its_last_port(
-            ports in prop::sample::select(vec![";h:6", ";;7", ";6;7"]),
-            has_tls_in_zoo_cfg in any::<bool>(),
+        fn list_without_ports_opens_no_port_and_leaves_the_last_one(
+            lines in prop::sample::select(vec![";h:6", ";;7", ";6;7"]),
+            in_zoo_cfg in prop::sample::select(vec!["", "clientPort=6", "secureClientPort=7"]),
             is_read_only in any::<bool>(),
         ) {
             let dir = tempfile::tempdir().unwrap();
             let dir = dir.path();
+            let list_with = |ports| format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
             let zoo_cfg = format!(
-                "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\n{}\n\
-                 ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem\n\
-                 server.1=a:1:2{ports}\nserver.2=b:1:2",
+                "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\n{in_zoo_cfg}\n\
+                 ssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem\n{}",
                 dir.display(),
-                if has_tls_in_zoo_cfg { "secureClientPort=7" } else { "" },
+                list_with(";6"),
             );
             fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+            fs::write(dir.join("members.dynamic.5"), list_with(lines)).unwrap();
             fs::write(dir.join("myid"), "1").unwrap();
             if is_read_only {
                 fs::create_dir(dir.join("zoo.cfg.tmp")).unwrap();
@@ -518,16 +531,18 @@ mod tests {
             let before = load(dir);
             let decided = list(3, 9);
             if let Err(refusal) = replace_history(&before, Some(&decided), || Ok(())) {
-                prop_assert!(is_read_only && !has_tls_in_zoo_cfg, "{refusal}");
+                prop_assert!(is_read_only, "{refusal}");
                 follow(dir, &refusal.to_string());
                 replace_history(&load(dir), Some(&decided), || Ok(())).unwrap();
             }
 
-            // Beside a TLS port in zoo.cfg, such a list is how the plaintext port is closed.
-            let plain = before.client_address.filter(|_| !has_tls_in_zoo_cfg);
+            let has_tls_in_zoo_cfg = in_zoo_cfg.starts_with("secure");
+            let port = |address: &Option<ListenAddress>| address.as_ref().map(|address| address.port);
+            let plain = port(&before.client_address).filter(|_| !has_tls_in_zoo_cfg);
             let after = load(dir);
             prop_assert_eq!(after.membership, decided);
-            prop_assert_eq!(after.client_address, plain);
+            prop_assert_eq!(port(&after.client_address), plain);
+            prop_assert!(!in_zoo_cfg.is_empty() || after.client_address == before.client_address);
             prop_assert_eq!(after.secure_client_address, before.secure_client_address);
         }
     }
