@@ -30,7 +30,7 @@ use copies::Deferral;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LookingVoters, invitation};
 use proto::additions::identity::Trailer;
-use proto::additions::standing::MemberStanding;
+use proto::additions::standing::{Lead, MemberStanding};
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
@@ -821,6 +821,11 @@ impl Election {
         vote: Vote,
         notification: &Report,
     ) -> Option<Vote> {
+        // The followers may not have noticed yet that their leader has restarted with less data.
+        if vote.leader == self.settings.id && round.own.standing.may_lead() != Lead::IfElected {
+            return None;
+        }
+
         let heard = received(vote, notification);
         if vote.round == self.clock {
             let unversioned = Received {

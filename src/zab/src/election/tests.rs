@@ -389,6 +389,20 @@ fn notifications_do_not_postpone_the_resend() {
     }
 }
 
+/// The member has led, and is back with less data before its followers have noticed.
+#[test]
+fn lost_member_does_not_lead_its_former_followers() {
+    for (candidacy, outcome) in [
+        (candidacy(1, 5), decided(Status::Leading)),
+        (lost_candidacy(), None),
+    ] {
+        let mut server = Server::looking(2, candidacy);
+        let first = server.hears(1, told(Following, 2, 5, 1, 1));
+        let second = server.hears(3, told(Following, 2, 5, 1, 1));
+        assert_eq!(first.or(second), outcome);
+    }
+}
+
 #[test]
 fn votes_that_may_have_lost_data_neither_count_nor_win() {
     let mut server = Server::looking(2, candidacy(1, 5));

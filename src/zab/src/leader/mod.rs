@@ -32,7 +32,7 @@ use base::time::PeerTime;
 use hand_over::HandOver;
 pub(crate) use hand_over::Requester;
 use proto::additions::identity::{Identity, MemberRecord};
-use proto::additions::standing::{Lead, MemberStanding};
+use proto::additions::standing::MemberStanding;
 use proto::additions::timeline::{EpochTag, TaggedEpoch, Timeline};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -139,8 +139,7 @@ impl Leader {
             .map_or(ctx.disk.current_epoch(), Zxid::epoch);
 
         // The leader's own promise counts like that of a learner.
-        let counts =
-            counting != Counting::IntactVoters || ctx.disk.standing().may_lead() != Lead::FromCopy;
+        let counts = counting != Counting::IntactVoters || ctx.disk.standing().has_vote();
         let own = BTreeSet::from_iter(counts.then_some(id));
 
         let may_have_forgotten_epochs =
