@@ -42,7 +42,7 @@ pub fn latest_expiry(heard_at: SessionTime, timeout: Duration) -> SessionTime {
 }
 
 /// When a leader may expire a session: after its timeout, unless the client may be at a member
-/// whose report is missing.
+/// that has not reported.
 pub(crate) fn expiry(
     heard_at: SessionTime,
     timeout: Duration,

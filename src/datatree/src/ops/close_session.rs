@@ -57,8 +57,8 @@ fn record_deletes(ctx: &mut WriteContext<'_>, siblings: &[Ephemeral]) {
 
 /// As many paths as fit into `bytes_max`, from groups of siblings.
 ///
-/// Every member also deletes the ephemerals that are not listed. The list only matters to a member
-/// whose tree is ahead (a fuzzy snapshot), and no longer has the znodes. That member may have a
+/// Every member also deletes the ephemerals that are not listed. The list only matters if a
+/// member's tree is ahead (a fuzzy snapshot), and no longer has the znodes. That member may have a
 /// parent from before this transaction, whose pzxid only a listed child updates. So one child of
 /// each parent comes first.
 fn listed_paths<'e>(groups: &[&'e [Ephemeral]], bytes_max: usize) -> Vec<Text<'e>> {

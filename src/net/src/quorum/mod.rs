@@ -143,7 +143,7 @@ impl Link {
 
     /// Queues a packet ahead of the proposals, so that a full link or a slow disk does not look
     /// like a dead server. Urgent packets keep their order. Only for a learner that is served,
-    /// whose chunks consist of whole packets.
+    /// because its chunks consist of whole packets.
     pub fn send_urgent(&self, packet: &QuorumPacket) {
         self.queue.lock().push_urgent(packet);
     }

@@ -2,8 +2,8 @@
 //!
 //! The clients of a dead leader arrive at the other members during the election. Java refuses them,
 //! and a client that all members have refused backs off, ClickHouse for 10 s. So a handshake waits
-//! briefly for the end of an election, and for a zxid that the member is about to apply. A member
-//! whose election takes longer may be cut off, and refuses at once.
+//! briefly for the end of an election, and for a zxid that the member is about to apply. If the
+//! election takes longer, the member may be cut off, and refuses at once.
 //!
 //! In a storm of reconnects, a new session also waits briefly for the resumptions, whose sessions
 //! may be about to expire. Each renewal of the lease checks again.
