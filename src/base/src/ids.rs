@@ -82,7 +82,7 @@ impl fmt::LowerHex for Zxid {
 pub struct AtomicZxid(AtomicI64);
 
 impl AtomicZxid {
-    pub const fn new(zxid: Zxid) -> Self {
+    pub fn new(zxid: Zxid) -> Self {
         AtomicZxid(AtomicI64::new(zxid.0))
     }
 

@@ -23,5 +23,7 @@ pub mod version;
 
 #[cfg(any(test, feature = "testing"))]
 mod testing;
+#[cfg(feature = "loom")]
+pub use testing::weak_memory;
 #[cfg(any(test, feature = "testing"))]
 pub use testing::{child_process, injected_bug, interleave, rng};

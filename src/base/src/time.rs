@@ -124,7 +124,7 @@ impl<C> fmt::Debug for Time<C> {
 pub struct AtomicTime<C>(AtomicI64, PhantomData<C>);
 
 impl<C> AtomicTime<C> {
-    pub const fn new(time: Time<C>) -> Self {
+    pub fn new(time: Time<C>) -> Self {
         AtomicTime(AtomicI64::new(time.0), PhantomData)
     }
 

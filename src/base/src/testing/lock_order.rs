@@ -6,6 +6,8 @@ use std::fmt;
 use std::panic::Location;
 
 use super::interleave::may_preempt;
+#[cfg(feature = "loom")]
+use super::weak_memory::{self, Locked};
 use crate::hooks::PreemptionPoint;
 use crate::locks::Rank;
 
@@ -53,6 +55,12 @@ impl Taken {
     }
 
     fn check(self) {
+        // The threads of a scenario share one list.
+        #[cfg(feature = "loom")]
+        if weak_memory::is_in_scenario() {
+            return;
+        }
+
         if let Ok(Some(outer)) = HELD.try_with(|held| self.conflict(&held.borrow()))
             && !std::thread::panicking()
         {
@@ -81,7 +89,7 @@ impl fmt::Display for Taken {
 }
 
 /// Counts a lock as held by this thread, until dropped.
-pub(super) struct Held(Taken);
+pub(super) struct Held(Taken, #[cfg(feature = "loom")] Locked);
 
 impl Held {
     /// For a lock that the thread has got without the risk of a deadlock.
@@ -89,7 +97,18 @@ impl Held {
     pub(super) fn new<T>(rank: Rank, access: Access) -> Held {
         let taken = Taken::here::<T>(rank, access);
         taken.add();
-        Held(taken)
+        Held(
+            taken,
+            #[cfg(feature = "loom")]
+            Locked::NOTHING,
+        )
+    }
+
+    /// Also holds the lock's twin in `loom`.
+    #[cfg(feature = "loom")]
+    pub(super) fn with(mut self, twin: Locked) -> Held {
+        self.1 = twin;
+        self
     }
 
     /// For a lock that the thread is about to wait for.

@@ -8,6 +8,8 @@ use parking_lot::WaitTimeoutResult;
 
 use super::interleave::{lock_interleaved, may_preempt};
 use super::lock_order::{Access, Held};
+#[cfg(feature = "loom")]
+use super::weak_memory::Locked;
 use crate::hooks::{self, PreemptionPoint};
 use crate::locks::Rank;
 
@@ -37,6 +39,8 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         let held = Held::after_check::<T>(self.rank, Access::Exclusive);
+        #[cfg(feature = "loom")]
+        let held = held.with(Locked::lock(self));
         let inner = lock_interleaved(|| self.inner.try_lock()).unwrap_or_else(|| self.inner.lock());
         Guard { inner, held }
     }
@@ -50,8 +54,12 @@ impl<T> Mutex<T> {
             return None;
         }
 
+        #[cfg(feature = "loom")]
+        let twin = Locked::try_lock(self)?;
         let inner = self.inner.try_lock()?;
         let held = Held::new::<T>(self.rank, Access::Exclusive);
+        #[cfg(feature = "loom")]
+        let held = held.with(twin);
         Some(Guard { inner, held })
     }
 

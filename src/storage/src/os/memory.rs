@@ -14,8 +14,8 @@
 
 use std::cell::Cell;
 use std::fs::File;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::atomics::{AtomicU64, Ordering};
 use base::hooks;
 // Always link mimalloc, even when the global allocator is the system's, as in tests.
 use mimalloc as _;
