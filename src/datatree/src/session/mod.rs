@@ -12,6 +12,8 @@
 
 pub mod owner;
 pub mod password;
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,22 +45,25 @@ pub struct Session {
     given: AtomicDuration,
     /// The bucket in which the session is checked next. Changed only under the table lock.
     check_at: AtomicTime<time::Sessions>,
-    /// The session is being closed, and later requests are rejected.
+    /// The session is being closed, and later requests are rejected. Publishes the `scope` of a
+    /// local session that has ended.
     closing: AtomicBool,
-    /// The id of the session's connection, plus one. 0 means none.
+    /// The id of the session's connection, plus one. 0 means none. Publishes that the connection
+    /// is in the table of connections, and the timeout that it has negotiated.
     conn: AtomicU32,
     /// On a leader: which server may write in the session.
     ownership: Mutex<Ownership>,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the
-    /// expiry.
+    /// expiry. Publishes a new timeout, and the expiry that it has shortened, to later touches.
     heard_at: AtomicTime<time::Sessions>,
     /// The last touch that was queued for the other members.
     touched_at: AtomicTime<time::Sessions>,
     /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
-    /// One of the session's connections to this server closed with writes outstanding.
+    /// One of the session's connections to this server closed with writes outstanding. Publishes
+    /// that those writes were submitted.
     orphaned_writes: AtomicBool,
-    /// A [`Scope`].
+    /// A [`Scope`]. Publishes what the thread that changed it has done to the session before.
     scope: AtomicU8,
     /// The client log's entry about the last connection to this server, in case the session
     /// expires.
@@ -470,14 +475,14 @@ impl Sessions {
     /// the clock.
     pub fn touch(&self, session: &Session, now: SessionTime) {
         if now > session.heard_at() {
-            session.heard_at.fetch_max(now, Ordering::Relaxed);
+            session.heard_at.fetch_max(now, Ordering::Acquire);
         }
         self.renew(session, now);
     }
 
     /// Records a touch that may be older than the last one.
     pub fn touch_late(&self, session: &Session, at: SessionTime) {
-        if session.heard_at.fetch_max(at, Ordering::Relaxed) < at {
+        if session.heard_at.fetch_max(at, Ordering::Acquire) < at {
             self.renew(session, at);
         }
     }
@@ -504,8 +509,10 @@ impl Sessions {
         if shorter {
             self.shorten(session, now + timeout);
         }
-        // The new timeout counts from the latest touch, which may be another thread's.
-        self.touch(session, now.max(session.heard_at()));
+        // The new timeout counts from the latest touch, which may be another thread's. Both threads
+        // modify `heard_at`, so either this one sees that touch, or the other sees the new timeout.
+        let heard_at = session.heard_at.fetch_max(now, Ordering::Release);
+        self.renew(session, now.max(heard_at));
     }
 
     /// Moves the expiry to `at`, if that is earlier.

@@ -222,7 +222,7 @@ impl Tree {
             *copies = Vec::new();
             changes.image_bytes.store(0, Ordering::Relaxed);
         }
-        changes.in_progress.store(more, Ordering::Release);
+        changes.in_progress.store(more, Ordering::Relaxed);
         more
     }
 
