@@ -110,6 +110,7 @@ pub struct Checkpoints {
     /// Tells the background thread that the last transaction is applied.
     stop: SyncSender<()>,
 
+    /// Publishes the tree that the request must cover.
     wants_checkpoint: AtomicBool,
     requested_snapshot: Mutex<Option<AfterSnapshot>>,
     last: Mutex<Option<LastCheckpoint>>,

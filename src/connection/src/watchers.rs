@@ -289,3 +289,44 @@ mod tests {
         }
     }
 }
+
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory {
+    use base::atomics::AtomicBool;
+    use base::weak_memory::{assert_needs_step, spawn};
+
+    use super::*;
+
+    /// A read queues its watch while another thread merges the queues. A write that follows the
+    /// read must find the watch, although the marks are relaxed.
+    #[test]
+    fn trees_lock_publishes_a_queued_watch() {
+        // Outside of the scenario, so that its counters do not multiply the interleavings.
+        let memory = Account::with_limit(1 << 30);
+        assert_needs_step(move |locks_the_tree| {
+            let tree = Mutex::new(());
+            let has_read = AtomicBool::new(false);
+            let all = Arc::new((SharedWatchers::new(&memory), tree, has_read));
+            let (shared, tree, has_read) = &*all;
+            let watch = |shared: &SharedWatchers, path| {
+                let added = ThreadWatches { shared, thread: 0 }.add(ConnId(0), path, Modes::DATA);
+                assert_eq!(added, Ok(()));
+            };
+            let table = shared.lock();
+            watch(shared, "/earlier");
+            drop(table);
+
+            let read = spawn(&all, move |(shared, tree, has_read)| {
+                let _tree = locks_the_tree.then(|| tree.lock());
+                watch(shared, "/");
+                has_read.store(true, Ordering::Relaxed);
+            });
+            drop(shared.lock());
+            let tree = locks_the_tree.then(|| tree.lock());
+            let holds = !has_read.load(Ordering::Relaxed) || shared.lock().watches.total() == 2;
+            drop(tree);
+            read.join();
+            holds
+        });
+    }
+}

@@ -28,7 +28,8 @@ const ROLES: [Role; 5] = [
     Role::ReadOnly,
 ];
 
-/// An atomic [`Role`].
+/// An atomic [`Role`]. A new role publishes what was prepared for it, such as the sessions' new
+/// deadlines, to the readers that do not hold the tree's lock.
 pub(crate) struct CurrentRole(AtomicU8);
 
 impl CurrentRole {
@@ -43,5 +44,39 @@ impl CurrentRole {
 
     pub(crate) fn set(&self, role: Role) {
         self.0.store(role as u8, Ordering::Release);
+    }
+}
+
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory {
+    use std::sync::Arc;
+
+    use base::ids::SessionId;
+    use base::time::{SessionTime, WallTime, millis};
+    use base::weak_memory::{Weakened, assert_needs, spawn};
+    use datatree::session::Sessions;
+
+    use super::*;
+
+    /// The session tracker reads the role without the tree's lock. A deadline from the time as a
+    /// learner says nothing about the client.
+    #[test]
+    fn new_leader_expires_no_session_by_an_old_deadline() {
+        const ID: SessionId = SessionId(7);
+        const NOW: SessionTime = SessionTime::from_millis(60_000);
+        assert_needs(&[Weakened::Release, Weakened::Acquire], || {
+            let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
+            sessions.track(ID, millis(3000), SessionTime::ZERO);
+            let shared = Arc::new((CurrentRole::new(Role::Looking), sessions));
+            let driver = spawn(&shared, |(role, sessions)| {
+                sessions.track_created(ID, millis(3000), NOW);
+                role.set(Role::Leading);
+            });
+
+            let (role, sessions) = &*shared;
+            let expires = role.get() == Role::Leading && sessions.next_expired(NOW).is_some();
+            driver.join();
+            !expires
+        });
     }
 }

@@ -35,9 +35,10 @@ pub struct Admission {
     /// Running totals, so that a waiter can tell when the bytes that were ahead of it have been
     /// released.
     charged_bytes: AtomicU64,
+    /// Publishes `charged_bytes`, so that the difference is never negative.
     released_bytes: AtomicU64,
-    /// Whether `queue` has an entry. Sequentially consistent with `released_bytes`, so that no
-    /// wake-up is lost.
+    /// Whether `queue` has an entry. Sequentially consistent with `released_bytes`: either a
+    /// release sees the waiter, or the waiter sees the release. So no wake-up is lost.
     has_waiters: AtomicBool,
     queue: Mutex<WaitQueue>,
 }
@@ -65,7 +66,7 @@ impl Admission {
     pub fn bytes(&self) -> usize {
         // In this order, because bytes are charged before they are released.
         let released = self.released_bytes.load(Ordering::SeqCst);
-        (self.charged_bytes.load(Ordering::SeqCst) - released) as usize
+        (self.charged_bytes.load(Ordering::Relaxed) - released) as usize
     }
 
     /// Whether connections that have a request pending must wait for the response.
@@ -114,7 +115,8 @@ impl Admission {
     #[inline]
     pub fn charge(self: &Arc<Self>, requests: usize, bytes: usize) -> Permit {
         self.requests.fetch_add(requests, Ordering::Relaxed);
-        self.charged_bytes.fetch_add(bytes as u64, Ordering::SeqCst);
+        self.charged_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
         Permit {
             admission: self.clone(),
             requests,
@@ -189,7 +191,7 @@ impl Waiter {
 
         // Small writes and a leader's learners could use up the capacity forever. So the head also
         // passes once the write path has drained what was there before.
-        let charged = || admission.charged_bytes.load(Ordering::SeqCst);
+        let charged = || admission.charged_bytes.load(Ordering::Relaxed);
         let ahead = *self.charged_ahead.get_or_insert_with(charged);
         if admission.is_out_of_bytes() && admission.released_bytes.load(Ordering::SeqCst) < ahead {
             return Poll::Pending;

@@ -38,20 +38,26 @@ const NEVER: SessionTime = SessionTime::MAX;
 
 /// Knows whether this member has a leader and a lease, and wakes the connections that wait for
 /// them.
+///
+/// Readers take no lock. They load a field that publishes others before they load those.
 pub struct Gate {
     clock: Clock<Sessions>,
-    /// The last contact with the quorum. [`NEVER`] in a role without leases.
+    /// The last contact with the quorum. [`NEVER`] in a role without leases. Publishes
+    /// `leased_at`.
     contact: AtomicTime<Sessions>,
     /// When leases last began to apply. The contact is then still that of a much earlier role.
     leased_at: AtomicTime<Sessions>,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the
-    /// tree's write lock.
+    /// tree's write lock. Shutting publishes `silence_hold`. Opening publishes `opened_at`, and the
+    /// new role's `contact`.
     leaderless_since: AtomicTime<Sessions>,
-    /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`].
+    /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`]. Publishes nothing: the tree's
+    /// lock orders a registration before the transaction that it waits for.
     awaited_zxid: AtomicZxid,
     /// When the member last got a leader.
     opened_at: AtomicTime<Sessions>,
-    /// For how long connections are held because the other members are silent. Otherwise zero.
+    /// For how long connections are held because the other members are silent. Otherwise zero. The
+    /// change to zero publishes `leaderless_since`, so that a long hold does not look overdue.
     silence_hold: AtomicDuration,
     /// How old the contact usually is when it is renewed.
     contact_age: AtomicDuration,
@@ -79,7 +85,7 @@ impl Gate {
     pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
         let contact = contact.unwrap_or(NEVER);
         if !self.is_leased() {
-            self.leased_at.store(self.clock.now(), Ordering::Release);
+            self.leased_at.store(self.clock.now(), Ordering::Relaxed);
         }
         self.contact.store(contact, Ordering::Release);
 
@@ -105,7 +111,7 @@ impl Gate {
     /// are silent. Nothing suggests that one of them serves, and a Java server would keep its
     /// clients for `sync_limit`.
     pub fn extend_hold(&self, sync_limit: Duration) {
-        self.silence_hold.store(sync_limit, Ordering::Release);
+        self.silence_hold.store(sync_limit, Ordering::Relaxed);
     }
 
     /// Whether reads and pings run although the gate is shut.
@@ -120,7 +126,7 @@ impl Gate {
 
     /// Makes requests wait. The earliest time counts if the gate is already shut.
     pub fn shut(&self, since: SessionTime) {
-        self.leaderless_since.fetch_min(since, Ordering::AcqRel);
+        self.leaderless_since.fetch_min(since, Ordering::Release);
     }
 
     /// For how long the gate has been shut. `None` if it is open.
@@ -132,7 +138,7 @@ impl Gate {
 
     /// Lets requests run again. Follow with [`Gate::wake_all`], once the tree is unlocked.
     pub fn open(&self) {
-        self.opened_at.store(self.clock.now(), Ordering::Release);
+        self.opened_at.store(self.clock.now(), Ordering::Relaxed);
         self.leaderless_since.store(NEVER, Ordering::Release);
         self.silence_hold.store(Duration::ZERO, Ordering::Release);
     }
@@ -140,7 +146,7 @@ impl Gate {
     /// Whether the member was without a leader, or was handing over, at any time after `since`.
     pub(crate) fn was_shut_since(&self, since: SessionTime) -> bool {
         self.leaderless_since.load(Ordering::Acquire) != NEVER
-            || self.opened_at.load(Ordering::Acquire) > since
+            || self.opened_at.load(Ordering::Relaxed) > since
     }
 
     /// Has all held connections check the gate again.
@@ -179,7 +185,7 @@ impl Gate {
     pub fn register(&self, conn: ConnId, zxid: Option<Zxid>, waker: &Waker) {
         self.waiters.lock().insert(conn, waker.clone());
         if let Some(zxid) = zxid {
-            self.awaited_zxid.fetch_min(zxid, Ordering::AcqRel);
+            self.awaited_zxid.fetch_min(zxid, Ordering::Relaxed);
         }
     }
 
@@ -187,8 +193,8 @@ impl Gate {
     /// unlocked.
     #[inline]
     pub fn applied(&self, zxid: Zxid) {
-        if zxid >= self.awaited_zxid.load(Ordering::Acquire) {
-            self.awaited_zxid.swap(Zxid::MAX, Ordering::AcqRel);
+        if zxid >= self.awaited_zxid.load(Ordering::Relaxed) {
+            self.awaited_zxid.swap(Zxid::MAX, Ordering::Relaxed);
             self.wake_all();
         }
     }
@@ -214,7 +220,7 @@ impl Gate {
         let hold = hold.max(self.silence_hold.load(Ordering::Acquire));
         let leaderless_since = self.leaderless_since.load(Ordering::Acquire);
         let lease_end = self.lease_end(timeout);
-        let lapsed_at = lease_end.max(self.leased_at.load(Ordering::Acquire));
+        let lapsed_at = lease_end.max(self.leased_at.load(Ordering::Relaxed));
         let without_lease = lapsed_at + 2 * lease(timeout);
         without_lease.min(leaderless_since + hold)
     }
@@ -247,7 +253,7 @@ mod tests {
     fn with_contact_at_zero() -> Gate {
         let gate = Gate::new(Clock::start());
         gate.set_quorum_contact(Some(at(0)));
-        gate.leased_at.store(at(0), Ordering::Release);
+        gate.leased_at.store(at(0), Ordering::Relaxed);
         gate
     }
 

@@ -19,7 +19,14 @@ const LIMIT: usize = 1 << 20;
 const CONN: ConnId = ConnId(1);
 
 #[derive(Default)]
-struct Woken(AtomicBool);
+pub(super) struct Woken(AtomicBool);
+
+impl Woken {
+    /// Whether the task was woken since the last call.
+    pub(super) fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
@@ -38,7 +45,7 @@ fn assert_becomes_ready<T>(
     waker.wake_by_ref();
     let mut is_ready = false;
     let mut run_task = || {
-        while !is_ready && woken.0.swap(false, Ordering::Relaxed) {
+        while !is_ready && woken.take() {
             is_ready = poll(&waker).is_ready();
         }
     };
@@ -109,7 +116,7 @@ fn a_handshake_is_woken_although_it_registers_while_another_is_woken() {
         let apply = || gate.applied(Zxid(1));
         interleave(seed, vec![Box::new(register), Box::new(apply)]);
         gate.applied(Zxid(2));
-        assert!(woken.0.load(Ordering::Relaxed), "seed {seed}");
+        assert!(woken.take(), "seed {seed}");
     }
 }
 

@@ -210,7 +210,9 @@ fn may_have_unread_ping(connection: &impl Connection, session: &Session, now: Se
 /// update every second, and the thread responds after its next poll. A time of zero means none.
 #[derive(Default)]
 pub struct PollWatermark {
+    /// Publishes nothing. The lock of `waker` orders a request and the check for one.
     asked_at: AtomicTime<Sessions>,
+    /// Publishes [`Connection::heard_at`] of the thread's connections.
     polled_until: AtomicTime<Sessions>,
     waker: Mutex<Option<Waker>>,
 }
@@ -219,7 +221,7 @@ impl PollWatermark {
     pub fn ask(&self, now: SessionTime) {
         let now = now.max(EARLIEST);
         let asked_at = &self.asked_at;
-        let is_first = asked_at.compare_and_set(SessionTime::ZERO, now, Ordering::AcqRel);
+        let is_first = asked_at.compare_and_set(SessionTime::ZERO, now, Ordering::Relaxed);
         if !is_first {
             return;
         }
@@ -233,7 +235,7 @@ impl PollWatermark {
     /// Ready when an update has been requested.
     pub fn poll_asked(&self, cx: &mut Context<'_>) -> Poll<()> {
         *self.waker.lock() = Some(cx.waker().clone());
-        match self.asked_at.load(Ordering::Acquire) {
+        match self.asked_at.load(Ordering::Relaxed) {
             SessionTime::ZERO => Poll::Pending,
             _ => Poll::Ready(()),
         }
@@ -241,7 +243,7 @@ impl PollWatermark {
 
     /// Advances the watermark: all input that had arrived by the time of the request has been read.
     pub fn mark_polled(&self) {
-        let asked_at = self.asked_at.swap(SessionTime::ZERO, Ordering::AcqRel);
+        let asked_at = self.asked_at.swap(SessionTime::ZERO, Ordering::Relaxed);
         self.polled_until.store(asked_at, Ordering::Release);
     }
 

@@ -67,5 +67,7 @@ pub mod pacer;
 pub mod scheduler;
 pub mod throttle;
 mod wait_queue;
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory;
 
 pub use blocked::Blocked;

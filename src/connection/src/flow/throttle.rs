@@ -211,6 +211,7 @@ impl Waited {
 pub struct LargeRequests {
     threshold: usize,
     bytes_max: usize,
+    /// Publishes nothing. The addition alone decides whether a request fits.
     bytes: Arc<AtomicUsize>,
 }
 
@@ -226,7 +227,7 @@ pub struct OverBudget;
 
 impl Drop for Large {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::AcqRel);
+        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -243,7 +244,7 @@ impl LargeRequests {
     #[inline]
     pub fn has_space(&self, len: usize) -> bool {
         len <= self.threshold
-            || self.bytes.load(Ordering::Acquire).saturating_add(len) <= self.bytes_max
+            || self.bytes.load(Ordering::Relaxed).saturating_add(len) <= self.bytes_max
     }
 
     /// Takes a request's share of the budget, if the request is large.
@@ -262,7 +263,7 @@ impl LargeRequests {
             bytes: len,
             all: self.bytes.clone(),
         };
-        let before = self.bytes.fetch_add(len, Ordering::AcqRel);
+        let before = self.bytes.fetch_add(len, Ordering::Relaxed);
         if before.saturating_add(len) > self.bytes_max {
             return Err(OverBudget);
         }

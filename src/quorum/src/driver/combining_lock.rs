@@ -2,7 +2,7 @@
 //! that other threads queued, so none of them blocks. Must not know what the work is.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::locks::{Mutex, Rank};
 use base::time_slice::TimeSlice;
@@ -10,12 +10,15 @@ use base::time_slice::TimeSlice;
 pub(crate) struct CombiningLock<T> {
     /// The work that is being run. Locked by the combining thread, and empty otherwise.
     doing: Mutex<VecDeque<T>>,
+    /// For how long a thread runs the work of others.
+    time_max: Duration,
 }
 
 impl<T> Default for CombiningLock<T> {
     fn default() -> CombiningLock<T> {
         CombiningLock {
             doing: Rank::Combiner.mutex(VecDeque::new()),
+            time_max: TimeSlice::STANDARD,
         }
     }
 }
@@ -46,8 +49,7 @@ impl<T> CombiningLock<T> {
 
                 // Most threads find only their own work, and need not read the clock.
                 if !std::mem::take(&mut is_own) {
-                    slice
-                        .get_or_insert_with(|| TimeSlice::new(Instant::now(), TimeSlice::STANDARD));
+                    slice.get_or_insert_with(|| TimeSlice::new(Instant::now(), self.time_max));
                 }
 
                 while let Some(next) = doing.pop_front() {
@@ -59,7 +61,8 @@ impl<T> CombiningLock<T> {
             }
 
             // Look again after unlocking. A thread that queued work after the last swap may have
-            // found the lock taken, and that work would be stranded.
+            // found the lock taken, and that work would be stranded. The queue's lock orders the
+            // two: a thread that queues work after this look also sees the unlock.
             drop(doing);
             if !is_more_left() {
                 return false;
@@ -115,5 +118,51 @@ mod tests {
             assert!(queue.lock().is_empty(), "seed {seed}: work is stranded");
             assert_eq!(*done.lock(), [1, 2, 3], "seed {seed}");
         }
+    }
+}
+
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory {
+    use std::sync::Arc;
+
+    use base::weak_memory::{assert_needs_step, spawn};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Driver {
+        lock: CombiningLock<u8>,
+        /// The number of the last work, and the queue.
+        core: Mutex<(u8, VecDeque<u8>)>,
+        done: std::sync::Mutex<Vec<u8>>,
+    }
+
+    impl Driver {
+        fn submit(&self, looks_again: bool) {
+            let mut core = self.core.lock();
+            let (last, queue) = &mut *core;
+            *last += 1;
+            queue.push_back(*last);
+            drop(core);
+
+            let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().1, doing);
+            let is_more_left = || looks_again && !self.core.lock().1.is_empty();
+            let do_one = |next| self.done.lock().expect("no panic").push(next);
+            assert!(!self.lock.run(swap, is_more_left, do_one));
+        }
+    }
+
+    #[test]
+    fn work_of_a_thread_that_finds_the_lock_taken_is_not_stranded() {
+        assert_needs_step(|looks_again| {
+            let mut driver = Driver::default();
+            // `loom` needs the same steps in each run, so the clock must not decide.
+            driver.lock.time_max = Duration::from_secs(3600);
+            let driver = Arc::new(driver);
+            let other = spawn(&driver, move |driver| driver.submit(looks_again));
+            driver.submit(looks_again);
+            other.join();
+            driver.done.lock().is_ok_and(|done| *done == [1, 2])
+        });
     }
 }

@@ -7,6 +7,8 @@
 mod reader;
 mod space;
 mod table;
+#[cfg(all(test, feature = "loom"))]
+mod weak_memory;
 mod writer;
 
 use std::fs::File;
@@ -58,16 +60,19 @@ struct SharedLog {
     /// The appender, locked during file I/O. `None` in a read-only view, and after a failed write.
     writer: Mutex<Option<LogAppender>>,
     table: Mutex<SegmentTable>,
-    /// The end of the table, for readers that take no lock.
+    /// The end of the table, for readers that take no lock. Publishes the table, the files and
+    /// `generation`.
     last: AtomicZxid,
-    /// Counts truncations and replacements. Changes under the table's lock.
+    /// Counts truncations and replacements. Changes under the table's lock, and before any file
+    /// does. A reader acquires it before it looks at the log, to compare it afterwards.
     generation: AtomicU64,
     /// The highest zxid that was lost to damage or deletion, and is not repaired yet; or 0.
     unreadable: AtomicZxid,
     /// The state includes everything up to this zxid, so the log must not be truncated below it.
+    /// Publishes nothing.
     in_state: AtomicZxid,
     /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends
-    /// no acknowledgements.
+    /// no acknowledgements. The change to true publishes that the earlier appends are durable.
     sync_on_append: AtomicBool,
     appended_bytes: AtomicU64,
     slow_syncs: AtomicU64,
@@ -205,7 +210,7 @@ impl Log {
     /// Checkpointed transactions are committed and must not be removed.
     pub fn truncate(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         let shared = &*self.handle.shared;
-        let in_state = shared.in_state.load(Ordering::Acquire);
+        let in_state = shared.in_state.load(Ordering::Relaxed);
         assert!(
             zxid >= in_state,
             "truncation to {zxid} is below the state's checkpoint at {in_state}"
@@ -269,7 +274,7 @@ impl Log {
         replace()?;
 
         shared.last.store(zxid, Ordering::Release);
-        shared.in_state.store(zxid, Ordering::Release);
+        shared.in_state.store(zxid, Ordering::Relaxed);
         shared.unreadable.store(Zxid::ZERO, Ordering::Relaxed);
         self.handle.open_writer(layout)
     }
@@ -378,7 +383,7 @@ impl LogHandle {
     }
 
     pub(super) fn state_reached(&self, zxid: Zxid) {
-        self.shared.in_state.fetch_max(zxid, Ordering::AcqRel);
+        self.shared.in_state.fetch_max(zxid, Ordering::Relaxed);
     }
 
     /// Stops offering the transactions up to `zxid`.

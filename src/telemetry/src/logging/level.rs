@@ -20,6 +20,7 @@ pub const RAISED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 static CONFIGURED: OnceLock<LevelFilter> = OnceLock::new();
 /// The raised level and its end. The lock is taken only while `IS_RAISED` is set.
 static RAISED: Mutex<Option<(Level, Instant)>> = Mutex::new(None);
+/// Publishes [`RAISED`].
 static IS_RAISED: AtomicBool = AtomicBool::new(false);
 
 pub struct LevelState {

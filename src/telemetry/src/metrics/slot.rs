@@ -43,7 +43,7 @@ impl<T: Default> Cells<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(usize);
 
-/// Which cells have an owner.
+/// Which cells have an owner. Publishes a cell's values to its next owner.
 static TAKEN: [AtomicBool; OWNED] = [const { AtomicBool::new(false) }; OWNED];
 
 const UNSET: usize = usize::MAX;
