@@ -5,8 +5,8 @@
 //! A **scenario** creates the shipped types, runs threads on them, and returns whether a property
 //! has held. `loom` controls the atomics of [`crate::atomics`] that the scenario creates, and each
 //! [`Mutex`](crate::locks::Mutex) that it locks. Other locks and condition variables must not be
-//! used. A **control** shows that a test can fail: it runs the scenario with [`Weakened`] orderings,
-//! or without one of its steps.
+//! used. A **control** shows that a test can fail: it runs the scenario with [`Weakened`]
+//! orderings, or without one of its steps.
 //!
 //! This module fills three gaps of `loom`, and has a test for each:
 //!
