@@ -87,6 +87,17 @@ def test_interleavings_find_injected_bugs(cargo_test):
 
 
 @cargo_lock
+def test_memory_orderings(run, cargo_test):
+    """The tests of `base::weak_memory`, which only the feature `loom` compiles. Each has its controls."""
+    crates = [path.parent.name for path in ROOT.glob("src/*/Cargo.toml") if "\nloom = [" in path.read_text()]
+    options = ["--features=loom", *(f"--package={crate}" for crate in crates)]
+    output = cargo_test("test", *options, "--lib", "weak_memory::")
+    counts = re.findall(r"^running (\d+) tests?$", output, re.M)
+    assert len(counts) == len(crates) and "0" not in counts, f"one of {crates} has no test"
+    run("cargo", "clippy", "--locked", *options, "--tests", "--", "-Dwarnings")
+
+
+@cargo_lock
 def test_simulators(cargo_test, record_property):
     """Thousands of seeds pass."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
