@@ -10,7 +10,10 @@ class Measure(NamedTuple):
 
 
 MEASURES = {
-    "memory": Measure("MiB", 4),
+    # A leak shows here, whatever free space the allocators keep. With 16 threads, the metrics still add 1 MiB or more.
+    "allocated memory": Measure("MiB", 3),
+    # Also that free space, and the stacks. Both depend on which thread has happened to do which work.
+    "memory": Measure("MiB", 12),
     "descriptors": Measure("count", 2),
     "threads": Measure("count", 1),
     "disk": Measure("MiB", 1),

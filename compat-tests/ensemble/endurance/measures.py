@@ -7,6 +7,7 @@ import statistics
 import time
 from pathlib import Path
 
+from ensemble.endurance import heaps
 from ensemble.endurance.faults import WRITE
 from ensemble.endurance.members import send_all
 from harness.wire import GET, text
@@ -24,6 +25,7 @@ def resources(member):
     # Without the pages of files, which the kernel evicts as it likes.
     memory_kib = sum(int(status[key].split()[0]) for key in ("RssAnon", "RssShmem", "VmSwap"))
     return {
+        "allocated memory": round(heaps.of(member.process.pid).allocated_bytes / MIB, 2),
         "memory": round(memory_kib / 1024, 2),
         "descriptors": descriptors(process),
         "threads": int(status["Threads"]),

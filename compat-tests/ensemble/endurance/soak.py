@@ -5,6 +5,7 @@ the files and lets the members rest, so that every sample is taken in the same s
 """
 
 import contextlib
+import itertools
 import json
 import math
 import random
@@ -17,7 +18,7 @@ import traceback
 from collections import defaultdict, deque
 from pathlib import Path
 
-from ensemble.endurance import chart, drift, faults, loads, measures, members
+from ensemble.endurance import chart, drift, faults, heaps, loads, measures, members
 from ensemble.histories.checkers import linearizability
 from ensemble.histories.history import select
 from ensemble.workload import NEMESIS, Workload
@@ -25,7 +26,7 @@ from harness import trees
 from harness.project import CACHE, SEED
 from harness.sandbox import Sandbox
 from harness.server import ferrokeeper
-from harness.waiting import PATIENCE
+from harness.waiting import PATIENCE, eventually
 from harness.wire import DELETE, NO_NODE, text
 
 FAULTS = (
@@ -47,6 +48,8 @@ FIRST_ROUND = [(fault, "large values") for fault in (faults.freeze, faults.stall
 PROFILE = NEMESIS._replace(pace_s=0.1, session_ms=40_000, expiry_s=PATIENCE)
 # After 10 s without work, a server is at rest, and ends its spare threads.
 REST_S = 15
+# A checkpoint allocates a buffer of at least this size, which the server frees with its other spare memory.
+CHECKPOINT_BUFFER_BYTES = 8 << 20
 # A server runs one client thread for two cores, up to this number.
 CLIENT_THREADS_MAX = 16
 
@@ -170,12 +173,22 @@ class Soak:
         """Lets the members release their free memory, which they do in a checkpoint at rest.
 
         That needs a write which the purge's snapshot has not covered. The checkpoint that is due once a minute can cover
-        one such write, but not two in a row.
+        one such write, but not two in a row. On an overloaded machine even two can fail, which adds 15 MiB to the sample.
+        So the rest is repeated, and longer each time, until the checkpoint's buffer is gone.
         """
-        for _ in range(2):
+
+        def write_and_sleep(seconds):
             with self.ensemble.session() as session:
                 members.send_all(session, [faults.WRITE])
-            time.sleep(REST_S)
+            time.sleep(seconds)
+
+        def has_released():
+            write_and_sleep(next(lengths))
+            return all(heaps.of(member.process.pid).largest_block < CHECKPOINT_BUFFER_BYTES for member in self.ensemble)
+
+        lengths = itertools.count(REST_S, REST_S)
+        write_and_sleep(REST_S)
+        eventually("the members to release their memory", has_released, 5 * PATIENCE)
 
     def result(self, errors):
         """The contents of soak.json. `measures` is empty if an error ended the soak before a verdict was possible."""

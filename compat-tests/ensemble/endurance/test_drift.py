@@ -29,8 +29,10 @@ DRIFTING = {
 
 @pytest.mark.parametrize("shape", STEADY | DRIFTING)
 def test_only_lasting_growth_is_drift(shape):
-    for measure in MEASURES:
-        assert judge(measure, (STEADY | DRIFTING)[shape]).drifts == (shape in DRIFTING), measure
+    for name, measure in MEASURES.items():
+        # The shapes are for a tolerance of 4.
+        series = [value * measure.tolerance / 4 for value in (STEADY | DRIFTING)[shape]]
+        assert judge(name, series).drifts == (shape in DRIFTING), name
 
 
 def test_too_few_samples_get_no_verdict():

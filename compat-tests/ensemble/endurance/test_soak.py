@@ -6,10 +6,11 @@ from xml.etree import ElementTree
 
 import pytest
 
-from ensemble.endurance import drift, faults, measures, members
+from ensemble.endurance import drift, faults, heaps, measures, members
 from ensemble.endurance.soak import Soak
 from harness.preload import preload_library
 from harness.project import FERROKEEPER, TESTS
+from harness.waiting import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.openssl, pytest.mark.timeout(2400)]
 
@@ -19,6 +20,33 @@ def shortest_soak(sandbox, binary):
     done = sandbox.run([TESTS / "soak", 0, sandbox.path], env={"FERROKEEPER": binary}, check=False)
     print(done.stdout, done.stderr)
     return done.returncode, json.loads((sandbox.path / "soak.json").read_text())
+
+
+def test_allocated_memory_counts_both_heaps(sandbox):
+    """Fails if a new version of an allocator has another layout."""
+    server = sandbox.server(kind="ferrokeeper", env={"LD_PRELOAD": str(preload_library("leak"))})
+    session, paths = server.session(), [f"/{number}" for number in range(2000)]
+    before = heaps.of(server.process.pid).allocated_bytes
+
+    def wait_growth(mib):
+        growth = lambda: (heaps.of(server.process.pid).allocated_bytes - before) / measures.MIB
+        eventually(lambda: f"{mib} MiB more, not {growth():.1f}", lambda: mib - 1 < growth() < mib + 2, interval=0.2)
+
+    # Each takes a block of 8 KiB from mimalloc.
+    for path in paths:
+        session.create(path, bytes(8000))
+    wait_growth(len(paths) / 128)
+
+    # The remaining znodes keep the pages resident.
+    for path in paths:
+        if not path.endswith("0"):
+            session.delete(path)
+    wait_growth(len(paths) / 1280)
+
+    # Each leaks 32 KiB of glibc.
+    for _ in range(320):
+        server.four_letter("ruok")
+    wait_growth(len(paths) / 1280 + 10)
 
 
 @pytest.mark.slow
@@ -37,7 +65,8 @@ def test_planted_leak_fails_a_short_soak(sandbox):
     leaking.chmod(0o755)
     status, result = shortest_soak(sandbox, leaking)
     assert (status, result["verdict"]) == (1, "failed")
-    assert result["failures"] == ["drift in the memory of member 1", "drift in the memory of member 2"]
+    others = [failure for failure in result["failures"] if not failure.startswith("drift in the memory")]
+    assert others == [f"drift in the allocated memory of member {sid}" for sid in members.NEVER_RESTARTED]
 
 
 @pytest.mark.slow
