@@ -399,8 +399,8 @@ impl Profile {
     /// The host's realm according to `[domain_realm]`.
     pub(crate) fn realm_of(&self, host: &CStr) -> Option<String> {
         let mut realms = null_mut();
-        // SAFETY: the context is live. On success `realms` is a null-terminated list of C strings,
-        // whose first entry is copied before the list is freed.
+        // SAFETY: the context is live. On success `realms` is a null-terminated list of C strings.
+        // The first entry is copied before the list is freed.
         unsafe {
             if (self.api.krb5_get_host_realm)(self.handle, host.as_ptr(), &mut realms) != 0 {
                 return None;

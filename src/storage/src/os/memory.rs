@@ -13,8 +13,8 @@
 //! touched. So an idle server also frees the large buffers that it keeps for reuse.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::atomics::{AtomicU64, Ordering};
 use base::hooks;
 use platform::allocator;
 

@@ -27,14 +27,14 @@ fn settings(id: i64) -> ElectionSettings {
 
 fn lost_candidacy() -> Candidacy {
     Candidacy {
-        standing: Standing::Intact.lost(),
+        standing: MemberStanding::Intact.lost(),
         ..candidacy(1, 0)
     }
 }
 
 fn candidacy(epoch: i64, zxid: i64) -> Candidacy {
     Candidacy {
-        standing: Standing::Intact,
+        standing: MemberStanding::Intact,
         zxid: Zxid(zxid),
         current_epoch: Epoch(epoch),
     }
@@ -386,6 +386,20 @@ fn notifications_do_not_postpone_the_resend() {
         let mut lost = Server::looking(2, lost_candidacy());
         lost.hears_at(NOW + MIN - millis(1), 3, told(Looking, 3, zxid, 1, 1));
         assert_eq!(lost.election.deadline(), Some(NOW + MIN));
+    }
+}
+
+/// The member has led, and is back with less data before its followers have noticed.
+#[test]
+fn lost_member_does_not_lead_its_former_followers() {
+    for (candidacy, outcome) in [
+        (candidacy(1, 5), decided(Status::Leading)),
+        (lost_candidacy(), None),
+    ] {
+        let mut server = Server::looking(2, candidacy);
+        let first = server.hears(1, told(Following, 2, 5, 1, 1));
+        let second = server.hears(3, told(Following, 2, 5, 1, 1));
+        assert_eq!(first.or(second), outcome);
     }
 }
 

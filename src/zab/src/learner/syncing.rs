@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
-use proto::additions::standing::{Fetch, Standing};
+use proto::additions::standing::{Fetch, MemberStanding};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -203,7 +203,7 @@ impl Learner {
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a
         // crash.
         ctx.disk
-            .update_record(|record| record.standing = Standing::Intact, ctx.out);
+            .update_record(|record| record.standing = MemberStanding::Intact, ctx.out);
         // Writes complete in order, so once the epoch is durable, so is the history before it
         // (ZOOKEEPER-4643).
         let epoch = sync.epoch;
@@ -282,7 +282,7 @@ impl Comparison {
     }
 
     /// Whether the packet comes after all history, or far beyond the local log. In both cases the
-    /// rest of the history cannot change the outcome. A server that may have lost data has no vote
+    /// rest of the history cannot change the outcome. A lost server has no vote
     /// before NEWLEADER either way.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
