@@ -81,7 +81,10 @@ pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) ->
     let own = disk.record();
     let is_other = own.identity.is_some_and(|own| own.id != recovered.id);
     let is_unused = disk.log().last() <= unused_at;
-    let may_yield = is_other && is_unused && !own.is_recovering && disk.has_tree();
+    // The operator's decision stands. It came with a list of members, which has a version of its
+    // own, and could overrule the list of the other recovery.
+    let is_decided = own.is_recovering || own.standing.awaits().is_some();
+    let may_yield = is_other && is_unused && !is_decided && disk.has_tree();
     if !may_yield {
         return Ok(());
     }

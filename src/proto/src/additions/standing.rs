@@ -53,8 +53,8 @@ pub enum MemberStanding {
 pub enum Loss {
     /// No usable history: the files are gone or damaged, or a leader's history has arrived in part.
     Missing,
-    /// No history, because the operator has let the member join the ensemble of this server. Only
-    /// the alarm `lost_data` and the tools tell this from `Missing`.
+    /// No history, because the operator has let the member join the ensemble of this server. An
+    /// election treats this like `Missing`.
     Joined(ServerId),
     /// Imported data, which may be newer than that of any other voter. No election that needs this
     /// member succeeds without the operator.

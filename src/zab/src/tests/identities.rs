@@ -316,6 +316,21 @@ fn restart_undoes_yielding_to_a_recovery_that_never_came() {
     cluster.until_served_by(&[1, 2, 3]);
 }
 
+/// A joined member has the list of its own recovery, which could overrule that of the other.
+#[test]
+fn joined_member_does_not_yield_to_another_recovery() {
+    let recovered = record(RECOVERED).identity.unwrap();
+    for (awaits, yields) in [("", true), ("awaits=2", false)] {
+        let mut cluster = Cluster::new(&members(3, 0));
+        let own = record(&format!("{OTHERS}lost-data=true\n{awaits}"));
+        cluster.nodes.get_mut(&1).unwrap().store.record = own;
+        cluster.start(1);
+
+        cluster.input(1, Input::Recovered(recovered, z(9, 9)));
+        assert_eq!(cluster.peer(1).record().identity == Some(recovered), yields);
+    }
+}
+
 #[test]
 fn only_standalone_writes_change_the_identity() {
     let member = record(&format!("{OURS}had-data=1,2"));
