@@ -1,6 +1,5 @@
-//! Reserves some file descriptors for everything but clients. If
-//! connections could use up all descriptors, the log could not open a new file and the server would
-//! stop.
+//! Reserves some file descriptors for everything but clients. If connections could use up all
+//! descriptors, the log could not open a new file and the server would stop.
 //!
 //! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client
 //! that gets one of those is rejected. The reserve has room for the files, for all silent

@@ -1,9 +1,11 @@
 //! Everything that differs between operating systems, and the system calls that need `unsafe`. This
-//! crate knows nothing of ZooKeeper, and no other crate asks which system it runs on.
+//! crate knows nothing of ZooKeeper, and no other crate of the server asks which system it runs on.
+//! Only the build script of `rocksdb-unity` and the simulator do.
 //!
 //! A function has Linux's implementation under `cfg(linux)`, and beside it a portable one for
-//! development on macOS. The portable one needs only POSIX. Where POSIX has no answer, it skips an
-//! optimisation or says that it does not know. The feature `portable` selects it on Linux too:
+//! development on macOS. The portable one needs only what both systems have. Where that has no
+//! answer, it skips an optimisation or says that it does not know. The feature `portable` selects
+//! it on Linux too:
 //!
 //! ```sh
 //! cargo build --release --features platform/portable
@@ -44,8 +46,8 @@ pub const IS_PORTABLE: bool = cfg!(not(linux));
 pub const WEAKNESSES: Option<&str> = if IS_PORTABLE {
     Some(
         "this build is for development, because production needs Linux: it does not notice a Java server on its \
-         files, does not watch the memory that the process holds, replaces a dead connection between members later, \
-         and lacks some metrics and diagnoses",
+         files, needs a restart of the machine after a failed write of the log, does not watch the memory that \
+         the process holds, replaces a dead connection between members later, and lacks some metrics and diagnoses",
     )
 } else {
     None

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The only way to a file in `/proc` or `/sys`.
+/// The path of a file in `/proc` or `/sys`. Fails in the portable implementation.
 pub(crate) fn path(file: impl AsRef<Path>) -> io::Result<PathBuf> {
     if crate::IS_PORTABLE {
         let why = "only Linux shows that";

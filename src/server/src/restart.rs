@@ -20,7 +20,7 @@ use storage::java::VERSION_DIR;
 use telemetry::process::exit;
 
 /// How long to wait for the previous server's process to exit. Reached only if the previous server
-/// ran in another PID namespace, or on Linux before 5.3.
+/// ran in another PID namespace, on Linux before 5.3, or on macOS if nobody has reaped it.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
