@@ -154,8 +154,16 @@ struct Change<'a> {
     zoo_cfg: &'a Path,
     members: &'a Membership,
     location: Location,
-    /// See [`missing_settings`].
-    additions: Vec<String>,
+    /// See [`needed_edits`].
+    edits: Vec<Edit>,
+}
+
+/// A change of zoo.cfg's settings.
+enum Edit {
+    Add(String),
+    /// Deletes the port's lines. `clientPort=0` would not do: ZooKeeper since 3.9 reads that as any
+    /// free port.
+    ClosePlaintextPort,
 }
 
 impl<'a> Change<'a> {
@@ -190,22 +198,22 @@ impl<'a> Change<'a> {
             // Only a dynamic file can omit this server.
             is_dynamic: config.reconfig_enabled || !members.servers.contains_key(&id),
         };
-        let additions = missing_settings(config, id, members);
+        let edits = needed_edits(config, id, members);
 
         match (site.location_for(members.version), replaced) {
-            (Some(location), replaced) if replaced.is_ok() || additions.is_empty() => {
+            (Some(location), replaced) if replaced.is_ok() || edits.is_empty() => {
                 Ok(Some(Change {
                     config,
                     id,
                     zoo_cfg,
                     members,
                     location,
-                    additions,
+                    edits,
                 }))
             }
             (location, replaced) => {
                 let why = replaced.err().map(|e| e.to_string()).unwrap_or_default();
-                let edit = describe_edit(location.is_none().then_some(members), &additions);
+                let edit = describe_edit(location.is_none().then_some(members), &edits);
                 bail!(
                     "refused: {} cannot be changed ({why}).\n{edit}Then repeat this command",
                     zoo_cfg.display()
@@ -219,7 +227,7 @@ impl<'a> Change<'a> {
         let data_dir = &self.config.data_dir;
         let is_in_data_dir = self.location == Location::InDataDir;
 
-        if !self.additions.is_empty() || !is_in_data_dir {
+        if !self.edits.is_empty() || !is_in_data_dir {
             with_rights_for(self.zoo_cfg, || Ok(self.edit_zoo_cfg()?))?;
         }
         if is_in_data_dir {
@@ -239,8 +247,13 @@ impl<'a> Change<'a> {
             atomic_file::replace_as(&path.with_added_extension("before-recovery"), &text, path)?;
         }
 
-        if !self.additions.is_empty() {
-            text.extend(format!("\n{}\n", self.additions.join("\n")).bytes());
+        let additions = self.edits.iter().filter_map(|edit| match edit {
+            Edit::Add(line) => Some(line.as_str()),
+            Edit::ClosePlaintextPort => None,
+        });
+        let additions = Vec::from_iter(additions);
+        if !additions.is_empty() {
+            text.extend(format!("\n{}\n", additions.join("\n")).bytes());
             atomic_file::replace_as(path, &text, path)?;
         }
 
@@ -274,27 +287,27 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The lines that zoo.cfg lacks for server `id` to serve with these members.
-fn missing_settings(config: &Config, id: ServerId, members: &Membership) -> Vec<String> {
-    let mut lines = Vec::new();
+/// What must change in zoo.cfg for server `id` to serve with these members.
+fn needed_edits(config: &Config, id: ServerId, members: &Membership) -> Vec<Edit> {
+    let mut edits = Vec::new();
     let Some(own) = members.servers.get(&id) else {
-        return lines;
+        return edits;
     };
 
     // A sole voter would start standalone, refuse the data, and be unable to grow.
     if !members.is_distributed(config.standalone_enabled) {
-        lines.push("standaloneEnabled=false".to_owned());
+        edits.push(Edit::Add("standaloneEnabled=false".to_owned()));
     }
 
     if !own.has_client_ports() {
-        lines.extend(missing_ports(config));
+        edits.extend(port_edits(config));
     }
-    lines
+    edits
 }
 
-/// The lines that let the server keep its client ports under a list without ports. Such a list
+/// The edits that let the server keep its client ports under a list without ports. Such a list
 /// leaves the ports to zoo.cfg, which an earlier list may have overruled or emptied.
-fn missing_ports(config: &Config) -> Vec<String> {
+fn port_edits(config: &Config) -> Vec<Edit> {
     let entries = properties::parse(config.source.text.as_bytes()).unwrap_or_default();
     let is_set = |key: &str| {
         let last = entries.iter().rfind(|entry| entry.key == key);
@@ -305,11 +318,12 @@ fn missing_ports(config: &Config) -> Vec<String> {
             .host
             .iter()
             .map(|host| format!("{key}Address={host}"));
-        Vec::from_iter(host.chain([format!("{key}={}", address.port)]))
+        let lines = host.chain([format!("{key}={}", address.port)]);
+        Vec::from_iter(lines.map(Edit::Add))
     };
 
-    let mut lines = match &config.client_address {
-        None if is_set("clientPort") => vec!["clientPort=0".to_owned()],
+    let mut edits = match &config.client_address {
+        None if is_set("clientPort") => vec![Edit::ClosePlaintextPort],
         // Beside a TLS port in zoo.cfg, such a list is how the plaintext port is closed.
         Some(plain) if !is_set("clientPort") && !is_set("secureClientPort") => {
             set("clientPort", plain)
@@ -321,9 +335,9 @@ fn missing_ports(config: &Config) -> Vec<String> {
         .as_ref()
         .filter(|_| !is_set("secureClientPort"))
     {
-        lines.extend(set("secureClientPort", secure));
+        edits.extend(set("secureClientPort", secure));
     }
-    lines
+    edits
 }
 
 fn is_of_closed_port(config: &Config, key: &str) -> bool {
@@ -335,15 +349,20 @@ fn is_of_closed_port(config: &Config, key: &str) -> bool {
 }
 
 /// Tells the operator how to change a zoo.cfg by hand.
-fn describe_edit(members: Option<&Membership>, additions: &[String]) -> String {
+fn describe_edit(members: Option<&Membership>, edits: &[Edit]) -> String {
     let mut text = String::new();
     if let Some(members) = members {
         text +=
             "Replace all its server, group, weight and dynamicConfigFile lines by these lines:\n";
         text += &quoted(members);
     }
-    for line in additions {
-        text += &format!("Add this line:\n  {line}\n");
+    for edit in edits {
+        match edit {
+            Edit::Add(line) => text += &format!("Add this line:\n  {line}\n"),
+            Edit::ClosePlaintextPort => {
+                text += "Delete its clientPort and clientPortAddress lines, so that the port stays closed.\n";
+            }
+        }
     }
     text
 }
@@ -447,11 +466,13 @@ mod tests {
         let lines = Vec::from_iter(refusal.lines().filter_map(|line| line.strip_prefix("  ")));
         let has_list = lines.iter().any(|line| line.starts_with("server."));
         let is_of_list = |line: &str| line.starts_with("server.") || line.starts_with("dynamic");
+        let closes_port = refusal.contains("Delete its clientPort");
 
         let before = fs::read_to_string(dir.join("zoo.cfg")).unwrap();
         let kept = before
             .lines()
-            .filter(|line| !(has_list && is_of_list(line)));
+            .filter(|line| !(has_list && is_of_list(line)))
+            .filter(|line| !(closes_port && line.starts_with("clientPort")));
         let after = Vec::from_iter(kept.chain(lines)).join("\n");
         fs::write(dir.join("zoo.cfg"), after).unwrap();
     }
@@ -544,6 +565,8 @@ mod tests {
             prop_assert_eq!(port(&after.client_address), plain);
             prop_assert!(!in_zoo_cfg.is_empty() || after.client_address == before.client_address);
             prop_assert_eq!(after.secure_client_address, before.secure_client_address);
+            // Java would open a port for this line.
+            prop_assert!(!after.source.text.contains("clientPort=0"));
         }
     }
 
