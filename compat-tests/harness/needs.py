@@ -51,6 +51,7 @@ NEEDS = {
     "openssl": [program("openssl", "openssl")],
     "curl": [program("curl", "curl")],
     "procps": [program("pkill", "procps")],
+    "lsof": [program("lsof", "lsof")],
     "strace": [program("strace", "strace")],
     "tcpdump": [program("tcpdump", "tcpdump"), ROOT],
     "shellcheck": [program("shellcheck", "shellcheck")],

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import python
+from harness import cases, python
 from harness.needs import UNSHARE
 from harness.project import ROOT, TARGET, TESTS, cached
 from operations.machines.test_environments import WITH_LOOPBACK
@@ -48,6 +48,7 @@ def test_start_says_once_what_is_weaker(start_server, portable):
 
 
 @pytest.mark.java
+@pytest.mark.lsof
 @pytest.mark.parametrize("tests", [["--tier=standard"], ["operations/test_dev.py"]], ids=["standard", "dev"])
 def test_passes_with_the_portable_program(sandbox, portable, tests):
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--numprocesses=2", *tests]
@@ -61,8 +62,11 @@ def test_three_members_survive_a_crash_without_proc(sandbox, portable):
     sandbox.run([*UNSHARE, *WITH_LOOPBACK, *scenario], cwd=TESTS, env=variables)
 
 
+@pytest.mark.lsof
 def test_unit_tests(sandbox):
-    cargo(sandbox, "test", "--locked", "--no-fail-fast", PORTABLE)
+    done = cargo(sandbox, "test", "--locked", "--no-fail-fast", PORTABLE)
+    passed = [case.name for case in cases.from_libtest(done.stdout) if case.outcome == "passed"]
+    assert any(name.endswith("log_that_java_has_open_is_refused") for name in passed)
 
 
 def test_clippy(sandbox):

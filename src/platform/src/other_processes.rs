@@ -1,7 +1,6 @@
 //! Finds other processes and their open files, as far as this user may inspect them. The portable
-//! implementation finds none, and only knows whether a PID is in use.
+//! implementation lists no processes, and asks `lsof` for the writers of a directory.
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, process};
@@ -73,7 +72,10 @@ impl Process {
 
 /// The PID of a process that has a file below `dir` open for writing. Children of this process do
 /// not count.
+#[cfg(linux)]
 pub fn writer_below(dir: &Path) -> Option<u32> {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
     let dir = dir.canonicalize().ok()?;
     let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
     let writes = |fd: fs::DirEntry| {
@@ -93,6 +95,26 @@ pub fn writer_below(dir: &Path) -> Option<u32> {
             && procfs::number(other.file("status"), "PPid:", 0).is_some_and(|parent| parent != own)
     });
     writer.map(|writer| writer.pid)
+}
+
+/// Asks `lsof`, which comes with macOS. Finds no writer without that program.
+#[cfg(not(linux))]
+pub fn writer_below(dir: &Path) -> Option<u32> {
+    let mut lsof = process::Command::new("lsof");
+    lsof.args(["-w", "-n", "-P", "-FpRa", "+D"]);
+    let output = lsof.arg(dir.canonicalize().ok()?).output().ok()?;
+
+    // Each line is a letter and a value. A process and its parent precede its files.
+    let mut pid = None;
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        match line.split_at_checked(1) {
+            Some(("p", number)) => pid = number.parse().ok(),
+            Some(("R", parent)) if parent.parse() == Ok(process::id()) => pid = None,
+            Some(("a", "w" | "u")) if pid.is_some() => return pid,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Whether `pid` is another process, and has this file open. The portable implementation assumes

@@ -32,13 +32,7 @@ fn log_that_java_has_open_is_refused() {
         .open(server.file("log.1"))
         .unwrap();
 
-    // The portable side cannot see other processes' files, and says so at each start.
-    if let Some(weaknesses) = platform::WEAKNESSES {
-        assert!(weaknesses.contains("does not notice a Java server"));
-        server.open();
-    } else {
-        assert_refused(&server, "in use by another process");
-    }
+    assert_refused(&server, "in use by another process");
 }
 
 #[test]
