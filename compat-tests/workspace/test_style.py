@@ -18,8 +18,11 @@ RUST_WIDTH = 100
 SYSTEM_SPECIFIC = re.compile(
     r'["\':]/(proc|sys)\b|\btarget_(os|env|vendor|family)\b|\bos::linux\b|consts::OS|IS_PORTABLE'
 )
-# Besides `platform`: what compiles RocksDB, the simulator of real servers, tests and microbenchmarks.
-MAY_KNOW_THE_SYSTEM = re.compile(r"^src/(platform|rocksdb-unity|sim)/|^compat-tests/|^bench/benches/|/tests(/|\.rs$)")
+# Besides `platform`: what compiles RocksDB, the simulator of real servers, tests and microbenchmarks. The root of
+# `image` only leaves that crate's tests out.
+MAY_KNOW_THE_SYSTEM = re.compile(
+    r"^src/(platform|rocksdb-unity|sim)/|^src/image/src/lib\.rs$|^compat-tests/|^bench/benches/|/tests(/|\.rs$)"
+)
 
 
 def project_files(suffix, *interpreters):

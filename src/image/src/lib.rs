@@ -12,6 +12,9 @@
 //!
 //! Corresponds to the entry points of the official image, of Bitnami's and of Confluent's.
 
+// The image has Linux, and so have these tests.
+#![cfg(any(target_os = "linux", not(test)))]
+
 mod directories;
 mod entry_point;
 mod mounts;
