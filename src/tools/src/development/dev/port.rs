@@ -42,5 +42,8 @@ impl Port {
 }
 
 pub(super) fn port_error(port: u16) -> impl Fn(io::Error) -> String {
-    move |e| format!("cannot use port {port}: {e}. Stop what listens there, or change --port")
+    move |e| match port {
+        0 => format!("cannot find a free port: {e}"),
+        _ => format!("cannot use port {port}: {e}. Stop what listens there, or change --port"),
+    }
 }
