@@ -12,7 +12,7 @@ use context::Context;
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::session::Session;
-use datatree::tree::watch::Modes;
+use datatree::tree::watch::{Modes, Watches};
 use telemetry::client_log::ConnectionState;
 
 use super::client::{Client, Sink};
@@ -93,8 +93,8 @@ impl Connections {
         client
     }
 
-    /// Closes the connection and detaches the session. `Connections::forget_some` does the
-    /// remaining cleanup.
+    /// Closes the connection, detaches the session, and takes the connection out of the table. Only
+    /// its watches remain, for [`Connections::remove_some_watches`].
     pub fn leave(&self, client: &Client) {
         let shared = || self.get(client.id);
         let log = &self.context.events.client_log;
@@ -112,6 +112,7 @@ impl Connections {
             }
         }
 
+        self.watchers.lock().clients.remove(&client.id);
         self.context.stats.metrics.connection_drop_count.increment();
     }
 
@@ -134,14 +135,16 @@ impl Connections {
 
     /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each
     /// call blocks applying transactions.
-    pub fn forget_some(&self, client: &Client) -> bool {
+    pub fn remove_some_watches(&self, conn: ConnId) -> bool {
         let mut watchers = self.watchers.lock();
-        let more = watchers.watches.remove_some(client.id);
-        if !more {
-            watchers.clients.remove(&client.id);
-        }
+        let more = watchers.watches.remove_some(conn);
         MutexGuard::unlock_fair(watchers);
         more
+    }
+
+    /// Whether the watches take so much of their budget that a new one may be refused.
+    pub fn is_short_of_watch_memory(&self) -> bool {
+        !Watches::is_sure_to_admit(&self.watchers.memory, 0)
     }
 
     /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be
@@ -197,13 +200,16 @@ impl Connections {
         self.watchers.lock().watches.count_of(client)
     }
 
-    /// The connections that watch exactly this path in one of the `wanted` modes.
+    /// The open connections that watch exactly this path in one of the `wanted` modes.
     pub fn watchers_of(&self, path: &str, wanted: Modes) -> Vec<(ConnId, Modes)> {
-        self.watchers.lock().watches.watchers_of(path, wanted)
+        let watchers = self.watchers.lock();
+        let mut found = watchers.watches.watchers_of(path, wanted);
+        found.retain(|(conn, _)| watchers.clients.contains_key(conn));
+        found
     }
 
-    /// Calls `each` for every path with the connections that watch its data. Yields the lock
-    /// between batches, so that watch events are not held up.
+    /// Calls `each` for every path with the open connections that watch its data. Yields the
+    /// lock between batches, so that watch events are not held up.
     pub fn each_data_watch(
         &self,
         mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
@@ -215,8 +221,9 @@ impl Connections {
             let Some(paths) = watchers.watches.data_watches(&mut next) else {
                 return;
             };
-            for (path, mut conns) in paths {
-                if each(path, &mut conns).is_break() {
+            for (path, conns) in paths {
+                let mut open = conns.filter(|conn| watchers.clients.contains_key(conn));
+                if each(path, &mut open).is_break() {
                     return;
                 }
             }

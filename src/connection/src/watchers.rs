@@ -165,7 +165,7 @@ impl Watchers {
         }
     }
 
-    /// Returns an id that no live connection has.
+    /// Returns an id that no open connection has, and no watch of a closed one.
     pub(crate) fn new_id(&mut self) -> ConnId {
         loop {
             let id = ConnId(self.next);
@@ -175,7 +175,7 @@ impl Watchers {
             } else {
                 self.next + 1
             };
-            if !self.clients.contains_key(&id) {
+            if !self.clients.contains_key(&id) && self.watches.count_of(id) == 0 {
                 return id;
             }
         }

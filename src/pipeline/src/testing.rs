@@ -413,7 +413,7 @@ pub trait Shorthand {
     fn disconnect(&self, client: &Client) {
         let connections = self.pipeline().connections();
         connections.leave(client);
-        while connections.forget_some(client) {}
+        while connections.remove_some_watches(client.id) {}
     }
 
     fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {

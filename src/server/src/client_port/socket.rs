@@ -232,14 +232,6 @@ impl Socket {
         }
     }
 
-    /// Shuts down the write side. The socket itself stays open as long as its `Output` exists.
-    pub(crate) fn end(&self) {
-        if let Some(slot) = self.slot.upgrade() {
-            slot.begin_closing();
-        }
-        let _ = self.fd.get_ref().shutdown(Shutdown::Write);
-    }
-
     /// Whether the peer has closed. Data sent earlier may still be unread.
     pub(crate) fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
         match self.fd.poll_read_ready(cx) {
@@ -442,15 +434,12 @@ mod tests {
     }
 
     #[test]
-    fn either_half_frees_the_slot_when_it_ends_the_output() {
-        let ends: [fn(&Socket); 2] = [Socket::end, |socket| socket.output().end()];
-        for end in ends {
-            let (raw, _other) = pair();
-            let slots = Arc::<Slots>::default();
-            let slot = Arc::new(slots.take([127, 0, 0, 1].into(), 0, 0).unwrap());
-            run(async { end(&Socket::new(raw).unwrap().with_slot(&slot)) });
-            assert_eq!(slots.open(), 0);
-        }
+    fn end_of_the_output_frees_the_slot() {
+        let (raw, _other) = pair();
+        let slots = Arc::<Slots>::default();
+        let slot = Arc::new(slots.take([127, 0, 0, 1].into(), 0, 0).unwrap());
+        run(async { Socket::new(raw).unwrap().with_slot(&slot).output().end() });
+        assert_eq!(slots.open(), 0);
     }
 
     #[test]

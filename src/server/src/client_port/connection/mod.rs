@@ -12,11 +12,13 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use base::ids::ConnId;
 use base::memory::Reservation;
 use connection::client::{Client, Next, Phase};
 use connection::flow::Blocked;
 use connection::flow::input_budget::READ_AHEAD_BYTES;
 use connection::flow::pacer::Pacer;
+use connection::flow::scheduler::ThreadScheduler;
 use connection::outbox::Outbox;
 use connection::waits::WaitRecorder;
 use datatree::auth::Id;
@@ -33,6 +35,8 @@ use super::socket::Socket;
 const READ_BYTES: usize = 64 << 10;
 /// After this many reads or batches, the task yields to the other connections of its thread.
 const STEPS_PER_POLL: usize = 2;
+/// Removing this many watches takes less time than closing the socket.
+const FEW_WATCHES: usize = 16;
 
 thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -92,18 +96,28 @@ pub(crate) fn serve(
 
     async move {
         poll_fn(|cx| connection.poll(cx)).await;
-        if let Some(forgetting) = connection.end() {
-            forgetting.await;
-        }
+        connection.end();
     }
 }
 
 /// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow
-/// work.
-async fn remove_watches(pipeline: &Pipeline, client: &Client) {
+/// work, which can wait for seconds.
+///
+/// The watch budget bounds what waits: once that runs short, the removal goes ahead of other slow
+/// work, so that it frees the memory before an open connection is refused a watch.
+async fn remove_watches(pipeline: Arc<Pipeline>, scheduler: Arc<ThreadScheduler>, conn: ConnId) {
     let connections = pipeline.connections();
-    let scheduler = &client.outbox().scheduler;
-    while scheduler.run(|| connections.forget_some(client)).await {}
+    let step = || connections.remove_some_watches(conn);
+
+    let mut has_more = true;
+    while has_more {
+        has_more = if connections.is_short_of_watch_memory() {
+            tokio::task::yield_now().await;
+            step()
+        } else {
+            scheduler.run(step).await
+        };
+    }
 }
 
 impl Connection {
@@ -127,10 +141,9 @@ impl Connection {
         }
     }
 
-    /// Ends the connection, and returns the removal of its watches as a future, if it has any. The
-    /// removal may wait for seconds, so this first releases the permits and buffers, and shuts down
-    /// the socket's write side.
-    fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
+    /// Ends the connection. Many watches are left to another task, so that the socket, the permits
+    /// and the connection's slot do not wait for their removal.
+    fn end(self) {
         let pipeline = self.pipeline;
         let client = self.client;
         let connections = pipeline.connections();
@@ -147,15 +160,12 @@ impl Connection {
         );
         connections.leave(&client);
 
-        if connections.watch_count_of(client.id) == 0 {
-            while connections.forget_some(&client) {}
-            return None;
+        if connections.watch_count_of(client.id) <= FEW_WATCHES {
+            while connections.remove_some_watches(client.id) {}
+        } else {
+            let scheduler = client.outbox().scheduler.clone();
+            tokio::spawn(remove_watches(pipeline, scheduler, client.id));
         }
-
-        self.socket.end();
-        Some(Box::pin(
-            async move { remove_watches(&pipeline, &client).await },
-        ))
     }
 
     /// The task's loop: flush the output, wait until flow control lets the next request run, and

@@ -10,6 +10,7 @@ use base::memory::{Account, MemoryBudget};
 use base::time::millis;
 use connection::flow::Blocked;
 use context::Settings;
+use datatree::tree::watch::Modes;
 use net::fair_semaphore::FairSemaphore;
 use pipeline::testing::{Rig, connect, create, get, ping, request, settings};
 use proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
@@ -224,13 +225,20 @@ fn received(client: &Client) -> u64 {
     client.stats.received.load(Ordering::Relaxed)
 }
 
+fn add_watches(rig: &Rig, client: &Arc<Client>, count: usize) {
+    for number in 0..count {
+        let watch = request(1, OpCode::ADD_WATCH, &(format!("/{number}").as_str(), 0));
+        rig.pipeline
+            .receive(client, &watch, &mut Default::default());
+    }
+    assert_eq!(rig.pipeline.connections().watch_count(), count);
+}
+
 #[tokio::test]
-async fn closed_connection_leaves_its_queue_and_waits_to_remove_its_watches() {
+async fn closed_connection_leaves_only_its_watches_waiting() {
     let rig = Rig::new();
-    let (mut other, client, _) = established(&rig).await;
-    let watch = request(1, OpCode::ADD_WATCH, &("/", 1));
-    rig.pipeline
-        .receive(&client, &watch, &mut Default::default());
+    let (mut other, client, serving) = established(&rig).await;
+    add_watches(&rig, &client, FEW_WATCHES + 1);
     let admission = &rig.pipeline.connections().limits.admission;
     let large_write = admission.join(0);
     let slow_work = client.outbox().scheduler.join();
@@ -243,11 +251,39 @@ async fn closed_connection_leaves_its_queue_and_waits_to_remove_its_watches() {
     settle().await;
     drop(large_write);
     assert!(!admission.is_contended());
-    other.read_to_end(&mut Vec::new()).unwrap();
-    assert_eq!(rig.pipeline.connections().watch_count(), 1);
+
+    // The slot goes with the task, and the socket with the client.
+    assert!(serving.is_finished());
+    assert!(Arc::into_inner(client).is_some());
+    let connections = rig.pipeline.connections();
+    assert_eq!(connections.count(), 0);
+    assert_eq!(connections.watchers_of("/0", Modes::ANY), []);
+
+    assert_eq!(connections.watch_count(), FEW_WATCHES + 1);
     drop(slow_work);
-    until(|| rig.pipeline.connections().count() == 0).await;
-    assert_eq!(rig.pipeline.connections().watch_count(), 0);
+    until(|| connections.watch_count() == 0).await;
+}
+
+#[tokio::test]
+async fn watches_do_not_wait_for_their_removal_if_they_are_few_or_memory_is_short() {
+    for (count, is_short) in [(FEW_WATCHES, false), (FEW_WATCHES + 1, true)] {
+        let account = Account::with_limit(16 << 20);
+        let rig = Rig::of(Settings {
+            memory: MemoryBudget {
+                watches: account.clone(),
+                ..MemoryBudget::unlimited()
+            },
+            ..settings()
+        });
+        let (_other, client, _) = established(&rig).await;
+        add_watches(&rig, &client, count);
+
+        let _other_watches = is_short.then(|| account.reserve(8 << 20));
+        let _slow_work = client.outbox().scheduler.join();
+        client.kill();
+        settle().await;
+        assert_eq!(rig.pipeline.connections().watch_count(), 0);
+    }
 }
 
 /// Runs all tasks until they block on a socket or a timer.
