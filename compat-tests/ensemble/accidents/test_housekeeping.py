@@ -122,6 +122,23 @@ def test_compaction_may_fail(sandbox, start_server, error):
     assert sorted(server.start().session().children("/")) == children
 
 
+@pytest.mark.slow
+@pytest.mark.root
+@pytest.mark.strace
+def test_compactions_that_keep_failing_raise_an_alarm(sandbox, start_server):
+    server = start_server({"snapCount": 20}, "ferrokeeper")
+    write_until(server, "a checkpoint", lambda: int(server.mntr()["cnt_snapshottime"]) > 0)
+    tracer, failures = inject(sandbox, server, "EACCES", "rocksdb:low", "openat", [])
+    write_until(server, "a compaction to fail", failures)
+    assert "checkpoints_failing" not in server.alarms()
+    write_until(server, "the alarm", lambda: "checkpoints_failing" in server.alarms())
+    assert "compactions keep failing" in server.log()
+
+    tracer.terminate()
+    tracer.wait()
+    write_until(server, "the alarm to clear", lambda: "checkpoints_failing" not in server.alarms())
+
+
 @pytest.mark.root
 @pytest.mark.strace
 def test_io_error_stops_the_server_in_an_fsync_but_not_in_a_listing(sandbox, start_server):

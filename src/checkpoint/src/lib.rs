@@ -517,6 +517,9 @@ pub(crate) struct Worker<'a> {
     /// After a failure: when an empty state may be written or deleted again.
     retry_at: Instant,
     checkpoint_alarm: FailureAlarm<'a>,
+    /// Apart from the other, because the checkpoint that replaces the state after a failed
+    /// compaction succeeds.
+    compaction_alarm: FailureAlarm<'a>,
     batch: CheckpointBatch,
 }
 
@@ -538,6 +541,12 @@ impl<'a> Worker<'a> {
                 AlarmKind::CheckpointsFailing,
                 "checkpoints",
                 "No data is at risk, but a start takes longer",
+            ),
+            compaction_alarm: FailureAlarm::new(
+                &checkpointer.context.alarms,
+                AlarmKind::CheckpointsFailing,
+                "compactions",
+                "No data is at risk, but the server writes its whole tree after each failure",
             ),
             batch: CheckpointBatch::new(Zxid::ZERO),
         }
@@ -562,6 +571,11 @@ impl<'a> Worker<'a> {
             if let Err(error) = state.check() {
                 checkpointer.give_up_state(&error);
             }
+            match state.take_compaction_result() {
+                Some(Err(error)) => self.compaction_alarm.note_failure(&error, Instant::now()),
+                Some(Ok(())) => self.compaction_alarm.clear(),
+                None => {}
+            }
             state.files().ensure_ballast();
         } else if checkpointer.context.disk_space.warning().is_some() {
             self.snapshots.free_space();
@@ -576,8 +590,9 @@ impl<'a> Worker<'a> {
         if state.is_empty() && (is_resting || !state.files().is_complete()) {
             checkpointer.skip_changes();
         } else if !state.fits() {
-            // No checkpoint is tried now, so none could clear the alarm.
+            // No checkpoint is tried now, so none could clear the alarms.
             self.checkpoint_alarm.clear();
+            self.compaction_alarm.clear();
             if let Err(error) = checkpointer.free_state_space() {
                 warn_or_exit("delete the state", &error);
                 self.retry_at = retry_time(began);

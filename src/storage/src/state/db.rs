@@ -62,6 +62,11 @@ pub(super) fn property(db: &DB, name: &PropName) -> u64 {
     db.property_int_value(name).ok().flatten().unwrap_or(0)
 }
 
+/// Compactions are the only background work, because every table is ingested.
+pub(super) fn has_failed_compaction(db: &DB) -> bool {
+    property(db, properties::BACKGROUND_ERRORS) > 0
+}
+
 /// The memory of the memtables, the block cache and the tables' indexes.
 pub(super) fn memory_bytes(db: &DB) -> usize {
     let bytes = property(db, properties::CUR_SIZE_ALL_MEM_TABLES)

@@ -20,6 +20,7 @@ mod load;
 mod manifest;
 mod record;
 
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -116,6 +117,7 @@ pub struct StateStore {
     marker: Mutex<Option<Zxid>>,
     /// Compaction is off, from [`StateStore::start_over`] until a checkpoint adds to the new state.
     defers_compaction: AtomicBool,
+    compactions: Mutex<Compactions>,
     options: Options,
     dir: PathBuf,
     /// Where tables are written before ingestion.
@@ -132,6 +134,15 @@ struct Database {
     installs: u64,
 }
 
+/// What [`StateStore::take_compaction_result`] remembers, because RocksDB reports no compaction.
+#[derive(Default)]
+struct Compactions {
+    /// The number of tables at the last call. Only a compaction lowers it.
+    tables: usize,
+    /// The state has been closed after a failed compaction.
+    has_failed: bool,
+}
+
 impl StateStore {
     pub(super) fn new(files: &Files, marker: Option<Zxid>) -> Result<StateStore, StorageError> {
         let data = &files.0.layout.data;
@@ -139,6 +150,7 @@ impl StateStore {
             store: Rank::Store.rw_lock(Database::default()),
             marker: Mutex::new(marker),
             defers_compaction: AtomicBool::new(false),
+            compactions: Mutex::default(),
             options: db::options(),
             dir: data.db(),
             tables_dir: data.own.join("tables"),
@@ -245,12 +257,30 @@ impl StateStore {
             return Err(damaged(&self.dir, "files have vanished"));
         }
 
-        // RocksDB only counts these errors, so nothing shows that a file is damaged.
-        if db::property(db, properties::BACKGROUND_ERRORS) > 0 {
-            let why = "a compaction has failed".to_owned();
-            return Err(StorageError::of_state("compacting", &self.dir, false, why));
+        if db::has_failed_compaction(db) {
+            return Err(self.compaction_error());
         }
         Ok(())
+    }
+
+    /// RocksDB only counts these errors, so nothing shows that a file is damaged.
+    fn compaction_error(&self) -> StorageError {
+        let why = "a compaction has failed".to_owned();
+        StorageError::of_state("compacting", &self.dir, false, why)
+    }
+
+    /// How compaction has fared since the last call. `None` if no compaction is known to have
+    /// ended.
+    pub fn take_compaction_result(&self) -> Option<Result<(), StorageError>> {
+        let store = self.store.read();
+        let tables = store.db.get().and_then(|db| db.live_files().ok());
+
+        let mut compactions = self.compactions.lock();
+        if mem::take(&mut compactions.has_failed) {
+            return Some(Err(self.compaction_error()));
+        }
+        let tables = tables?.len();
+        (tables < mem::replace(&mut compactions.tables, tables)).then_some(Ok(()))
     }
 
     /// Begins a checkpoint that advances the state to `zxid`, which must be committed and in the
@@ -292,9 +322,19 @@ impl StateStore {
     /// Makes the state count as empty, but leaves the last checkpoint on disk until a new one
     /// begins.
     pub fn close(&self) {
-        let mut store = self.store.write();
-        store.db.take();
+        self.close_locked(&mut self.store.write());
+    }
+
+    fn close_locked(&self, store: &mut Database) {
+        let has_failed = store
+            .db
+            .take()
+            .is_some_and(|db| db::has_failed_compaction(&db));
         *self.marker.lock() = None;
+
+        let mut compactions = self.compactions.lock();
+        compactions.tables = 0;
+        compactions.has_failed |= has_failed;
     }
 
     /// Whether a start would ignore the state, in favour of a newer snapshot.
@@ -322,8 +362,7 @@ impl StateStore {
     /// Durably empties the state. No checkpoint of the current tree may be in progress.
     pub fn discard(&self) -> Result<(), StorageError> {
         let mut store = self.store.write();
-        store.db.take();
-        *self.marker.lock() = None;
+        self.close_locked(&mut store);
         remove(&self.files.0.layout.data)
     }
 
