@@ -8,10 +8,10 @@ from harness.wire import blob, text
 RESERVED = ["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"]
 
 
-def znode(path, data=b"", czxid=0, cversion=0, pzxid=0, owner=0):
-    """A snapshot's record of a znode with the open ACL."""
+def znode(path, data=b"", czxid=0, cversion=0, pzxid=0, owner=0, acl=-1):
+    """A snapshot's record of a znode. The key -1 stands for the open ACL."""
     stat = struct.pack(">qqqqiiiqq", czxid, czxid, 0, 0, 0, cversion, 0, owner, pzxid)
-    return text(path) + blob(data) + struct.pack(">q", -1) + stat
+    return text(path) + blob(data) + struct.pack(">q", acl) + stat
 
 
 def write_java_files(data_dir, zxid, znodes, transactions=()):

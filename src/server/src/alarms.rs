@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use admin::Status;
 use base::time::WallTime;
 use config::Config;
+use context::{Context, Role};
+use datatree::tree::missing_acls::MissingAcls;
 use pipeline::Pipeline;
 use quorum::{DataDirHealth, QuorumPeer};
 use storage::LogHandle;
@@ -35,6 +37,8 @@ pub(crate) struct AlarmMonitor {
     slow_syncs: SlowSyncs,
     outage: Lasting,
     no_spare_voter: Lasting,
+    /// The tree whose ACLs were checked last, by the number of trees that it has replaced.
+    checked_tree: Option<u64>,
 }
 
 impl AlarmMonitor {
@@ -50,6 +54,7 @@ impl AlarmMonitor {
             slow_syncs: SlowSyncs::default(),
             outage: Lasting::default(),
             no_spare_voter: Lasting::default(),
+            checked_tree: None,
         }
     }
 
@@ -78,6 +83,23 @@ impl AlarmMonitor {
 
         alarms.set(AlarmKind::CertificateExpiring, self.expiring_certificate());
         alarms.sweep(now);
+        self.warn_of_missing_acls(&status.context);
+    }
+
+    /// Checks each tree once, from the disk or from a leader. A member has applied the transactions
+    /// after the snapshot only when it serves.
+    pub(crate) fn warn_of_missing_acls(&mut self, context: &Context) {
+        if self.checked_tree == Some(context.installs()) {
+            return;
+        }
+
+        let tree = context.tree.read();
+        if context.role() != Role::Looking {
+            self.checked_tree = Some(context.installs());
+            if let Some(missing) = MissingAcls::find(&tree) {
+                tracing::warn!("{missing}");
+            }
+        }
     }
 
     fn poll_ensemble(&mut self, alarms: &Alarms, member: &QuorumPeer, now: Instant) {

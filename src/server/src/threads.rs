@@ -43,7 +43,9 @@ impl Threads {
     ) -> io::Result<Threads> {
         let checkpoints = writers.checkpoints.clone();
         let stop = Arc::new(AtomicBool::new(false));
-        let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
+        let mut alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
+        // A standalone server says this before it serves.
+        alarms.warn_of_missing_acls(&status.context);
 
         let (sync, checkpoint) = start_writers(config, status, writers)?;
         let (loops, io) = Loops::start(io_threads)?;

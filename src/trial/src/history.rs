@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
 use datatree::ops::{self, Applied, ChangeListener, Unwatched};
+use datatree::tree::missing_acls::MissingAcls;
 use datatree::tree::{Tree, digest};
 use proto::OpCode;
 use proto::txn::{TxnDigest, TxnHeader};
@@ -229,12 +230,16 @@ impl History {
     /// Frees the tree, and loads the newest snapshot, from which the server would start.
     pub(crate) fn finish(self, findings: &mut Findings) -> Result<(), Error> {
         drop(self.tree);
-        if let Some(newest) = java::snapshots(&self.config.data_dir)?.last()
-            && let Err(error) = load(&self.config, newest)
-        {
-            findings.doubt(format!(
+        let Some(newest) = java::snapshots(&self.config.data_dir)?.pop() else {
+            return Ok(());
+        };
+
+        match missing_acls(&self.config, &newest) {
+            Ok(None) => {}
+            Ok(Some(missing)) => findings.step(format!("after the switch, repair this: {missing}")),
+            Err(error) => findings.doubt(format!(
                 "repeat the trial after Java's next snapshot: {error}"
-            ));
+            )),
         }
         Ok(())
     }
@@ -406,6 +411,22 @@ fn load_oldest(
         loaded = load(config, &file);
     }
     loaded
+}
+
+/// The ACLs that a start from the newest snapshot would lack. Fails if that snapshot is unreadable.
+fn missing_acls(
+    config: &StorageConfig,
+    newest: &(Zxid, PathBuf),
+) -> Result<Option<MissingAcls>, Error> {
+    if MissingAcls::find(&load(config, newest)?).is_none() {
+        return Ok(None);
+    }
+
+    // The log may supply them.
+    let view = View::open(config)?;
+    let mut tree = view.tree()?;
+    storage::replay(&mut tree, &view.log, view.log.last_zxid())?;
+    Ok(MissingAcls::find(&tree))
 }
 
 fn load(config: &StorageConfig, (zxid, path): &(Zxid, PathBuf)) -> Result<Tree, Error> {

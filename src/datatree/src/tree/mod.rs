@@ -16,6 +16,7 @@ mod drift;
 pub mod first_names;
 mod index;
 mod java_order;
+pub mod missing_acls;
 mod node;
 pub mod path;
 mod prefetch;

@@ -7,9 +7,9 @@
 use base::hashing::RandomState;
 use base::ids::Zxid;
 use base::time::millis;
-use datatree::auth::AclEntry;
 use datatree::ops;
 use datatree::tree::acl::{self, AclList};
+use datatree::tree::missing_acls;
 use datatree::tree::stored::StoredNode;
 use datatree::tree::{Tree, digest};
 use hashbrown::HashMap;
@@ -301,8 +301,8 @@ impl SnapshotReader {
             _ if node.acl == OPEN_KEY => acl::OPEN,
             Some(number) => *number,
             // A fuzzy snapshot may reference an ACL created after the ACL table was written. The
-            // transaction that set the ACL follows. Until then the node gets a deny-all ACL.
-            None => self.number_of(AclList::from([AclEntry::world(0)])),
+            // transaction that set the ACL follows. Until then the node denies everybody.
+            None => self.number_of(missing_acls::stand_in()),
         };
 
         let stored = StoredNode {
