@@ -148,7 +148,7 @@ def test_paused_guest_rejoins(start_rig):
 
 
 def test_guest_that_is_reverted_with_its_memory_rejoins(start_rig):
-    """Runs without short sessions, because of a known issue: a reverted member reuses the ids of ended sessions."""
+    """Runs without short sessions, because a reverted member reuses the ids of ended sessions, as in ZooKeeper."""
     rig = start_rig(*THREE_MEMBERS, profile=PROFILE._replace(clients=PROFILE.clients | {SessionChurn: 0}))
     for role in ("leader", "follower"):
         server = rig.member(role)
