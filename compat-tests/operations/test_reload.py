@@ -288,6 +288,32 @@ def test_ensemble_shows_what_waits(sandbox):
 
 
 @pytest.mark.extended
+def test_ensemble_shows_an_edited_jaas_file(sandbox):
+    def write(of_client, of_member):
+        return jaas.flag(
+            sandbox.path,
+            Server=jaas.digest(user_bob=of_client),
+            QuorumServer=jaas.digest(user_member="pw", user_next=of_member),
+            QuorumLearner=jaas.digest(username="member", password="pw"),
+        )
+
+    settings = SASL_PROVIDER | {"quorum.auth.enableSasl": "true"}
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, settings=settings, flags=[write("old", "old")])
+    assert pending(ensemble[1]) == []
+
+    write("hush", "hush")
+    restart = "waits for a restart to apply the JAAS section QuorumServer"
+    assert pending(ensemble[1]) == ["waits for a reload to apply the JAAS section Server", restart]
+    assert "hush" not in ensemble[1].four_letter("rprt")
+    for member in ensemble:
+        member.reload()
+    assert pending(ensemble[1]) == [restart] and restart in ensemble[1].log()
+
+    write("hush", "old")
+    assert pending(ensemble[1]) == []
+
+
+@pytest.mark.extended
 def test_drain_evicts_and_a_new_member_gets_the_settings_in_force(sandbox):
     members = start_members(sandbox, 3, RECONFIG, "ferrokeeper")
     stranger = Caller(members[1].port)

@@ -137,7 +137,8 @@ fn serve<Stop: Future<Output = ()>>(
         writers.log.handle(),
     ));
 
-    let file = properties.and_then(|properties| ConfigFile::new(config, properties, &status));
+    let file =
+        properties.and_then(|properties| ConfigFile::new(config, properties, sasl.jaas, &status));
     let self_check = file
         .clone()
         .and_then(|file| next_start::Examiner::new(file, &status, &tls))

@@ -12,6 +12,7 @@ use admin::report::key_fingerprints::KeyFingerprints;
 use base::locks::{Mutex, Rank};
 use config::{Config, Invalid, Loaded, SystemProperties};
 use connection::sasl::Mechanism;
+use security::sasl::jaas::Jaas;
 use telemetry::events::{ServerEvent, Text};
 
 use crate::session_keys::NextKeys;
@@ -22,6 +23,8 @@ pub(crate) struct ConfigFile {
     pub path: PathBuf,
     /// Those of the start.
     properties: SystemProperties,
+    /// The JAAS file as of the start.
+    jaas: Option<Jaas>,
     /// Locked from before the files are read, so that an older read never replaces a newer one.
     in_force: Mutex<Config>,
     next_keys: Mutex<NextKeys>,
@@ -33,11 +36,13 @@ impl ConfigFile {
     pub(crate) fn new(
         config: &Config,
         properties: &SystemProperties,
+        jaas: Option<Jaas>,
         status: &Arc<Status>,
     ) -> Option<Arc<ConfigFile>> {
         Some(Arc::new(ConfigFile {
             path: config.source.path.clone().filter(|path| path.is_file())?,
             properties: properties.clone(),
+            jaas,
             in_force: Rank::AboveLeaves.mutex(config.clone()),
             next_keys: Mutex::default(),
             status: status.clone(),
@@ -90,13 +95,14 @@ impl ConfigFile {
             tracing::warn!("{finding}");
         }
 
-        let keys = Vec::from_iter(in_force.keys_awaiting_restart(&on_disk)).join(", ");
-        if !keys.is_empty() {
-            tracing::warn!("this server waits for a restart to apply {keys}");
-        }
-
         let changes = self.apply(in_force, &on_disk);
         self.report_pending(in_force, &on_disk);
+
+        let keys = self.status.pending_settings.lock().restart.clone();
+        if !keys.is_empty() {
+            let keys = Vec::from_iter(keys).join(", ");
+            tracing::warn!("this server waits for a restart to apply {keys}");
+        }
         changes
     }
 
@@ -140,12 +146,29 @@ impl ConfigFile {
     }
 
     fn report_pending(&self, in_force: &Config, on_disk: &Config) {
+        let mut pending = self.pending_sections(in_force).unwrap_or_default();
+        pending
+            .reload
+            .extend(in_force.keys_awaiting_reload(on_disk));
+        pending
+            .restart
+            .extend(in_force.keys_awaiting_restart(on_disk));
+
         let keys = KeyFingerprints::of(&self.status.context.settings.session_keys);
         let next_keys = self.next_keys.lock().read(on_disk);
-        *self.status.pending_settings.lock() = PendingSettings {
-            reload: in_force.keys_awaiting_reload(on_disk),
-            restart: in_force.keys_awaiting_restart(on_disk),
-            session_keys: next_keys.filter(|next| *next != keys),
-        };
+        pending.session_keys = next_keys.filter(|next| *next != keys);
+
+        *self.status.pending_settings.lock() = pending;
+    }
+
+    /// Returns `None` without a JAAS file, and for an unusable one, which `findings` reports.
+    fn pending_sections(&self, in_force: &Config) -> Option<PendingSettings> {
+        let config = &in_force.sasl;
+        let started = self.jaas.as_ref()?;
+        let on_disk = sasl::read_jaas(config.jaas_file.as_deref()?).ok()?;
+
+        let settings = self.status.pipeline.sasl();
+        let clients = settings.as_ref().map(|settings| &settings.mechanism);
+        Some(sasl::pending_sections(config, clients, started, &on_disk))
     }
 }

@@ -9,6 +9,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
+use admin::report::PendingSettings;
 use config::{Config, Finding, Impact, Kerberos, QuorumSasl, Sasl};
 use connection::sasl::{Mechanism, SaslSettings};
 use net::peer_auth::{
@@ -18,7 +19,7 @@ use security::kerberos::local_name::LocalNames;
 use security::kerberos::principal::Principal;
 use security::kerberos::{self, Acceptor, Initiator, Source};
 use security::sasl::Accounts;
-use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer};
+use security::sasl::jaas::{Credentials, Jaas, KeytabLogin, Offer, Section};
 use security::sasl::service_name::ServiceName;
 
 use crate::error::ServerError;
@@ -32,6 +33,8 @@ pub(crate) struct SaslAccounts {
     pub clients: Option<Mechanism>,
     /// `None`: members do not authenticate.
     pub members: Option<Arc<PeerAuth>>,
+    /// The file that these come from.
+    pub jaas: Option<Jaas>,
 }
 
 pub(crate) fn accounts(
@@ -48,7 +51,7 @@ pub(crate) fn accounts(
     };
 
     let jaas = read_jaas(path)?;
-    let found = accounts_of(&jaas, path, config, findings)?;
+    let found = accounts_of(jaas, path, config, findings)?;
 
     let uses_md5 = found
         .members
@@ -95,6 +98,54 @@ pub(crate) fn reread_client_accounts(config: &Sasl) -> Result<Accounts, ServerEr
     }
 }
 
+/// The sections of `on_disk` that are not in force, by what would apply them. `started` is the file
+/// as of the start, and `clients` is the mechanism in force. The result has only names, because
+/// anybody may read the report.
+///
+/// A section that would fail the start waits for nothing, and the self-check reports that fault.
+pub(crate) fn pending_sections(
+    config: &Sasl,
+    clients: Option<&Mechanism>,
+    started: &Jaas,
+    on_disk: &Jaas,
+) -> PendingSettings {
+    let label = |name: &str| format!("the JAAS section {name}");
+    let offers = |name| [started, on_disk].map(|jaas| jaas.section(name).map(Section::offer));
+    let mut pending = PendingSettings::default();
+
+    let name = &config.clients_section;
+    match (clients, offers(name)) {
+        (_, [_, Some(Err(_))])
+        | (Some(Mechanism::RefusedByFips), [_, Some(Ok(Offer::DigestMd5(_)))]) => {}
+        (Some(Mechanism::DigestMd5(in_force)), [_, Some(Ok(Offer::DigestMd5(accounts)))]) => {
+            let differs = with_super_password(accounts, config) != *in_force;
+            pending.reload.extend(differs.then(|| label(name)));
+        }
+        (_, [old, new]) => pending.restart.extend((old != new).then(|| label(name))),
+    }
+
+    let Some(members) = &config.members else {
+        return pending;
+    };
+
+    let name = &members.server_section;
+    if let [Some(old), Some(new @ Ok(_))] = offers(name)
+        && old != new
+    {
+        pending.restart.insert(label(name));
+    }
+
+    let name = &members.learner_section;
+    let logins = [started, on_disk].map(|jaas| jaas.section(name).map(Section::credentials));
+    if let [Some(old), Some(new @ Ok(_))] = logins
+        && members.learner_requires
+        && old != new
+    {
+        pending.restart.insert(label(name));
+    }
+    pending
+}
+
 pub(crate) fn client_settings(config: &Config, mechanism: Mechanism) -> Arc<SaslSettings> {
     Arc::new(SaslSettings {
         mechanism,
@@ -103,14 +154,14 @@ pub(crate) fn client_settings(config: &Config, mechanism: Mechanism) -> Arc<Sasl
     })
 }
 
-fn read_jaas(path: &Path) -> Result<Jaas, ServerError> {
+pub(crate) fn read_jaas(path: &Path) -> Result<Jaas, ServerError> {
     let bytes = std::fs::read(path)
         .map_err(|e| unusable(path.display(), format!("cannot be read: {e}")))?;
     Jaas::from_bytes(&bytes).map_err(|e| unusable(path.display(), e))
 }
 
 fn accounts_of(
-    jaas: &Jaas,
+    jaas: Jaas,
     path: &Path,
     config: &Sasl,
     findings: &mut Vec<Finding>,
@@ -118,7 +169,7 @@ fn accounts_of(
     let members = config
         .members
         .as_ref()
-        .map(|members| peer_auth(jaas, path, members, config, findings))
+        .map(|members| peer_auth(&jaas, path, members, config, findings))
         .transpose()?;
 
     let clients = match jaas.section(&config.clients_section) {
@@ -145,7 +196,11 @@ fn accounts_of(
         }
     };
 
-    Ok(SaslAccounts { clients, members })
+    Ok(SaslAccounts {
+        clients,
+        members,
+        jaas: Some(jaas),
+    })
 }
 
 fn with_super_password(mut accounts: Accounts, config: &Sasl) -> Accounts {
@@ -398,6 +453,39 @@ mod tests {
                 .clients
                 .is_some()
         );
+    }
+
+    #[test]
+    fn edited_section_waits_for_the_step_that_applies_it() {
+        let clients = read(&full(), |_| {}).unwrap().clients;
+        let config = config(Path::new("jaas.conf"));
+        let started = Jaas::parse(&full()).unwrap();
+
+        for (old, new, reload, restart) in [
+            ("user_bob=\"b", "user_bob=\"c", Some("Server"), None),
+            ("user_test=\"t", "user_test=\"u", None, Some("QuorumServer")),
+            ("password=\"t", "password=\"u", None, Some("QuorumLearner")),
+            ("Server {", "Gone {", None, Some("Server")),
+            // The configuration overrides this password.
+            ("user_super=\"own", "user_super=\"new", None, None),
+            (
+                "Server {",
+                "Client { }; /* A comment. */ Server {",
+                None,
+                None,
+            ),
+            // No start would accept these.
+            ("user_bob=\"b", "user_bob=\"${b}", None, None),
+            ("QuorumServer {", "Gone {", None, None),
+        ] {
+            let on_disk = Jaas::parse(&full().replacen(old, new, 1)).unwrap();
+            let pending = pending_sections(&config, clients.as_ref(), &started, &on_disk);
+            let labels = |name: Option<&str>| {
+                Vec::from_iter(name.map(|name| format!("the JAAS section {name}")))
+            };
+            assert_eq!(Vec::from_iter(pending.reload), labels(reload), "{new}");
+            assert_eq!(Vec::from_iter(pending.restart), labels(restart), "{new}");
+        }
     }
 
     #[test]

@@ -145,8 +145,8 @@ pub struct ProcessReport {
     pub session_keys: Option<KeyFingerprints>,
 }
 
-/// The keys whose values in zoo.cfg were not in force when the server last read the file, by what
-/// would apply them.
+/// The keys of zoo.cfg and the sections of the JAAS file that were not in force when the server
+/// last read those files, by what would apply them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingSettings {
