@@ -75,3 +75,20 @@ def test_names_the_client_address_and_user(sandbox):
     output = log(sandbox, server.config, "--path", "/by-bob")
     assert re.search(r" create /by-bob \(.*\) by 127\.0\.0\.1:\d+ \(digest:bob\)\n$", output)
     assert json.loads(log(sandbox, server.config, "--path", "/by-bob", "--output", "json"))["users"] == "digest:bob"
+
+
+@pytest.mark.parametrize("source", ["server", "backup"])
+def test_warns_if_the_newest_log_is_deleted(sandbox, source):
+    server, backup = sandbox.server(kind="ferrokeeper", start=False), sandbox.path / "backup"
+    for path in ("/first", "/second", "/third"):
+        server.start().connect().create(path)
+        ferrokeeper("backup", server.config, backup)
+        server.stop()
+    named, directory = (backup, backup) if source == "backup" else (server.config, server.data)
+    run = lambda: sandbox.run([FERROKEEPER, "history", named])
+    assert "warning" not in run().stderr
+
+    next(file for file in directory.glob("version-2/log.*") if b"/third" in file.read_bytes()).unlink()
+    done = run()
+    assert "/second" in done.stdout and "/third" not in done.stdout
+    assert "warning: the log ends at zxid" in done.stderr and "had reached zxid" in done.stderr

@@ -19,6 +19,7 @@ use proto::OpCode;
 use proto::txn::*;
 use serde_json::json;
 use storage::java::{self, JavaError};
+use storage::view::View;
 use telemetry::client_log;
 use telemetry::client_log::{ClientEvent, SessionState};
 
@@ -27,6 +28,7 @@ use crate::common::error::{Error, Result, bail};
 use crate::common::output::Output;
 use crate::common::progress::note;
 use crate::common::{arguments, text, time};
+use crate::files::backup::manifest::Manifest;
 use crate::files::common::data::{self, FOREIGN_LIMITS};
 use crate::files::common::locate::Files;
 use crate::files::common::moment::MomentSearch;
@@ -142,17 +144,24 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         writeln!(out, "{}", line(header, change, who, json))
     };
 
-    let after = match (of_files(&dir, wanted, &mut print), &config) {
+    // Read before the log, which may be growing.
+    let reached = reached_zxid(&dir, config.as_ref());
+    let (after, warning) = match (of_files(&dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
-            data::open(config)?.log.last_zxid()
+            (data::open(config)?.log.last_zxid(), None)
         }
         (Err(error @ Error::Java(JavaError::Nothing { .. })), None) => {
             bail!("{error}. For a znode with the path of a directory, use --below")
         }
-        (after, _) => after?,
+        (Err(error), _) => return Err(error),
+        (Ok(LogSpan { after, last }), _) => (after, end_warning(last, reached)),
     };
     out.flush()?;
+
+    if let Some(warning) = warning {
+        note(format!("warning: {warning}"));
+    }
 
     let wants_earlier = after > Zxid::ZERO && wanted.zxids().0 <= after;
     if !json && wants_earlier {
@@ -161,6 +170,34 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
         ));
     }
     Ok(count)
+}
+
+/// The last zxid that a server or a backup is known to have had, or why that is unknown. Other
+/// directories keep no such record. Does not salvage damaged files, because that loads the tree.
+fn reached_zxid(dir: &Path, config: Option<&Config>) -> Result<Zxid, String> {
+    let Some(config) = config else {
+        let manifest = Manifest::read(dir).map_err(|e| e.to_string())?;
+        return Ok(manifest.map_or(Zxid::ZERO, |manifest| manifest.last_zxid()));
+    };
+
+    let view = View::open(&server::storage_config(config)).map_err(|e| e.cause())?;
+    Ok(view
+        .log
+        .last_zxid()
+        .max(view.rolled_back_from.unwrap_or_default()))
+}
+
+/// Says why a log that ends at `last` may lack the newest changes.
+fn end_warning(last: Zxid, reached: Result<Zxid, String>) -> Option<String> {
+    match reached {
+        Ok(reached) if reached <= last => None,
+        Ok(reached) => Some(format!(
+            "the log ends at zxid {last}, but the server had reached zxid {reached}: later changes are not listed"
+        )),
+        Err(why) => Some(format!(
+            "the log ends at zxid {last}, and later changes may be missing: {why}"
+        )),
+    }
 }
 
 #[derive(Default)]
@@ -292,8 +329,7 @@ impl Filter {
     }
 }
 
-/// Returns the zxid after which the log starts.
-fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<Zxid> {
+fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<LogSpan> {
     read_logs(dir, |entry| match entry {
         Logged::Txn(txn) => tell_of(txn, wanted, tell),
         Logged::Start { .. } | Logged::Gap => Ok(()),
@@ -339,15 +375,10 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
     };
 
     let mut search = MomentSearch::new(time);
-    let mut last = Zxid::ZERO;
-    read_logs(&config.data_log_dir, |entry| {
+    let LogSpan { last, .. } = read_logs(&config.data_log_dir, |entry| {
         match entry {
             Logged::Start { after } => add_snapshots(&mut search, after..=after),
-            Logged::Txn(txn) => {
-                let header: TxnHeader = from_slice(txn)?;
-                last = header.zxid;
-                search.txn(&header);
-            }
+            Logged::Txn(txn) => search.txn(&from_slice(txn)?),
             Logged::Gap => search.gap(),
         }
         Ok(())
@@ -367,19 +398,28 @@ enum Logged<'a> {
     Gap,
 }
 
-/// Visits all logs in a directory, and warns of gaps. Returns the zxid after which the log starts.
-fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Result<Zxid> {
-    let (first, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
-    let mut resumed = first;
-    visit(Logged::Start { after: first })?;
+/// Where the logs of a directory begin and end.
+struct LogSpan {
+    /// The zxid before the first transaction.
+    after: Zxid,
+    last: Zxid,
+}
+
+/// Visits all logs in a directory, and warns of gaps.
+fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Result<LogSpan> {
+    let (after, mut log) = java::all_logs(dir, FOREIGN_LIMITS)?;
+    let mut span = LogSpan { after, last: after };
+    let mut resumed = after;
+    visit(Logged::Start { after })?;
 
     loop {
         let error = match log.next() {
-            Ok(Some((_, txn))) => {
+            Ok(Some((zxid, txn))) => {
+                span.last = zxid;
                 visit(Logged::Txn(&txn))?;
                 continue;
             }
-            Ok(None) => return Ok(first),
+            Ok(None) => return Ok(span),
             Err(error) => error,
         };
 
@@ -393,7 +433,7 @@ fn read_logs(dir: &Path, mut visit: impl FnMut(Logged<'_>) -> Result<()>) -> Res
         visit(Logged::Gap)?;
 
         let Some(next) = next.filter(|next| next.previous() > resumed) else {
-            return Ok(first);
+            return Ok(span);
         };
         resumed = next.previous();
         visit(Logged::Start { after: resumed })?;
