@@ -1,13 +1,16 @@
 """A member may stop only on evidence: what the checks cannot tell is unknown, and what can decay is tried."""
 
+import contextlib
 import os
 import shutil
 import socket
+from pathlib import Path
 
 import pytest
 
 from harness.authority import Authority
 from harness.ensemble import Ensemble, Member
+from harness.needs import UNSHARE_MOUNTS
 from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.waiting import PATIENCE, eventually
@@ -94,6 +97,34 @@ def test_files_of_another_user_count_if_the_start_needs_them(sandbox):
         snapshot.chmod(0o644)
         os.chown(snapshot, NOBODY, NOBODY)
     restart_with_permission(sandbox, member)
+
+
+@pytest.mark.root
+@pytest.mark.mounts
+def test_start_on_a_full_disk_is_unknown(sandbox):
+    # The disk must outlive the member's processes, so another process holds the mount.
+    point = sandbox.directory("disk")
+    mount = 'mount -t tmpfs -o size=64m none "$0" && mkdir "$0/data" && exec sleep infinity'
+    holder = sandbox.spawn([*UNSHARE_MOUNTS, "sh", "-c", mount, point])
+    ensemble = sandbox.ensemble(OURS, start=False)
+    member = ensemble[1]
+    member.data = Path(f"/proc/{holder.pid}/root{point}/data")
+    eventually("the disk", member.data.exists)
+    assert verdict(sandbox, ensemble.start(), *WAIT, "--may-stop", 1)[0]
+
+    def verdict_on_a_full_disk():
+        """The member may free some space meanwhile."""
+        with contextlib.suppress(OSError), open(member.data.with_name("filler"), "ab") as filler:
+            filler.write(bytes(64 << 20))
+        has_passed, output = verdict(sandbox, ensemble, "--may-stop", 1)
+        return "cannot write" in notes(output) and (has_passed, output)
+
+    has_passed, output = eventually("a check on the full disk", verdict_on_a_full_disk)
+    assert not has_passed and "its disk is full" in notes(output)
+    # The running member could not store an epoch, so the others must still stay.
+    assert [each["restart"] for each in output["members"]] == ["unknown", "loses quorum", "loses quorum"]
+    member.stop()
+    assert member.start().mode() == "follower"
 
 
 def test_memory_limit_must_hold_the_tree(sandbox):

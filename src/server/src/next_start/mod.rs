@@ -4,6 +4,7 @@
 
 mod ports;
 
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use config::{Config, Finding, Impact};
 use ports::OwnPorts;
 use quorum::QuorumPeer;
 use security::tls::context::Dates;
+use storage::StorageError;
 
 use crate::reload::ConfigFile;
 use crate::tls::{ContextCache, TlsContexts};
@@ -104,8 +106,14 @@ impl Examiner {
             return Err(fault.clone());
         }
 
-        storage::try_writes(&storage_config(next))
-            .map_err(|e| Finding::new(Impact::Unavailable, e))?;
+        match storage::try_writes(&storage_config(next)) {
+            Ok(()) => {}
+            // A start deletes the ballast file, which may or may not free enough.
+            Err(e) if is_disk_full(&e) => {
+                doubts.push("its disk is full, and a start may not free enough space".to_owned());
+            }
+            Err(e) => return Err(Finding::new(Impact::Unavailable, e)),
+        }
 
         let tls =
             TlsContexts::with_cache(next, &self.contexts, &mut Vec::new()).map_err(cannot_start)?;
@@ -128,6 +136,16 @@ impl Examiner {
         let id = next.member_id().expect("`read` has compared the ids");
         Ok(quorum::election_config(next, id, tls.peers, sasl.members).into())
     }
+}
+
+fn is_disk_full(error: &StorageError) -> bool {
+    let StorageError::CannotWriteDirectory { source, .. } = error else {
+        return false;
+    };
+    matches!(
+        source.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 fn cannot_start(why: impl ToString) -> Finding {
