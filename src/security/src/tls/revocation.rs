@@ -7,13 +7,16 @@
 //! A fetch does not use `ureq` or `reqwest`: it is one blocking GET, with one deadline that
 //! includes DNS.
 
+use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use base::locks::{Mutex, Rank};
+use base::time::WallTime;
 use hashbrown::HashMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
@@ -44,6 +47,8 @@ const DISTRIBUTION_POINTS_MAX: usize = 4;
 const REDIRECTS_MAX: usize = 8;
 /// How many distribution points are cached. At the limit, the least recently used is evicted.
 const LISTS_MAX: usize = 32;
+/// A file's timestamps may miss a second change within this time. The coarsest have steps of 2 s.
+const TIMESTAMP_STEP: Duration = Duration::from_secs(3);
 
 const NO_LIST: &str = "not a valid CRL";
 
@@ -61,8 +66,8 @@ pub(crate) struct CrlCache {
 #[derive(Default)]
 struct Downloads {
     last: Arc<Mutex<HashMap<String, Download>>>,
-    /// Whether a host's word that a CRL is unchanged is enough. Only for self-checks: it could hide
-    /// a revocation.
+    /// Whether a host's word, or a file's metadata, is enough to take a CRL for unchanged. Only for
+    /// self-checks, because either could hide a revocation.
     is_conditional: bool,
 }
 
@@ -70,7 +75,7 @@ struct Downloads {
 struct Download {
     hash: Digest,
     list: Arc<Crl>,
-    /// The header line that asks for the CRL only if it has changed.
+    /// The header line that asks for the CRL only after a change, or the [`file_tag`].
     condition: Option<String>,
 }
 
@@ -326,18 +331,37 @@ fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Respo
             return Err("not a regular file".to_owned());
         }
 
-        std::fs::File::open(path)
-            .and_then(bounded)
-            .map(|bytes| Response::Body {
-                bytes,
-                condition: None,
-            })
-            .map_err(|e| e.to_string())
+        read_file(path, condition, WallTime::now()).map_err(|e| e.to_string())
     } else if let Some(rest) = place.strip_prefix("http://") {
         http(rest, condition, until)
     } else {
         Err("only http and file URLs are supported".to_owned())
     }
+}
+
+/// Reads the file, unless the file still has the `known` tag. Always opens the file, which checks
+/// the permissions, and makes NFS fetch the metadata.
+fn read_file(path: &str, known: Option<&str>, now: WallTime) -> io::Result<Response> {
+    let file = File::open(path)?;
+    // Taken first, so that a change during the read makes the tag obsolete.
+    let condition = file_tag(&file.metadata()?, now);
+    if known.is_some() && known == condition.as_deref() {
+        return Ok(Response::Unchanged);
+    }
+
+    let bytes = bounded(file)?;
+    Ok(Response::Body { bytes, condition })
+}
+
+/// A text that differs after any change of the file, like an `ETag`. Returns `None` for a file that
+/// is so new that the next change could have the same timestamps.
+fn file_tag(about: &Metadata, now: WallTime) -> Option<String> {
+    let changed = (about.ctime(), about.ctime_nsec());
+    let modified = (about.mtime(), about.mtime_nsec());
+    let stamp = (about.dev(), about.ino(), about.len(), changed, modified);
+
+    let is_settled = about.ctime().max(about.mtime()) <= (now - TIMESTAMP_STEP).as_secs();
+    is_settled.then(|| format!("{stamp:?}"))
 }
 
 /// Accepts DER and PEM.
@@ -779,6 +803,50 @@ mod tests {
         assert!(!Arc::ptr_eq(&first, &get(&running.reopen()).unwrap()));
         drop(file);
         assert!(get(&running).is_ok() && get(&running.reopen()).is_err());
+    }
+
+    #[test]
+    fn only_self_checks_skip_an_unchanged_file() {
+        let place = format!("file:{}", data("chains/none.crl").display());
+        let fetch = |cache: &CrlCache| cache.downloads.fetch(&place, Instant::now()).unwrap();
+        let running = CrlCache::default();
+        let first = fetch(&running);
+
+        // A read would find another hash, and parse the file again.
+        let forget_hash = |download: &mut Download| download.hash = digest(&SHA256, b"");
+        running
+            .downloads
+            .last
+            .lock()
+            .values_mut()
+            .for_each(forget_hash);
+        assert!(Arc::ptr_eq(&first, &fetch(&running.reopen())));
+        assert!(!Arc::ptr_eq(&first, &fetch(&running)));
+    }
+
+    #[test]
+    fn change_that_keeps_size_and_modification_time_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let about = || file.as_file().metadata().unwrap();
+        let before = WallTime::now();
+        std::fs::write(path, "old").unwrap();
+        assert_eq!(file_tag(&about(), before), None);
+
+        let later = WallTime::now() + 2 * TIMESTAMP_STEP;
+        let old = about();
+        let tag = file_tag(&old, later);
+        let read = || read_file(path, tag.as_deref(), later).unwrap();
+        assert!(matches!(read(), Response::Unchanged));
+
+        // `later` is only pretended, so the file system's clock may not have moved yet.
+        while (about().ctime(), about().ctime_nsec()) == (old.ctime(), old.ctime_nsec()) {
+            std::fs::write(path, "new").unwrap();
+        }
+        file.as_file()
+            .set_modified(old.modified().unwrap())
+            .unwrap();
+        assert!(matches!(read(), Response::Body { bytes, .. } if bytes == b"new"));
     }
 
     #[test]
