@@ -507,6 +507,8 @@ mod tests {
             "ensemble move-leader --auth password",
             "restore from",
             "restore from z.cfg --zxid 1 --time 1h",
+            "restore from z.cfg --zxid 1 --before 2",
+            "tree dump --before 2 --time 1h",
             "history z.cfg --since yesterday",
             "status --output xml",
         ] {

@@ -31,7 +31,7 @@ use crate::common::{arguments, text, time};
 use crate::files::backup::manifest::Manifest;
 use crate::files::common::data::{self, FOREIGN_LIMITS};
 use crate::files::common::locate::Files;
-use crate::files::common::moment::MomentSearch;
+use crate::files::common::moment::{self, MomentSearch};
 use crate::files::common::owner::{Owner, become_reader};
 
 #[derive(Debug, PartialEq, Args)]
@@ -386,6 +386,16 @@ pub(crate) fn zxid_at(config: &Config, time: WallTime) -> Result<Zxid> {
 
     add_snapshots(&mut search, last.next()..=Zxid::MAX);
     search.finish()
+}
+
+/// The zxid of a server's tree just before the transaction `wanted`.
+pub(crate) fn zxid_before(config: &Config, wanted: Zxid) -> Result<Zxid> {
+    let snapshots = java::snapshots(&config.data_dir)?;
+    let earlier = snapshots.iter().rfind(|(zxid, _)| *zxid < wanted);
+    let after = earlier.map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+
+    let log = java::logs_after(&config.data_log_dir, after, FOREIGN_LIMITS)?;
+    moment::zxid_before(wanted, after, log)
 }
 
 enum Logged<'a> {

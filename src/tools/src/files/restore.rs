@@ -24,7 +24,7 @@ use crate::common::{arguments, text, time};
 use crate::files::common::data::{self, FOREIGN_LIMITS};
 use crate::files::common::install;
 use crate::files::common::members::replace_history;
-use crate::files::common::moment::MomentSearch;
+use crate::files::common::moment::{self, MomentSearch};
 use crate::files::common::owner::{as_root, become_writer};
 
 #[derive(Debug, PartialEq, Args)]
@@ -37,6 +37,9 @@ pub struct RestoreArgs {
     /// Restore up to this transaction, and including it: 0x100000007
     #[arg(long, value_parser = arguments::zxid)]
     zxid: Option<Zxid>,
+    /// Restore up to this transaction, but without it, such as the first of an accident
+    #[arg(long, value_name = "ZXID", value_parser = arguments::zxid, conflicts_with_all = ["zxid", "time"])]
+    before: Option<Zxid>,
     /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local
     /// time; or 15m, 2h, 3d ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
@@ -48,7 +51,7 @@ pub struct RestoreArgs {
 }
 
 pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<()> {
-    let target = Target::of(arguments.zxid, arguments.time);
+    let target = Target::of(arguments.zxid, arguments.before, arguments.time);
     let file = match &arguments.file {
         Some(file) if !arguments.verify => file,
         file => {
@@ -97,14 +100,16 @@ fn rehearse(file: &Path, dir: &Path, target: Target, environment: &Environment) 
 pub enum Target {
     End,
     Zxid(Zxid),
+    /// All changes that precede this transaction.
+    Before(Zxid),
     /// All changes up to this time.
     Time(WallTime),
 }
 
 impl Target {
-    pub(crate) fn of(zxid: Option<Zxid>, time: Option<WallTime>) -> Target {
-        let target = zxid.map(Target::Zxid).or(time.map(Target::Time));
-        target.unwrap_or(Target::End)
+    pub(crate) fn of(zxid: Option<Zxid>, before: Option<Zxid>, time: Option<WallTime>) -> Target {
+        let target = zxid.map(Target::Zxid).or(before.map(Target::Before));
+        target.or(time.map(Target::Time)).unwrap_or(Target::End)
     }
 }
 
@@ -112,7 +117,7 @@ impl Target {
 struct Plan<'a> {
     base: &'a Base,
     segments: Vec<&'a Segment>,
-    /// The target, or for a time the last transaction that may be the target.
+    /// The target, or else the last transaction that is needed to find the target in the log.
     up_to: Zxid,
 }
 
@@ -120,6 +125,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let fits = |base: &&Base| match target {
         Target::End => true,
         Target::Zxid(zxid) => base.zxid <= zxid,
+        Target::Before(zxid) => base.zxid < zxid,
         Target::Time(time) => base.taken_at <= time,
     };
     let last = manifest.last_zxid();
@@ -128,8 +134,10 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let base = base.ok_or_else(|| outside(manifest, target))?;
 
     let up_to = match target {
-        Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
-        Target::Zxid(zxid) => zxid,
+        Target::Before(zxid) | Target::Zxid(zxid) if zxid > last => {
+            return Err(outside(manifest, target));
+        }
+        Target::Before(zxid) | Target::Zxid(zxid) => zxid,
         Target::Time(time) if !spans(manifest).iter().any(|span| span.contains(&time)) => {
             return Err(outside(manifest, target));
         }
@@ -162,7 +170,11 @@ fn outside(manifest: &Manifest, target: Target) -> String {
     let first = manifest.bases.iter().map(|base| base.zxid).min();
     let first = first.unwrap_or_default();
     let last = manifest.last_zxid();
-    format!("this zxid is not in the backup: it covers zxids from {first} to {last}")
+    let what = match target {
+        Target::Before(zxid) if zxid <= first => "the moment before this zxid",
+        _ => "this zxid",
+    };
+    format!("{what} is not in the backup: it covers zxids from {first} to {last}")
 }
 
 /// The time ranges for which the backup has every transaction, in order. A gap means that the
@@ -318,14 +330,19 @@ fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>> {
     paths.inspect(|_| progress.add(1)).collect()
 }
 
-/// Like [`plan`], but looks a time up in the log.
+/// Like [`plan`], but looks up `--time` and `--before` in the log.
 fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<Plan<'a>> {
     let rough = plan(manifest, target)?;
-    let Target::Time(time) = target else {
-        return Ok(rough);
+    let up_to = match target {
+        Target::End | Target::Zxid(_) => return Ok(rough),
+        Target::Time(time) => zxid_at(dir, manifest, &rough, time)?,
+        Target::Before(zxid) => {
+            let _progress = Progress::new("finding the transaction in the log", 0);
+            let after = rough.base.zxid;
+            moment::zxid_before(zxid, after, log_of(dir, &rough.segments, after))?
+        }
     };
 
-    let up_to = zxid_at(dir, manifest, &rough, time)?;
     if up_to < rough.base.zxid {
         return Ok(plan(manifest, Target::Zxid(up_to))?);
     }
@@ -337,8 +354,7 @@ fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<
 fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
     let scan = |search: &mut MomentSearch, segments: &[&Segment], after, up_to| -> Result<()> {
-        let paths = segments.iter().map(|segment| dir.join(&segment.file.name));
-        let mut log = LogFiles::of(paths.collect(), after, FOREIGN_LIMITS.field_bytes_max);
+        let mut log = log_of(dir, segments, after);
         while let Some((_, txn)) = log.next()?.filter(|(zxid, _)| *zxid <= up_to) {
             search.txn(&jute::from_slice(&txn)?);
         }
@@ -364,6 +380,12 @@ fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> 
     search.snapshot(base.zxid, base.taken_at);
     scan(&mut search, &plan.segments, base.zxid, plan.up_to)?;
     search.finish()
+}
+
+/// The transactions of these segments that follow `after`. Verifies no file.
+fn log_of(dir: &Path, segments: &[&Segment], after: Zxid) -> LogFiles {
+    let paths = segments.iter().map(|segment| dir.join(&segment.file.name));
+    LogFiles::of(paths.collect(), after, FOREIGN_LIMITS.field_bytes_max)
 }
 
 fn read(dir: &Path) -> Result<Manifest> {

@@ -1,4 +1,4 @@
-//! Finds the zxid that `--time` means, in a server's files or in a backup.
+//! Finds the zxid that `--time` or `--before` means, in a server's files or in a backup.
 //!
 //! A transaction has the time of its leader's clock, so timestamps can go backwards. A
 //! **candidate** is a place in the history that has a timestamp up to the wanted time, and is
@@ -13,6 +13,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::time::WallTime;
 use proto::txn::TxnHeader;
+use storage::java::LogFiles;
 
 use crate::common::error::{Result, bail};
 use crate::common::progress::note;
@@ -20,6 +21,23 @@ use crate::common::progress::note;
 /// The clocks of healthy members differ by less, and an operator hardly knows a time more exactly.
 const SKEW_MAX: Duration = Duration::from_secs(2);
 const CANDIDATES_SHOWN_MAX: usize = 10;
+
+/// The zxid that precedes the transaction `wanted`, in a log that continues from `after`. Only the
+/// log can tell where the previous epoch has ended. The transaction must be there, because a log
+/// that ends earlier may lack any number of writes.
+pub(crate) fn zxid_before(wanted: Zxid, after: Zxid, mut log: LogFiles) -> Result<Zxid> {
+    const ADVICE: &str =
+        "Check the zxid with `ferrokeeper history [DIR|FILE]`, or use another member or backup";
+    let mut last = after;
+    loop {
+        match log.next() {
+            Ok(Some((zxid, _))) if zxid < wanted => last = zxid,
+            Ok(Some((zxid, _))) if zxid == wanted => return Ok(last),
+            Ok(_) => bail!("there is no transaction {wanted} in these logs. {ADVICE}"),
+            Err(error) => bail!("the logs do not lead to transaction {wanted}: {error}. {ADVICE}"),
+        }
+    }
+}
 
 /// A search for one time. The caller passes on the history in the order of its zxids.
 pub(crate) struct MomentSearch {
@@ -172,6 +190,33 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn zxid_before_needs_the_transaction_and_a_log_without_a_gap() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = storage::java::LogWriter::create(dir.path(), Zxid(6)).unwrap();
+        for zxid in [6, 7, 0x3_0000_0001, 0x3_0000_0003].map(Zxid) {
+            let header = TxnHeader {
+                client_id: base::ids::SessionId(1),
+                cxid: 1,
+                zxid,
+                time: 1,
+                op: proto::OpCode::ERROR,
+            };
+            log.append(&jute::to_vec(&header).unwrap()).unwrap();
+        }
+        log.finish().unwrap();
+
+        let before = |wanted| {
+            let log = LogFiles::of(vec![dir.path().join("version-2/log.6")], Zxid(5), 1024);
+            zxid_before(Zxid(wanted), Zxid(5), log).ok()
+        };
+        assert_eq!(
+            [6, 7, 0x3_0000_0001].map(before),
+            [5, 6, 7].map(|zxid| Some(Zxid(zxid)))
+        );
+        assert_eq!([5, 8, 0x2_0000_0001, 0x3_0000_0003].map(before), [None; 4]);
     }
 
     #[test]

@@ -32,8 +32,8 @@ pub struct SourceArgs {
     #[arg(default_value = "/", value_parser = super::path)]
     path: String,
     /// Read the backup in this directory, or the files of the server with this configuration file.
-    /// Needs memory for the whole tree. With --time or --zxid, by default the server in this
-    /// directory or container
+    /// Needs memory for the whole tree. With --time, --zxid or --before, by default the server in
+    /// this directory or container
     #[arg(long, value_name = "DIR|FILE")]
     from: Option<PathBuf>,
     /// Read the backup or the files as of this time: 2026-11-21T15:04:05, or 15m, 2h, 3d ago. By
@@ -43,6 +43,9 @@ pub struct SourceArgs {
     /// Read the backup or the files as of this transaction, and including it: 0x100000007
     #[arg(long, value_parser = crate::common::arguments::zxid)]
     zxid: Option<Zxid>,
+    /// Read the backup or the files as of just before this transaction, such as the first delete
+    #[arg(long, value_name = "ZXID", value_parser = crate::common::arguments::zxid, conflicts_with_all = ["zxid", "time"])]
+    before: Option<Zxid>,
     #[command(flatten)]
     quarantine: QuarantineArgs,
     #[command(flatten)]
@@ -51,8 +54,8 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     pub(super) fn open(&self, environment: &Environment) -> Result<Source> {
-        let target = Target::of(self.zxid, self.time);
-        let (origin, logs) = match self.files(environment)? {
+        let target = Target::of(self.zxid, self.before, self.time);
+        let (origin, logs) = match self.files(target, environment)? {
             Some(Files::Server(config)) => {
                 let config = self.quarantine.redirect(&become_reader(*config)?);
                 let tree = read_files(&config, target)?;
@@ -80,9 +83,8 @@ impl SourceArgs {
     }
 
     /// Returns `None` for a live server.
-    fn files(&self, environment: &Environment) -> Result<Option<Files>> {
-        let is_past = self.time.is_some() || self.zxid.is_some();
-        if self.from.is_none() && !is_past && self.quarantine.name.is_none() {
+    fn files(&self, target: Target, environment: &Environment) -> Result<Option<Files>> {
+        if self.from.is_none() && target == Target::End && self.quarantine.name.is_none() {
             return Ok(None);
         }
 
@@ -99,6 +101,7 @@ fn read_files(config: &Config, target: Target) -> Result<Tree> {
     let zxid = match target {
         Target::End => return data::last_tree(&data::open(config)?),
         Target::Zxid(zxid) => zxid,
+        Target::Before(zxid) => history::zxid_before(config, zxid)?,
         Target::Time(time) => history::zxid_at(config, time)?,
     };
     let _progress = Progress::new("reading the tree", 0);
@@ -220,8 +223,9 @@ impl Source {
             _ if exists => Ok(unreadable.count),
             None => bail!("{top} does not exist"),
             Some(zxid) => bail!(
-                "{top} does not exist in the backup or the files at zxid {zxid}. Choose another --time or --zxid: \
-                 `ferrokeeper history [DIR|FILE] --path {top}` shows when the znode was created and deleted"
+                "{top} does not exist in the backup or the files at zxid {zxid}. Choose another moment: \
+                 `ferrokeeper history [DIR|FILE] --path {top}` shows when the znode was created and deleted, and \
+                 --before takes the zxid of the accident's first delete"
             ),
         }
     }
