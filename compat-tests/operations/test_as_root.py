@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from harness.needs import UNSHARE_MOUNTS
 from harness.project import FERROKEEPER
 
 pytestmark = pytest.mark.root
@@ -193,6 +194,19 @@ def test_config_check_does_not_vouch_for_the_access_of_the_user(run, member):
     assert f"access to the files for uid {USER}" in run("config", "check", member.config).stdout
     give(member.directory, 0)
     assert run("config", "check", member.config).stdout.endswith("The configuration is valid.\n")
+
+
+@pytest.mark.mounts
+def test_failed_emptying_names_the_copy(run, member):
+    # A mount point cannot be deleted.
+    mount = 'mount --bind "$0" "$0" && exec "$@"'
+    wrapper = [*UNSHARE_MOUNTS, "sh", "-c", mount, max(member.data.glob("version-2/snapshot.*"))]
+    failed = run("recover", member.config, "--empty", "--yes", wrapper=wrapper, check=False)
+    copy = member.data / "ferrokeeper/quarantine/reset"
+    assert failed.returncode == 1 and f"the previous data is in {copy}." in failed.stderr
+
+    run("recover", member.config, "--empty", "--yes")
+    assert "/precious" in run("history", f"{copy}-1").stdout
 
 
 def test_root_without_capabilities_reads_all_but_changes_only_its_own_data(run, member):

@@ -207,16 +207,30 @@ fn newest_of(
 
 /// Moves all data of a stopped server into the quarantine, and returns the copy's dataDir. The
 /// caller holds the locks.
-pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, StorageError> {
-    layout::check(config).or_else(|error| match error {
-        StorageError::Swapped { .. } => Ok(()),
-        error => Err(error),
-    })?;
+pub fn move_all(config: &StorageConfig, why: &str) -> Result<PathBuf, MoveError> {
+    let unchanged = |error| MoveError { error, copy: None };
+    match layout::check(config) {
+        Ok(()) | Err(StorageError::Swapped { .. }) => {}
+        Err(error) => return Err(unchanged(error)),
+    }
 
     // The copy is durable before anything is removed, so a crash loses no data.
-    let copy = make_copy(config, Reason::Reset, why)?;
-    remove_all(config, None)?;
-    Ok(copy)
+    let copy = make_copy(config, Reason::Reset, why).map_err(unchanged)?;
+    match remove_all(config, None) {
+        Ok(()) => Ok(copy),
+        Err(error) => Err(MoveError {
+            error,
+            copy: Some(copy),
+        }),
+    }
+}
+
+/// Why [`move_all`] has failed.
+#[derive(Debug)]
+pub struct MoveError {
+    pub error: StorageError,
+    /// The dataDir of the complete copy, if the removal of the originals had begun.
+    pub copy: Option<PathBuf>,
 }
 
 /// Whether a copy would have any file besides the member record, including one that no server can

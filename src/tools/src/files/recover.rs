@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use config::Config;
 use server::storage_config;
+use storage::quarantine::MoveError;
 use storage::view::View;
 use storage::{java, quarantine};
 
@@ -118,11 +119,24 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     }
 
     let copy = replace_history(config, None, || {
-        quarantine::move_all(&storage, "the operator has reset the server").map_err(Error::failed)
+        quarantine::move_all(&storage, "the operator has reset the server").map_err(not_emptied)
     })?;
     let copy = copy.display();
     print_line(format!(
         "emptied: any previous data stays in {copy} until you delete it"
+    ))
+}
+
+fn not_emptied(MoveError { error, copy }: MoveError) -> Error {
+    let Some(copy) = copy else {
+        return Error::failed(error);
+    };
+
+    Error::failed(format!(
+        "{}\nThe server's directories may be partly empty, and the previous data is in {}. Remove the cause, and \
+         repeat this command before you start the server. That copy then gets a number, as in reset-1",
+        error.cause(),
+        copy.display()
     ))
 }
 

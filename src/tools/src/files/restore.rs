@@ -164,7 +164,10 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
 fn outside(manifest: &Manifest, target: Target) -> String {
     if let Target::Time(time) = target {
         let times = times(manifest);
-        return format!("{time} is not in the backup: {times}");
+        return format!(
+            "{time} is not in the backup: {times}\nAnother moment, such as the backup's end, may contain the accident. \
+             To stop before the accident, find its first zxid with `ferrokeeper history DIR`, and use --before"
+        );
     }
 
     let first = manifest.bases.iter().map(|base| base.zxid).min();
@@ -473,7 +476,7 @@ mod tests {
         }
         let range = "you can restore any time from 1970-01-01T00:00:00.100+0000 to 1970-01-01T00:00:00.400+0000";
         for ms in [99, 401] {
-            assert!(from(ms).unwrap_err().ends_with(range), "{ms}");
+            assert!(from(ms).unwrap_err().contains(range), "{ms}");
         }
         let at = |zxid| plan(&manifest, Target::Zxid(zxid)).map(|plan| plan.base.zxid);
         for zxid in [4, 21] {
@@ -490,7 +493,9 @@ mod tests {
         let refused = plan(&first, Target::Time(WallTime::from_millis(99)))
             .map(drop)
             .unwrap_err();
-        assert!(refused.contains("leave out --time"), "{refused}");
+        for advice in ["leave out --time", "may contain the accident", "--before"] {
+            assert!(refused.contains(advice), "{refused}");
+        }
     }
 
     /// The server had purged its log by the time of the second snapshot.
