@@ -76,6 +76,13 @@ impl Survey {
             }
         }
 
+        let alarmed = self.serving().filter(|member| member.may_have_lost_data());
+        let names = Vec::from_iter(alarmed.map(Member::name)).join(", ");
+        if !names.is_empty() {
+            let alarm = AlarmKind::DataMayBeLost.name();
+            summary += &format!(" The critical alarm {alarm} is raised at {names}.");
+        }
+
         if let Some(slowness) = self.slowness() {
             health = health.max(Health::Slow);
             summary += &slowness;
@@ -235,6 +242,11 @@ impl Member {
         self.slow_write_us().or(self.slow_fsync_us()).is_some()
     }
 
+    fn may_have_lost_data(&self) -> bool {
+        self.reported()
+            .is_some_and(|report| report.process.alarms.iter().any(is_about_the_past))
+    }
+
     fn slow_write_us(&self) -> Option<u64> {
         sustained(&self.reported()?.process.write_us, SLOW_WRITE_US)
     }
@@ -262,13 +274,16 @@ pub fn latency(us: u64) -> String {
     }
 }
 
+/// This alarm stays after the ensemble has recovered, and so does not change the health.
+fn is_about_the_past(alarm: &Alarm) -> bool {
+    alarm.name == AlarmKind::DataMayBeLost.name()
+}
+
 /// What is wrong with a member that takes part in the quorum.
 fn trouble(member: &Member) -> Option<String> {
     let report = member.reported()?;
-    // That alarm reports a past event, and stays after the ensemble has recovered.
-    let is_critical = |alarm: &&Alarm| {
-        alarm.severity == Severity::Critical.name() && alarm.name != AlarmKind::DataMayBeLost.name()
-    };
+    let is_critical =
+        |alarm: &&Alarm| alarm.severity == Severity::Critical.name() && !is_about_the_past(alarm);
     let is_stall = |lag| member.is_lagging || lag > LOG_WAIT_MAX;
 
     match report.process.alarms.iter().find(is_critical) {
@@ -365,6 +380,23 @@ mod tests {
         }
         assert_eq!(survey_of("LFFO", 3, "").verdict().health, Healthy);
         assert_eq!(survey_of("LFF-", 3, "").verdict().health, Degraded);
+    }
+
+    #[test]
+    fn possible_loss_of_data_is_named_and_leaves_the_ensemble_healthy() {
+        let mut survey = survey("Laa");
+        for member in &mut survey.members[1..] {
+            let report = member.report.as_mut().unwrap();
+            report.process.alarms[0].name = "data_may_be_lost".to_owned();
+        }
+
+        let Verdict { health, summary } = survey.verdict();
+        assert_eq!(health, Healthy);
+        assert_eq!(
+            summary,
+            "3 of 3 voters serve. The critical alarm data_may_be_lost is raised at server 2, server 3."
+        );
+        assert!(survey.has_settled_since(&survey));
     }
 
     #[test]
