@@ -230,6 +230,7 @@ impl Container {
         for name in &generated.ignored {
             log(format!("{name} has no effect here"));
         }
+        generated.overridden.iter().for_each(log);
         Ok(generated)
     }
 

@@ -2,6 +2,10 @@
 //!
 //! The variables of all images work together, and the image only selects the defaults. An unknown
 //! variable causes a warning, or stops the start if its name suggests authentication, ACLs or TLS.
+//!
+//! If the user and a feature such as `ZOO_ENABLE_AUTH` both set a key, the user's value wins,
+//! unless that value would weaken logins or TLS. A JVM flag never wins, because in ZooKeeper a line
+//! of zoo.cfg overrides a flag, and `JVMFLAGS` may be meant for the shell. Each loser is reported.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -11,9 +15,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZero;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use config::SystemProperties;
 pub(crate) use tables::ID_VARIABLES;
 use tables::{
     FEATURES, Feature, IRREGULAR, JaasSection, KEYS, LOG_LEVEL_VARIABLES, NUMBERED,
@@ -29,6 +35,8 @@ pub(crate) struct ZooCfg {
     pub member_lines: Vec<String>,
     /// The variables that have no effect.
     pub ignored: Vec<String>,
+    /// One line for the log for each setting of the user that has lost against a feature.
+    pub overridden: Vec<String>,
 }
 
 pub(crate) fn generate(
@@ -60,13 +68,7 @@ pub(crate) fn generate(
     config.keep_defaults_of_3_4(image, variables, data_dir);
 
     for feature in enabled_features(variables) {
-        let options = feature
-            .options
-            .iter()
-            .filter_map(|(name, key)| Some((*key, variables.get(name)?)));
-        for (key, value) in feature.settings.iter().copied().chain(options) {
-            config.set(key, value);
-        }
+        config.apply_feature(feature, variables);
     }
 
     // By default the AdminServer listens only on loopback. In a container, publishing the port
@@ -99,7 +101,7 @@ impl ZooCfg {
     fn apply_variable(&mut self, name: &str, value: &str) -> Result<()> {
         if name == "ZOO_CFG_EXTRA" {
             for entry in value.split_ascii_whitespace() {
-                let (key, value) = entry.split_once('=').unwrap_or((entry, entry));
+                let (key, value) = entry.split_once(['=', ':']).unwrap_or((entry, entry));
                 self.set(key, value);
             }
         } else if let Some(key) = name.strip_prefix("ZOO_CFG_") {
@@ -123,6 +125,33 @@ impl ZooCfg {
             self.ignored.push(name.to_owned());
         }
         Ok(())
+    }
+
+    /// No image has a default for a feature's key, so a value that is already set is the user's.
+    fn apply_feature(&mut self, feature: &Feature, variables: &Variables) {
+        let flags = SystemProperties::new(|name| variables.get(name).unwrap_or("").into(), []);
+        let switch = feature.switch;
+        let options = feature
+            .options
+            .iter()
+            .filter_map(|(name, key)| Some((*key, variables.get(name)?)));
+
+        for (key, own) in BTreeMap::from_iter(feature.settings.iter().copied().chain(options)) {
+            let option = feature.options.iter().find(|(_, of)| *of == key);
+            let advice = option.map_or(String::new(), |(name, _)| format!(". Set {name} instead"));
+            let flag = flags.get(&format!("zookeeper.{key}"));
+
+            let loser = match self.get(key) {
+                Some(users) if !is_weaker(key, users, own) => continue,
+                Some(_) => Some(format!("your {key}, which would weaken logins or TLS")),
+                None => flag
+                    .filter(|flag| *flag != own)
+                    .map(|_| format!("the flag -Dzookeeper.{key} in the server")),
+            };
+            self.overridden
+                .extend(loser.map(|loser| format!("{switch} overrides {loser}{advice}")));
+            self.set(key, own);
+        }
     }
 
     /// ZooKeeper 3.4 had no AdminServer that other hosts could reach, and allowed most four-letter
@@ -163,6 +192,21 @@ impl fmt::Display for ZooCfg {
         self.member_lines
             .iter()
             .try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+/// Whether the user's value demands less than the feature's own: a switch is off, the TLS port is
+/// closed, or fewer peers need a certificate. Another port, store or password is not weaker.
+fn is_weaker(key: &str, users: &str, own: &str) -> bool {
+    let rank = |value: &str| {
+        let mut levels = ["none", "want", "need"].iter();
+        levels.position(|level| level.eq_ignore_ascii_case(value))
+    };
+    match key {
+        "ssl.clientAuth" | "ssl.quorum.clientAuth" => rank(users) < rank(own),
+        "secureClientPort" => users.parse::<NonZero<u16>>().is_err(),
+        _ if key.starts_with("ssl.") || key.starts_with("metricsProvider.") => false,
+        _ => !users.eq_ignore_ascii_case(own),
     }
 }
 

@@ -202,8 +202,9 @@ pub(super) const FEATURES: &[Feature] = &[
     Feature {
         switch: "ZOO_ENABLE_AUTH",
         settings: &[
+            // Any suffix will do, and this one leaves `authProvider.1` to the user.
             (
-                "authProvider.1",
+                "authProvider.ZOO_ENABLE_AUTH",
                 "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
             ),
             ("sessionRequireClientSASLAuth", "true"),
