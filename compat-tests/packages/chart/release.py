@@ -46,6 +46,8 @@ class Release:
         self.kubectl("create", "namespace", self.namespace)
         self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
         self.kubectl("create", "--filename=-", input="".join(json.dumps(self.volume(claim)) for claim in CLAIMS))
+        # The jobs that the test expects to exit with an error.
+        self.failing_jobs = ()
         self.watch_exits()
         self.keep_logs()
         sandbox.on_close(self.remove_pods)
@@ -73,7 +75,7 @@ class Release:
 
         def judge():
             assert stream.poll() is None, "the watch of the pods has ended"
-            for text in set(failed_containers((self.sandbox.path / f"{log}.log").read_text())):
+            for text in set(failed_containers((self.sandbox.path / f"{log}.log").read_text(), self.failing_jobs)):
                 crash_log().record(text)
 
         self.sandbox.on_close(judge)
@@ -181,9 +183,11 @@ class Release:
             (self.volumes / claim).mkdir()
 
 
-def failed_containers(lines):
+def failed_containers(lines, failing_jobs):
     for line in lines.splitlines():
         for end in map(json.loads, re.findall(r"{.*?}", line)):
+            if line.startswith(failing_jobs) and end["exitCode"] in (1, 2):
+                continue
             # The kubelet also reports an end for a container that it never started.
             if end.get("containerID") and not may_follow(end["exitCode"], signal.SIGTERM):
                 yield f"a container of {line.split()[0]} exited with status {end['exitCode']}: {end['reason']}"

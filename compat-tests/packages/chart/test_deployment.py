@@ -14,7 +14,7 @@ from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK
 from packages.chart.cluster import NODE_ADDRESS, Cluster
 from packages.chart.helm import CHART, render
-from packages.chart.release import REGISTRY, Release, Witness, wait_until
+from packages.chart.release import CLUSTER_PATIENCE, REGISTRY, Release, Witness, wait_until
 from packages.chart.values import VALUES
 from packages.docker import Docker
 
@@ -141,6 +141,22 @@ def test_grows_and_shrinks(release):
     for size in (4, 1):
         release.install(size)
         witness.check()
+
+
+def test_scaling_down_fails_while_no_pod_responds(release):
+    """No scheduler has this name, so the members' pods stay pending. The job's pod runs."""
+    values = json.dumps(release.values | {"schedulerName": "none"})
+    release.run("helm", "install", "zk", CHART, "--values=-", input=values)
+    # The job runs in every rollback. This one deletes no pod.
+    release.run("helm", "rollback", "zk", "1")
+
+    release.failing_jobs = ("zk-shrink",)
+    scale_down = ["helm", "upgrade", "zk", CHART, "--reuse-values", "--set=replicaCount=1"]
+    assert release.run(*scale_down, check=False, patience=CLUSTER_PATIENCE).returncode != 0
+    assert "--no-hooks" in release.kubectl("logs", "job/zk-shrink")
+    assert release.get("statefulset/zk", "{.spec.replicas}") == "3"
+    release.run(*scale_down, "--no-hooks")
+    assert release.get("statefulset/zk", "{.spec.replicas}") == "1"
 
 
 def test_ten_rollouts(release, record_property):

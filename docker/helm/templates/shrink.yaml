@@ -12,7 +12,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
-  activeDeadlineSeconds: 120
+  # The command gives up after 120 s, and says why. The deadline would delete the pod with its log.
+  activeDeadlineSeconds: 240
   template:
     {{- include "jobPod" . | nindent 4 }}
       containers:

@@ -52,6 +52,7 @@ pub(super) enum Start {
 pub(super) enum Shrink {
     Done,
     Remove(Vec<ServerId>),
+    /// Pods would be deleted, and may be voters even if none responds.
     WaitForQuorum,
     NoEnsemble,
 }
@@ -84,8 +85,7 @@ impl Naming {
     pub(super) fn shrink(&self, size: Ordinal, wanted: Ordinal, pods: &[PodState]) -> Shrink {
         let Some(members) = newest_membership(pods) else {
             // An upgrade that deletes no pod may be the repair, and must not wait for a quorum.
-            let must_wait = wanted < size && pods.contains(&PodState::WithoutQuorum);
-            return if must_wait {
+            return if wanted < size {
                 Shrink::WaitForQuorum
             } else {
                 Shrink::NoEnsemble
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn no_voter_is_deleted_while_any_server_responds() {
+    fn no_voter_is_deleted() {
         let own = pod("zk", "a", 0);
         let outsider = server_line("server.99=elsewhere:1:2:observer").unwrap();
         for (size, wanted) in (1..=4).flat_map(|size| (1..=5).map(move |wanted| (size, wanted))) {
@@ -275,15 +275,12 @@ mod tests {
             let deleted =
                 Vec::from_iter((wanted..size).rev().map(|ordinal| own.naming.id(ordinal)));
             for pods in responses(size, &running) {
-                let is_all_down = pods
-                    .iter()
-                    .all(|pod| matches!(pod, PodState::New | PodState::Unreachable));
                 match own.naming.shrink(size, wanted, &pods) {
                     Shrink::Remove(leaving) => assert_eq!(leaving, deleted),
                     Shrink::WaitForQuorum => {
                         assert!(!deleted.is_empty() && newest_membership(&pods).is_none())
                     }
-                    Shrink::Done | Shrink::NoEnsemble => assert!(deleted.is_empty() || is_all_down),
+                    Shrink::Done | Shrink::NoEnsemble => assert_eq!(deleted, []),
                 }
             }
         }

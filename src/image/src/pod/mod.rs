@@ -25,7 +25,7 @@ use std::ffi::OsString;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -49,6 +49,8 @@ const USAGE: &str = "usage:
   ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Shorter than the job's deadline, at which Kubernetes deletes the pod and its log.
+const SHRINK_PATIENCE: Duration = Duration::from_secs(120);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
 /// It is not on the volume, so the request ends with the pod.
@@ -213,13 +215,13 @@ impl ChartContainer {
         Ok(add)
     }
 
-    /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the
-    /// attempts.
+    /// Removes all but the first `wanted` pods from the ensemble.
     fn shrink(&self, wanted: Ordinal) -> Result<()> {
         // Before the first installation there is no such file.
         let size = self.size().unwrap_or(0);
         let hosts = Vec::from_iter((0..size.max(wanted)).map(|ordinal| self.naming.host(ordinal)));
 
+        let began = Instant::now();
         loop {
             let pods = Vec::from_iter(
                 hosts
@@ -233,6 +235,11 @@ impl ChartContainer {
                     log("no server has a quorum, so no member was removed");
                     return Ok(());
                 }
+                _ if began.elapsed() > SHRINK_PATIENCE => bail!(
+                    "the pods to be deleted may still be voters. Repair the ensemble with its {size} pods, and try \
+                     again. To delete the pods anyway, pass --no-hooks to Helm: see \
+                     `ferrokeeper help containers scaling-down-fails`"
+                ),
                 Shrink::WaitForQuorum => {
                     log("waiting for a quorum, without which no member can leave")
                 }
