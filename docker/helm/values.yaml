@@ -63,6 +63,9 @@ tls:
     passwordsSecretTruststoreKey: truststore-password
   quorum:
     <<: *tls
+  # With `client.enabled`, the jobs use TLS, and the servers' certificate. True lets them send the password of `super` and all
+  # data unencrypted.
+  plaintextJobs: false
 
 containerPorts: {client: 2181, tls: 3181, follower: 2888, election: 3888, adminServer: 8080, metrics: 9141}
 service:

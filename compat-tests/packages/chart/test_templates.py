@@ -34,6 +34,23 @@ def test_only_the_generated_certificate_goes_without_the_check_that_needs_revers
     assert (setting in render(sandbox, {"tls": {"quorum": quorum}})) == (not secret)
 
 
+def test_jobs_get_the_certificate_of_the_servers(sandbox):
+    client = {"enabled": True, "auth": "need", "existingSecret": "own"}
+
+    def notes_and_jobs(**tls):
+        values = {"backup": {"enabled": True}, "tls": {"client": client, **tls}}
+        command = [tool("helm"), "install", "my", CHART, "--values=-", "--dry-run=client"]
+        objects, notes = sandbox.run(command, input=json.dumps(values)).stdout.split("\nNOTES:")
+        return notes, *documents(objects, "kind: CronJob"), *documents(objects, "kind: Job")
+
+    notes, backup, shrink = notes_and_jobs()
+    assert "tls.plaintextJobs" in notes
+    assert "name: ENSEMBLE_TLS_PORT" in backup and "secretName: own, optional: false" in backup
+    # The hook runs before the chart's other objects exist.
+    assert "ENSEMBLE_TLS_PORT" in shrink and "secretName: own" in shrink and "optional: false" not in shrink
+    assert not re.search(r"name: \w*TLS|secretName|plaintextJobs", "".join(notes_and_jobs(plaintextJobs=True)))
+
+
 def test_session_key_is_set_only_when_asked(sandbox):
     accounts = {"client": {"enabled": True, "serverUsers": "ann", "serverPasswords": "a"}}
     for values in ({}, {"auth": accounts, "tls": {"client": {"enabled": True, "existingSecret": "tls"}}}):

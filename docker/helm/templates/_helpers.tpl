@@ -86,6 +86,24 @@ labels:
 {{- end }}
 {{- end }}
 
+{{/* The variables of one kind of port with TLS: (list $ "client"), or "quorum". */}}
+{{- define "tlsVariables" -}}
+{{- $name := include "fullname" (index . 0) }}
+{{- $side := index . 1 }}
+{{- $zoo := print "ZOO_TLS_" (upper $side) }}
+{{- with index (index . 0).Values.tls $side -}}
+- {name: {{ $zoo }}_ENABLE, value: "yes"}
+- {name: {{ eq $side "client" | ternary $zoo (print $zoo "_CLIENT") }}_AUTH, value: {{ .auth }}}
+- {name: {{ $zoo }}_KEYSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretKeystoreKey | default "zookeeper.keystore.jks" }}}
+- {name: {{ $zoo }}_TRUSTSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretTruststoreKey | default "zookeeper.truststore.jks" }}}
+{{- if or .passwordsSecretName .keystorePassword }}
+{{- $secret := .passwordsSecretName | default (print $name "-" $side "-tls-pass") }}
+{{ include "secretVariable" (list (print $zoo "_KEYSTORE_PASSWORD") $secret (.passwordsSecretKeystoreKey | default "keystore-password")) }}
+{{ include "secretVariable" (list (print $zoo "_TRUSTSTORE_PASSWORD") $secret (.passwordsSecretTruststoreKey | default "truststore-password")) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "pullSecrets" -}}
 {{- with concat (.Values.global.imagePullSecrets | default list) .Values.image.pullSecrets -}}
 imagePullSecrets: {{- range . }}
@@ -133,10 +151,29 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 volumeMounts:
   - {name: tmp, mountPath: /tmp}
   - {name: tmp, mountPath: /bitnami/zookeeper}
+  - {name: ensemble, mountPath: /ensemble}
+  {{- if include "jobsUseTls" . }}
+  - {name: client-tls, mountPath: /certs/client}
+  {{- end }}
 {{- end }}
+
+{{- define "jobVolumes" -}}
+{{- $name := include "fullname" . -}}
+- {name: tmp, emptyDir: {}}
+- {name: ensemble, configMap: {name: {{ $name }}-ensemble, optional: false}}
+{{- if include "jobsUseTls" . }}
+- {name: client-tls, secret: {secretName: {{ .Values.tls.client.existingSecret | default (print $name "-client-crt") }}, optional: false}}
+{{- end }}
+{{- end }}
+
+{{- define "jobsUseTls" }}{{ if and .Values.tls.client.enabled (not .Values.tls.plaintextJobs) }}true{{ end }}{{ end }}
 
 {{- define "jobVariables" -}}
 {{ include "variables" . }}
 - {name: ZOO_CONF_DIR, value: /tmp}
 - {name: ZOOCFGDIR, value: /tmp}
+{{- if include "jobsUseTls" . }}
+- {name: ENSEMBLE_TLS_PORT, value: /ensemble/tls-port}
+{{ include "tlsVariables" (list . "client") }}
+{{- end }}
 {{- end }}

@@ -18,7 +18,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      backoffLimit: 2
+      # The retries span the two minutes in which a job may have a renewed certificate before the servers.
+      backoffLimit: 4
       # A pod that never starts would hold back all later backups.
       activeDeadlineSeconds: {{ .activeDeadlineSeconds | int }}
       template:
@@ -31,9 +32,9 @@ spec:
               {{- include "jobContainer" $ | nindent 14 }}
                 - {name: backup, mountPath: /backup}
               env: {{- include "jobVariables" $ | nindent 16 }}
+                # With ENSEMBLE_TLS_PORT, ensemble.sh takes that port instead.
                 - {name: FERROKEEPER_SERVER, value: {{ join "," $servers | quote }}}
-          volumes:
-            - {name: tmp, emptyDir: {}}
+          volumes: {{- include "jobVolumes" $ | nindent 12 }}
             - {name: backup, persistentVolumeClaim: {claimName: {{ .persistence.existingClaim | default (print $name "-backup") }}}}
 {{- if not .persistence.existingClaim }}
 ---

@@ -21,8 +21,5 @@ spec:
           command: [ensemble.sh, shrink, {{ .Values.replicaCount | quote }}]
           resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi}}
           {{- include "jobContainer" . | nindent 10 }}
-            - {name: ensemble, mountPath: /ensemble}
           env: {{- include "jobVariables" . | replace "optional: false" "optional: true" | nindent 12 }}
-      volumes:
-        - {name: tmp, emptyDir: {}}
-        - {name: ensemble, configMap: {name: {{ include "fullname" . }}-ensemble, optional: true}}
+      volumes: {{- include "jobVolumes" . | replace "optional: false" "optional: true" | nindent 8 }}

@@ -112,19 +112,8 @@ spec:
             {{- end }}
             {{- end }}
             {{- range $side := list "client" "quorum" }}
-            {{- with index $.Values.tls $side }}
-            {{- if .enabled }}
-            {{- $zoo := print "ZOO_TLS_" (upper $side) }}
-            - {name: {{ $zoo }}_ENABLE, value: "yes"}
-            - {name: {{ eq $side "client" | ternary $zoo (print $zoo "_CLIENT") }}_AUTH, value: {{ .auth }}}
-            - {name: {{ $zoo }}_KEYSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretKeystoreKey | default "zookeeper.keystore.jks" }}}
-            - {name: {{ $zoo }}_TRUSTSTORE_FILE, value: /certs/{{ $side }}/{{ .existingSecretTruststoreKey | default "zookeeper.truststore.jks" }}}
-            {{- if or .passwordsSecretName .keystorePassword }}
-            {{- $secret := .passwordsSecretName | default (print $name "-" $side "-tls-pass") }}
-            {{- include "secretVariable" (list (print $zoo "_KEYSTORE_PASSWORD") $secret (.passwordsSecretKeystoreKey | default "keystore-password")) | nindent 12 }}
-            {{- include "secretVariable" (list (print $zoo "_TRUSTSTORE_PASSWORD") $secret (.passwordsSecretTruststoreKey | default "truststore-password")) | nindent 12 }}
-            {{- end }}
-            {{- end }}
+            {{- if (index $.Values.tls $side).enabled }}
+            {{- include "tlsVariables" (list $ $side) | nindent 12 }}
             {{- end }}
             {{- end }}
             {{- with .Values.tls.quorum }}
@@ -244,6 +233,9 @@ metadata:
   {{- include "metadata" (list . "-ensemble") | nindent 2 }}
 data:
   size: {{ .Values.replicaCount | quote }}
+  {{- if .Values.tls.client.enabled }}
+  tls-port: {{ $ports.tls | quote }}
+  {{- end }}
 {{- if .Values.serviceAccount.create }}
 ---
 apiVersion: v1

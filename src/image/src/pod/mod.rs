@@ -14,9 +14,11 @@
 //! | `ENSEMBLE_PASSWORD` | the password of the user `super`, who changes the members |
 //! | `ENSEMBLE_SEED` | instead of the password: a secret to derive the password from |
 //! | `ENSEMBLE_SETTINGS` | a file with more lines for zoo.cfg, if any |
+//! | `ENSEMBLE_TLS_PORT` | in a job that is to use TLS: a file with the servers' TLS port |
 
 mod certificates;
 mod discovery;
+mod job_tls;
 mod members;
 mod settings;
 mod start;
@@ -149,7 +151,11 @@ impl ChartContainer {
             variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
         }
 
-        if variables.get("FERROKEEPER_SERVER").is_none() {
+        if job_tls::port(&variables).is_some() {
+            let flags = job_tls::client_flags(&variables, self.container.conf_dir())?;
+            variables.add_flags("JVMFLAGS", &flags);
+            variables.set("FERROKEEPER_SERVER", self.servers(self.size()?));
+        } else if variables.get("FERROKEEPER_SERVER").is_none() {
             variables.set(
                 "FERROKEEPER_SERVER",
                 format!("localhost:{}", self.client_port),
@@ -160,6 +166,13 @@ impl ChartContainer {
             format!("digest:{}", self.credentials()?),
         );
         Ok(variables.command("ferrokeeper"))
+    }
+
+    /// The connect string of the first `count` pods.
+    fn servers(&self, count: Ordinal) -> String {
+        let port = job_tls::port(self.variables()).unwrap_or(self.client_port);
+        let addresses = (0..count).map(|ordinal| format!("{}:{port}", self.naming.host(ordinal)));
+        Vec::from_iter(addresses).join(",")
     }
 
     /// Runs beside the server: makes it a voter, and keeps its key stores up to date.
@@ -244,11 +257,7 @@ impl ChartContainer {
                     log("waiting for a quorum, without which no member can leave")
                 }
                 Shrink::Remove(leaving) => {
-                    let staying = hosts
-                        .iter()
-                        .take(wanted.into())
-                        .map(|host| format!("{host}:{}", self.client_port));
-                    let servers = Vec::from_iter(staying).join(",");
+                    let servers = self.servers(wanted);
 
                     // The quorum may need one of these until another, which is down, has left.
                     for id in leaving {

@@ -1,0 +1,92 @@
+//! TLS for the chart's jobs, which send the super user's password and receive all data.
+//!
+//! A job mounts the Secret that all servers share, and trusts only the certificate in that Secret.
+//! So the certificate needs no name of a pod, and the trust store, which is for clients'
+//! certificates, need not have the issuer.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use config::{Secret, StoreFormat, TlsStore};
+use security::tls::store;
+
+use crate::entry_point::write_secret;
+use crate::log;
+use crate::variables::Variables;
+
+const ADVICE: &str = "see `ferrokeeper help containers a-job-cannot-use-tls`";
+
+/// The servers' TLS port, if the job is to use TLS. The port comes from the release that runs,
+/// because a hook already has the values of the next, which may only now turn TLS on.
+pub(super) fn port(variables: &Variables) -> Option<u16> {
+    let file = variables.get("ENSEMBLE_TLS_PORT")?;
+    fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// Writes what the client needs into `dir`, and returns the client's flags.
+pub(super) fn client_flags(variables: &Variables, dir: &Path) -> Result<String> {
+    let store = key_store(variables)?;
+    let keys = store::read_keys(&store)
+        .with_context(|| format!("cannot read the servers' certificate ({ADVICE})"))?;
+    log(format!(
+        "using TLS with the servers' certificate. If no server accepts the connection, {ADVICE}"
+    ));
+
+    let certificates = keys.iter().filter_map(|key| key.chain.first()).map(|der| {
+        let text = STANDARD.encode(der);
+        format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+    });
+    let trusted = dir.join("servers.pem");
+    write_secret(&trusted, String::from_iter(certificates).as_bytes())?;
+
+    let mut flags = vec![
+        "client.secure=true".to_owned(),
+        "ssl.hostnameVerification=false".to_owned(),
+        format!("ssl.trustStore.location={}", trusted.display()),
+    ];
+
+    // With `want`, a server admits a client without a certificate, but not with an unfit one. With
+    // `none`, the server asks only if its other settings say so.
+    if variables.get("ZOO_TLS_CLIENT_AUTH") != Some("want") {
+        flags.push(format!("ssl.keyStore.location={}", store.path.display()));
+        if let Some(key) = &store.key_path {
+            flags.push("ssl.keyStore.type=PEM".to_owned());
+            flags.push(format!("ssl.keyStore.keyPath={}", key.display()));
+        }
+        if !store.password.reveal().is_empty() {
+            // A flag cannot contain a space.
+            let file = dir.join("key-store-password");
+            write_secret(&file, format!("{}\n", store.password.reveal()).as_bytes())?;
+            flags.push(format!("ssl.keyStore.passwordPath={}", file.display()));
+        }
+    }
+    Ok(format!("-Dzookeeper.{}", flags.join(" -Dzookeeper.")))
+}
+
+/// As for a server, the PEM files of a Secret win over its key store.
+fn key_store(variables: &Variables) -> Result<TlsStore> {
+    let named: PathBuf = variables.parse("ZOO_TLS_CLIENT_KEYSTORE_FILE")?;
+    let key_path = Some(named.with_file_name("tls.key")).filter(|key| key.is_file());
+    let is_pem = key_path.is_some() || named.extension().is_some_and(|end| end == "pem");
+    let password = variables.get("ZOO_TLS_CLIENT_KEYSTORE_PASSWORD");
+
+    Ok(TlsStore {
+        key: "ssl.keyStore",
+        path: match &key_path {
+            Some(key) => key.with_file_name("tls.crt"),
+            None => named,
+        },
+        password: Secret::new(password.unwrap_or_default().to_owned()),
+        password_path: None,
+        // The reader tells JKS from PKCS12 by the content.
+        format: if is_pem {
+            StoreFormat::Pem
+        } else {
+            StoreFormat::Jks
+        },
+        key_path,
+    })
+}
