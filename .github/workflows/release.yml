@@ -23,13 +23,17 @@ jobs:
       - name: Check that the tag, the version and the changelog agree
         run: |
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -Fx "version: ${GITHUB_REF_NAME#v}" docker/helm/Chart.yaml
           grep -Ex "## ${GITHUB_REF_NAME#v} \([0-9-]{10}\)" src/handbook/changelog.md
       - run: rustup component add llvm-tools rustfmt
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: compat-tests/qualify build
+      - run: IMAGE_REPOSITORY=${REGISTRY:?see src/handbook/releasing.md}/${GITHUB_REPOSITORY,,} compat-tests/qualify build
+        shell: bash
+        env:
+          REGISTRY: ${{ vars.REGISTRY }}
       - uses: actions/upload-artifact@v4
         with:
           name: candidate
@@ -115,7 +119,10 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: release-aarch64
-          path: target/packages/ferrokeeper*
+          # The release has the chart that was qualified.
+          path: |
+            target/packages/ferrokeeper*
+            !target/packages/*-chart.tgz
   publish:
     needs: [qualified, aarch64]
     runs-on: ubuntu-24.04
@@ -136,7 +143,7 @@ jobs:
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
-  # Pushes the images from the release's files, so that the registry has the programs that were tested.
+  # Pushes the images and the chart from the release's files, so that the registry has what was tested.
   image:
     needs: publish
     runs-on: ubuntu-24.04
@@ -164,3 +171,9 @@ jobs:
             done
             docker buildx imagetools create --tag "$image:$tag" "$image:$tag"-{x86_64,aarch64}
           done
+      - name: Push the chart, whose default is that image
+        run: |
+          helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          helm push "ferrokeeper-${GITHUB_REF_NAME#v}-chart.tgz" "oci://$REGISTRY/${GITHUB_REPOSITORY,,}/charts"
+        env:
+          TOKEN: ${{ github.token }}

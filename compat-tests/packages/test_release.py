@@ -97,7 +97,7 @@ def assert_serves(sandbox, root, program, config):
 class TestRelease:
     def test_checksums(self, sandbox, release):
         has_profile_data = platform.machine() == "x86_64"
-        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 3 + has_profile_data
+        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 4 + has_profile_data
         sandbox.run(["sha256sum", "--check", "SHA256SUMS"], cwd=release.directory)
 
     @pytest.mark.root

@@ -70,7 +70,8 @@ NETWORK = {
 
 
 class Cluster:
-    def __init__(self, docker):
+    def __init__(self, docker, chart):
+        self.chart = chart
         self.docker, self.sandbox, self.home = docker, docker.sandbox, docker.sandbox.path
         self.token = secrets.token_hex()
         self.pod_logs = self.home / "var/log/pods"
@@ -92,7 +93,7 @@ class Cluster:
         return (self.home / "ready").exists()
 
     def environment(self, namespace):
-        """The variables with which `kubectl` and `helm` work in this namespace."""
+        """The variables with which `kubectl` and `helm` work in this namespace, and the handbook's CHART."""
         server = {"server": f"https://{NODE_ADDRESS}:6443", "certificate-authority": f"{self.home}/node.crt"}
         config = {
             "apiVersion": "v1",
@@ -107,7 +108,7 @@ class Cluster:
             file.touch(0o600)
             file.write_text(json.dumps(config))
         path = f"{tool('kubectl').parent}:{os.environ['PATH']}:/usr/sbin"
-        return {"KUBECONFIG": file, "HOME": self.home, "PATH": path}
+        return {"KUBECONFIG": file, "HOME": self.home, "PATH": path, "CHART": self.chart}
 
     def write_configuration(self, kubeconfig):
         request = ["openssl", "req", "-x509", "-newkey=rsa:2048", "-nodes", "-keyout=node.key", "-out=node.crt"]
@@ -144,13 +145,17 @@ class Cluster:
         self.docker("import", '--change=ENTRYPOINT ["/sleep", "1000d"]', "pause.tar", tag)
         self.load(tag, PAUSE_IMAGE)
 
-    def load(self, tag, name):
-        """Copies an image from Docker to the node, where it gets another name."""
+    def load(self, tag, *names):
+        """Copies an image from Docker to the node, where it gets other names."""
         self.docker("save", "--output=image.tar", tag)
         images = [*self.enter, "--mount", "ctr", "--namespace=k8s.io", "images"]
         self.sandbox.run([*images, "import", self.home / "image.tar"])
         [imported] = (each for each in self.sandbox.run([*images, "list", "-q"]).stdout.split() if each.endswith(tag))
-        self.sandbox.run([*images, "tag", "--force", imported, name])
+        # The kubelet completes a name without a registry as Docker has completed the imported one.
+        prefix = imported.removesuffix(tag)
+        self.sandbox.run(
+            [*images, "tag", "--force", imported, *(name if "/" in name else prefix + name for name in names)]
+        )
 
     def kubectl(self, *arguments, **options):
         return self.sandbox.run([*self.enter, "kubectl", *arguments], env=self.environment("default"), **options)

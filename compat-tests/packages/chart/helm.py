@@ -20,8 +20,15 @@ def tool(name):
     return cached("kubernetes", CONDA_PACKAGES, install) / "env/bin" / name
 
 
-def render(sandbox, values, *options):
-    command = [tool("helm"), "template", "my", CHART, "--values=-", *options]
+def package(sandbox, repository):
+    """Packages the chart as a release does, with the image in this repository as the default."""
+    file = sandbox.path / "chart.tgz"
+    sandbox.run([ROOT / "docker/chart", file], env={"IMAGE_REPOSITORY": repository})
+    return file
+
+
+def render(sandbox, values, *options, chart=CHART):
+    command = [tool("helm"), "template", "my", chart, "--values=-", *options]
     return sandbox.run(command, input=json.dumps(values)).stdout
 
 

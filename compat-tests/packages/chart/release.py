@@ -15,7 +15,7 @@ from kazoo.protocol.states import KazooState
 from harness.crashes import crash_log, is_fatal, may_follow
 from harness.project import ROOT
 from harness.waiting import PATIENCE, eventually
-from packages.chart.helm import CHART, documents, render
+from packages.chart.helm import documents, render
 
 REGISTRY = "test.invalid"
 # Several names in a row may have to expire from the DNS cache.
@@ -34,14 +34,17 @@ def wait_until(what, condition):
 
 
 class Release:
-    """Has the name zk, and a namespace of its own under the policy `restricted`. It ends with the sandbox."""
+    """Has the name zk, and a namespace of its own under the policy `restricted`. It ends with the sandbox.
+
+    The chart is the package in `cluster.chart`, with its default image.
+    """
 
     namespaces = (f"test-{number}" for number in itertools.count(1))
 
     def __init__(self, sandbox, cluster):
         self.sandbox, self.cluster, self.namespace = sandbox, cluster, next(self.namespaces)
         self.environment = cluster.environment(self.namespace)
-        self.values = {"fullnameOverride": "zk", "image": {"registry": REGISTRY}}
+        self.values = {"fullnameOverride": "zk"}
         self.volumes, self.logs = sandbox.directory("volumes"), sandbox.directory("pods")
         self.kubectl("create", "namespace", self.namespace)
         self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
@@ -126,15 +129,17 @@ class Release:
         self.exec(pod, "zkCli.sh", "sync", "/")
         return self.exec(pod, "zkCli.sh", "ls", path).splitlines()[-1].strip("[]").split(", ")
 
-    def install(self, size, chart=CHART, **values):
+    def install(self, size, chart=None, **values):
         """Installs or upgrades. The values add to those of earlier calls."""
         self.values |= values | {"replicaCount": size}
+        chart = chart or self.cluster.chart
         self.run("helm", "upgrade", "--install", "zk", chart, "--values=-", input=json.dumps(self.values))
         self.wait_size(size)
 
     def sync(self, size):
         """As Argo CD: renders the chart without the cluster, runs the pre-upgrade hook, and then applies the rest."""
-        rendered = render(self.sandbox, self.values | {"replicaCount": size}, f"--namespace={self.namespace}")
+        values = self.values | {"replicaCount": size}
+        rendered = render(self.sandbox, values, f"--namespace={self.namespace}", chart=self.cluster.chart)
         [hook] = documents(rendered, "helm.sh/hook: pre-upgrade")
         self.kubectl("create", "--filename=-", input=hook)
         self.finish_job("zk-shrink")

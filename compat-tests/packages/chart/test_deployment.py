@@ -1,9 +1,11 @@
 """The Helm chart on a real node, mostly by the handbook's commands, while a client holds a lock and writes."""
 
 import json
+import os
 import re
 import shutil
 import textwrap
+from pathlib import Path
 
 import pytest
 
@@ -14,7 +16,7 @@ from harness.sandbox import Crashed, Sandbox
 from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK
 from packages.chart.cluster import NODE_ADDRESS, Cluster
-from packages.chart.helm import CHART, render
+from packages.chart.helm import package, render
 from packages.chart.release import CLUSTER_PATIENCE, REGISTRY, Release, Witness, wait_until
 from packages.chart.values import VALUES
 from packages.docker import Docker
@@ -65,8 +67,15 @@ spec:
 
 @pytest.fixture(scope="module")
 def cluster(module_sandbox, docker_environment, image):
-    cluster = Cluster(Docker(module_sandbox, docker_environment))
-    cluster.load(image, f"{REGISTRY}/ferrokeeper:{ferrokeeper('--version').split()[1]}")
+    """The node has the image under the name that the packaged chart asks for, and under that of a clone's."""
+    if directory := os.environ.get("RELEASE"):
+        [chart] = Path(directory).absolute().glob("ferrokeeper-*-chart.tgz")
+    else:
+        chart = package(module_sandbox, f"{REGISTRY}/owner/repository")
+    [default] = set(re.findall(r"image: (\S+)", render(module_sandbox, {}, chart=chart)))
+
+    cluster = Cluster(Docker(module_sandbox, docker_environment), chart)
+    cluster.load(image, default, f"{REGISTRY}/ferrokeeper:{ferrokeeper('--version').split()[1]}")
     for kind, plural in (("ServiceMonitor", "servicemonitors"), ("PrometheusRule", "prometheusrules")):
         cluster.kubectl("apply", "--filename=-", input=CUSTOM_RESOURCE.format(kind=kind, plural=plural))
         cluster.kubectl("wait", "--for=condition=established", f"crd/{plural}.monitoring.coreos.com")
@@ -81,7 +90,7 @@ def release(sandbox, cluster):
 def commands(heading):
     """The shell blocks below a heading of containers.md. The node already has the image."""
     section = (HANDBOOK / "containers.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    section = re.sub(r"(?m)^docker build .*\n", "", section).replace("REGISTRY", REGISTRY)
+    section = re.sub(r"(?m)^docker build .*\n", "", section).replace("REGISTRY", REGISTRY).replace("CHART", '"$CHART"')
     return [textwrap.dedent(code).strip() for code in re.findall(r"(?s)```sh\n(.*?)```", section)]
 
 
@@ -147,17 +156,22 @@ def test_grows_and_shrinks(release):
 def test_scaling_down_fails_while_no_pod_responds(release):
     """No scheduler has this name, so the members' pods stay pending. The job's pod runs."""
     values = json.dumps(release.values | {"schedulerName": "none"})
-    release.run("helm", "install", "zk", CHART, "--values=-", input=values)
+    release.run("helm", "install", "zk", release.cluster.chart, "--values=-", input=values)
     # The job runs in every rollback. This one deletes no pod.
     release.run("helm", "rollback", "zk", "1")
 
     release.failing_jobs = ("zk-shrink",)
-    scale_down = ["helm", "upgrade", "zk", CHART, "--reuse-values", "--set=replicaCount=1"]
+    scale_down = ["helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", "--set=replicaCount=1"]
     assert release.run(*scale_down, check=False, patience=CLUSTER_PATIENCE).returncode != 0
     assert "--no-hooks" in release.kubectl("logs", "job/zk-shrink")
     assert release.get("statefulset/zk", "{.spec.replicas}") == "3"
     release.run(*scale_down, "--no-hooks")
     assert release.get("statefulset/zk", "{.spec.replicas}") == "1"
+
+
+def test_installs_from_a_clone(release):
+    follow(release, "Install from a clone")
+    release.wait_size(3)
 
 
 def test_ten_rollouts(release, record_property):
@@ -192,7 +206,7 @@ def test_upgrade_from_the_previous_release_and_rollback(sandbox, cluster, docker
     old_images, witness = images(), Witness(release)
     release.back_up()
 
-    release.run("helm", "upgrade", "zk", CHART, "--reuse-values", "--set=image.tag=")
+    release.run("helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", "--set=image.tag=")
     release.wait_size(3)
     assert not images() & old_images
     assert release.get("statefulset/zk", "{.spec.minReadySeconds}") == "35"
@@ -331,7 +345,7 @@ def test_volumes_serve_in_another_namespace(sandbox, cluster, release):
 
 
 def assert_upgrade_is_refused(release, values):
-    done = release.run("helm", "upgrade", "zk", CHART, "--reuse-values", f"--set={values}", check=False)
+    done = release.run("helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", f"--set={values}", check=False)
     assert "change-the-security-between-members" in done.stderr, values
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK, blocks
-from packages.chart.helm import CHART, documents, render, tool
+from packages.chart.helm import CHART, documents, package, render, tool
 from packages.chart.values import VALUES
 
 pytestmark = pytest.mark.micromamba
@@ -152,6 +152,13 @@ def test_image_is_pinned_to_this_version(sandbox):
     version = ferrokeeper("--version").split()[1]
     rendered = render(sandbox, {"backup": {"enabled": True}})
     assert re.findall(r"image: (\S+)", rendered) == [f"ferrokeeper:{version}"] * 3
+
+
+@pytest.mark.parametrize("repository", ["", "test.invalid:5000/owner/name"])
+def test_package_differs_only_in_its_image(sandbox, repository):
+    values = {"backup": {"enabled": True}}
+    expected = render(sandbox, values).replace("image: ferrokeeper:", f"image: {repository or 'ferrokeeper'}:")
+    assert render(sandbox, values, chart=package(sandbox, repository)) == expected
 
 
 @pytest.mark.parametrize("name", ["default", "scheduling", "monitored"])
