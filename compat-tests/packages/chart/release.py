@@ -15,7 +15,7 @@ from kazoo.protocol.states import KazooState
 from harness.crashes import crash_log, is_fatal, may_follow
 from harness.project import ROOT
 from harness.waiting import PATIENCE, eventually
-from packages.chart.helm import CHART, documents, render
+from packages.chart.helm import documents, render
 
 REGISTRY = "test.invalid"
 # Several names in a row may have to expire from the DNS cache.
@@ -34,18 +34,23 @@ def wait_until(what, condition):
 
 
 class Release:
-    """Has the name zk, and a namespace of its own under the policy `restricted`. It ends with the sandbox."""
+    """Has the name zk, and a namespace of its own under the policy `restricted`. It ends with the sandbox.
+
+    The chart is the package in `cluster.chart`, with its default image.
+    """
 
     namespaces = (f"test-{number}" for number in itertools.count(1))
 
     def __init__(self, sandbox, cluster):
         self.sandbox, self.cluster, self.namespace = sandbox, cluster, next(self.namespaces)
         self.environment = cluster.environment(self.namespace)
-        self.values = {"fullnameOverride": "zk", "image": {"registry": REGISTRY}}
+        self.values = {"fullnameOverride": "zk"}
         self.volumes, self.logs = sandbox.directory("volumes"), sandbox.directory("pods")
         self.kubectl("create", "namespace", self.namespace)
         self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
         self.kubectl("create", "--filename=-", input="".join(json.dumps(self.volume(claim)) for claim in CLAIMS))
+        # The jobs that the test expects to exit with an error.
+        self.failing_jobs = ()
         self.watch_exits()
         self.keep_logs()
         sandbox.on_close(self.remove_pods)
@@ -73,7 +78,7 @@ class Release:
 
         def judge():
             assert stream.poll() is None, "the watch of the pods has ended"
-            for text in set(failed_containers((self.sandbox.path / f"{log}.log").read_text())):
+            for text in set(failed_containers((self.sandbox.path / f"{log}.log").read_text(), self.failing_jobs)):
                 crash_log().record(text)
 
         self.sandbox.on_close(judge)
@@ -124,15 +129,17 @@ class Release:
         self.exec(pod, "zkCli.sh", "sync", "/")
         return self.exec(pod, "zkCli.sh", "ls", path).splitlines()[-1].strip("[]").split(", ")
 
-    def install(self, size, chart=CHART, **values):
+    def install(self, size, chart=None, **values):
         """Installs or upgrades. The values add to those of earlier calls."""
         self.values |= values | {"replicaCount": size}
+        chart = chart or self.cluster.chart
         self.run("helm", "upgrade", "--install", "zk", chart, "--values=-", input=json.dumps(self.values))
         self.wait_size(size)
 
     def sync(self, size):
         """As Argo CD: renders the chart without the cluster, runs the pre-upgrade hook, and then applies the rest."""
-        rendered = render(self.sandbox, self.values | {"replicaCount": size}, f"--namespace={self.namespace}")
+        values = self.values | {"replicaCount": size}
+        rendered = render(self.sandbox, values, f"--namespace={self.namespace}", chart=self.cluster.chart)
         [hook] = documents(rendered, "helm.sh/hook: pre-upgrade")
         self.kubectl("create", "--filename=-", input=hook)
         self.finish_job("zk-shrink")
@@ -181,9 +188,11 @@ class Release:
             (self.volumes / claim).mkdir()
 
 
-def failed_containers(lines):
+def failed_containers(lines, failing_jobs):
     for line in lines.splitlines():
         for end in map(json.loads, re.findall(r"{.*?}", line)):
+            if line.startswith(failing_jobs) and end["exitCode"] in (1, 2):
+                continue
             # The kubelet also reports an end for a container that it never started.
             if end.get("containerID") and not may_follow(end["exitCode"], signal.SIGTERM):
                 yield f"a container of {line.split()[0]} exited with status {end['exitCode']}: {end['reason']}"

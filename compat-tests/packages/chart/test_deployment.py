@@ -1,20 +1,23 @@
 """The Helm chart on a real node, mostly by the handbook's commands, while a client holds a lock and writes."""
 
 import json
+import os
 import re
 import shutil
 import textwrap
+from pathlib import Path
 
 import pytest
 
 from ensemble.upgrade.previous import git, previous_commit, previous_release
+from harness.authority import NEW_KEY, Authority
 from harness.project import FERROKEEPER
 from harness.sandbox import Crashed, Sandbox
 from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK
 from packages.chart.cluster import NODE_ADDRESS, Cluster
-from packages.chart.helm import CHART, render
-from packages.chart.release import REGISTRY, Release, Witness, wait_until
+from packages.chart.helm import package, render
+from packages.chart.release import CLUSTER_PATIENCE, REGISTRY, Release, Witness, wait_until
 from packages.chart.values import VALUES
 from packages.docker import Docker
 
@@ -64,8 +67,15 @@ spec:
 
 @pytest.fixture(scope="module")
 def cluster(module_sandbox, docker_environment, image):
-    cluster = Cluster(Docker(module_sandbox, docker_environment))
-    cluster.load(image, f"{REGISTRY}/ferrokeeper:{ferrokeeper('--version').split()[1]}")
+    """The node has the image under the name that the packaged chart asks for, and under that of a clone's."""
+    if directory := os.environ.get("RELEASE"):
+        [chart] = Path(directory).absolute().glob("ferrokeeper-*-chart.tgz")
+    else:
+        chart = package(module_sandbox, f"{REGISTRY}/owner/repository")
+    [default] = set(re.findall(r"image: (\S+)", render(module_sandbox, {}, chart=chart)))
+
+    cluster = Cluster(Docker(module_sandbox, docker_environment), chart)
+    cluster.load(image, default, f"{REGISTRY}/ferrokeeper:{ferrokeeper('--version').split()[1]}")
     for kind, plural in (("ServiceMonitor", "servicemonitors"), ("PrometheusRule", "prometheusrules")):
         cluster.kubectl("apply", "--filename=-", input=CUSTOM_RESOURCE.format(kind=kind, plural=plural))
         cluster.kubectl("wait", "--for=condition=established", f"crd/{plural}.monitoring.coreos.com")
@@ -80,7 +90,7 @@ def release(sandbox, cluster):
 def commands(heading):
     """The shell blocks below a heading of containers.md. The node already has the image."""
     section = (HANDBOOK / "containers.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    section = re.sub(r"(?m)^docker build .*\n", "", section).replace("REGISTRY", REGISTRY)
+    section = re.sub(r"(?m)^docker build .*\n", "", section).replace("REGISTRY", REGISTRY).replace("CHART", '"$CHART"')
     return [textwrap.dedent(code).strip() for code in re.findall(r"(?s)```sh\n(.*?)```", section)]
 
 
@@ -143,6 +153,27 @@ def test_grows_and_shrinks(release):
         witness.check()
 
 
+def test_scaling_down_fails_while_no_pod_responds(release):
+    """No scheduler has this name, so the members' pods stay pending. The job's pod runs."""
+    values = json.dumps(release.values | {"schedulerName": "none"})
+    release.run("helm", "install", "zk", release.cluster.chart, "--values=-", input=values)
+    # The job runs in every rollback. This one deletes no pod.
+    release.run("helm", "rollback", "zk", "1")
+
+    release.failing_jobs = ("zk-shrink",)
+    scale_down = ["helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", "--set=replicaCount=1"]
+    assert release.run(*scale_down, check=False, patience=CLUSTER_PATIENCE).returncode != 0
+    assert "--no-hooks" in release.kubectl("logs", "job/zk-shrink")
+    assert release.get("statefulset/zk", "{.spec.replicas}") == "3"
+    release.run(*scale_down, "--no-hooks")
+    assert release.get("statefulset/zk", "{.spec.replicas}") == "1"
+
+
+def test_installs_from_a_clone(release):
+    follow(release, "Install from a clone")
+    release.wait_size(3)
+
+
 def test_ten_rollouts(release, record_property):
     """A member that waits for the DNS cache closes its connections, which it holds during a hand-over."""
     _, without_helm = commands("Kubernetes")
@@ -175,7 +206,7 @@ def test_upgrade_from_the_previous_release_and_rollback(sandbox, cluster, docker
     old_images, witness = images(), Witness(release)
     release.back_up()
 
-    release.run("helm", "upgrade", "zk", CHART, "--reuse-values", "--set=image.tag=")
+    release.run("helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", "--set=image.tag=")
     release.wait_size(3)
     assert not images() & old_images
     assert release.get("statefulset/zk", "{.spec.minReadySeconds}") == "35"
@@ -314,7 +345,7 @@ def test_volumes_serve_in_another_namespace(sandbox, cluster, release):
 
 
 def assert_upgrade_is_refused(release, values):
-    done = release.run("helm", "upgrade", "zk", CHART, "--reuse-values", f"--set={values}", check=False)
+    done = release.run("helm", "upgrade", "zk", release.cluster.chart, "--reuse-values", f"--set={values}", check=False)
     assert "change-the-security-between-members" in done.stderr, values
 
 
@@ -352,14 +383,61 @@ def test_security_between_members_changes_at_once(release):
     assert witness.acknowledged.copy() <= set(release.children("zk-0", "/witness"))
 
 
+def test_jobs_use_tls_with_a_key_store_that_names_no_pod(sandbox, release):
+    authority, password = Authority(sandbox), "with space"
+    store = authority.issue("own", "DNS:zk.example.org")
+    authority.openssl("pkcs12", "-export", "-in", store, "-out", "keys.p12", "-passout", f"pass:{password}")
+    files = [f"--from-file={authority.directory / name}" for name in ("keys.p12", "ca.pem")]
+    release.kubectl("create", "secret", "generic", "own", *files)
+    client = {"enabled": True, "auth": "need", "existingSecret": "own", "keystorePassword": password}
+    client |= {"existingSecretKeystoreKey": "keys.p12", "existingSecretTruststoreKey": "ca.pem"}
+    client["truststorePassword"] = "unused"
+    hooks = lambda: "".join(log.read_text() for log in release.logs.glob("*shrink*"))
+
+    release.install(3, backup=MANUAL_BACKUP)
+    # This hook meets pods without TLS.
+    release.install(2, tls={"client": client})
+    assert "using TLS" not in hooks()
+
+    # Nothing but a four-letter command fits into a plaintext connection between pods.
+    drop = "iptables --append INPUT ! --in-interface lo --protocol tcp --dport 2181 --match length --length 90: --jump DROP"
+    release.run("--mount", "sh", "-ec", f"for pod in /run/netns/*; do nsenter --net=$pod {drop}; done")
+    release.back_up()
+    release.install(1)
+    assert "using TLS" in hooks()
+
+
+def test_job_says_what_to_set_if_the_certificate_is_only_for_servers(sandbox, release):
+    authority = Authority(sandbox)
+    request = ["req", "-x509", *NEW_KEY, "-keyout", "tls.key", "-out", "tls.crt", "-subj", "/CN=own"]
+    authority.openssl(*request, "-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "extendedKeyUsage=serverAuth")
+    files = {"tls.key": "tls.key", "tls.crt": "tls.crt", "ca.crt": "ca.pem"}
+    options = [f"--from-file={key}={authority.directory / name}" for key, name in files.items()]
+    release.kubectl("create", "secret", "generic", "own", *options)
+    client = {"enabled": True, "auth": "need", "existingSecret": "own"}
+
+    release.install(1, backup=MANUAL_BACKUP, tls={"client": client})
+    in_restore_pod(
+        release,
+        "if ensemble.sh admin backup /backup/data 2> /tmp/log; then exit 1; fi; grep a-job-cannot-use-tls /tmp/log",
+    )
+    release.exec("zk-0", "ferrokeeper", "help", "containers", "a-job-cannot-use-tls")
+    release.install(1, tls={"client": client | {"auth": "want"}})
+    # The first attempt may find the pod's former address in the DNS cache.
+    release.failing_jobs = ("by-hand",)
+    assert "using TLS" in release.back_up()
+
+
 def test_sasl_and_tls(release):
     generated = {"enabled": True, "autoGenerated": True}
     release.install(
         3,
+        backup=MANUAL_BACKUP,
         metrics={"enabled": True},
         auth={"client": CLIENT_AUTH, "quorum": QUORUM_AUTH},
         tls={"client": generated, "quorum": generated},
     )
+    assert "using TLS" in release.back_up()
     release.install(1)
     assert release.children("zk-0", "/") == ["zookeeper"]
     assert "znode_count" in release.exec("zk-0", "wget", "-qO-", "http://localhost:9141/metrics")

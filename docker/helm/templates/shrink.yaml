@@ -12,7 +12,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
-  activeDeadlineSeconds: 120
+  # The command gives up after 120 s, and says why. The deadline would delete the pod with its log.
+  activeDeadlineSeconds: 240
   template:
     {{- include "jobPod" . | nindent 4 }}
       containers:
@@ -20,8 +21,5 @@ spec:
           command: [ensemble.sh, shrink, {{ .Values.replicaCount | quote }}]
           resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi}}
           {{- include "jobContainer" . | nindent 10 }}
-            - {name: ensemble, mountPath: /ensemble}
           env: {{- include "jobVariables" . | replace "optional: false" "optional: true" | nindent 12 }}
-      volumes:
-        - {name: tmp, emptyDir: {}}
-        - {name: ensemble, configMap: {name: {{ include "fullname" . }}-ensemble, optional: true}}
+      volumes: {{- include "jobVolumes" . | replace "optional: false" "optional: true" | nindent 8 }}

@@ -14,9 +14,11 @@
 //! | `ENSEMBLE_PASSWORD` | the password of the user `super`, who changes the members |
 //! | `ENSEMBLE_SEED` | instead of the password: a secret to derive the password from |
 //! | `ENSEMBLE_SETTINGS` | a file with more lines for zoo.cfg, if any |
+//! | `ENSEMBLE_TLS_PORT` | in a job that is to use TLS: a file with the servers' TLS port |
 
 mod certificates;
 mod discovery;
+mod job_tls;
 mod members;
 mod settings;
 mod start;
@@ -25,7 +27,7 @@ use std::ffi::OsString;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -49,6 +51,8 @@ const USAGE: &str = "usage:
   ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Shorter than the job's deadline, at which Kubernetes deletes the pod and its log.
+const SHRINK_PATIENCE: Duration = Duration::from_secs(120);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
 /// It is not on the volume, so the request ends with the pod.
@@ -147,7 +151,11 @@ impl ChartContainer {
             variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
         }
 
-        if variables.get("FERROKEEPER_SERVER").is_none() {
+        if job_tls::port(&variables).is_some() {
+            let flags = job_tls::client_flags(&variables, self.container.conf_dir())?;
+            variables.add_flags("JVMFLAGS", &flags);
+            variables.set("FERROKEEPER_SERVER", self.servers(self.size()?));
+        } else if variables.get("FERROKEEPER_SERVER").is_none() {
             variables.set(
                 "FERROKEEPER_SERVER",
                 format!("localhost:{}", self.client_port),
@@ -158,6 +166,13 @@ impl ChartContainer {
             format!("digest:{}", self.credentials()?),
         );
         Ok(variables.command("ferrokeeper"))
+    }
+
+    /// The connect string of the first `count` pods.
+    fn servers(&self, count: Ordinal) -> String {
+        let port = job_tls::port(self.variables()).unwrap_or(self.client_port);
+        let addresses = (0..count).map(|ordinal| format!("{}:{port}", self.naming.host(ordinal)));
+        Vec::from_iter(addresses).join(",")
     }
 
     /// Runs beside the server: makes it a voter, and keeps its key stores up to date.
@@ -213,13 +228,13 @@ impl ChartContainer {
         Ok(add)
     }
 
-    /// Removes all but the first `wanted` pods from the ensemble. The job's deadline ends the
-    /// attempts.
+    /// Removes all but the first `wanted` pods from the ensemble.
     fn shrink(&self, wanted: Ordinal) -> Result<()> {
         // Before the first installation there is no such file.
         let size = self.size().unwrap_or(0);
         let hosts = Vec::from_iter((0..size.max(wanted)).map(|ordinal| self.naming.host(ordinal)));
 
+        let began = Instant::now();
         loop {
             let pods = Vec::from_iter(
                 hosts
@@ -233,15 +248,16 @@ impl ChartContainer {
                     log("no server has a quorum, so no member was removed");
                     return Ok(());
                 }
+                _ if began.elapsed() > SHRINK_PATIENCE => bail!(
+                    "the pods to be deleted may still be voters. Repair the ensemble with its {size} pods, and try \
+                     again. To delete the pods anyway, pass --no-hooks to Helm: see \
+                     `ferrokeeper help containers scaling-down-fails`"
+                ),
                 Shrink::WaitForQuorum => {
                     log("waiting for a quorum, without which no member can leave")
                 }
                 Shrink::Remove(leaving) => {
-                    let staying = hosts
-                        .iter()
-                        .take(wanted.into())
-                        .map(|host| format!("{host}:{}", self.client_port));
-                    let servers = Vec::from_iter(staying).join(",");
+                    let servers = self.servers(wanted);
 
                     // The quorum may need one of these until another, which is down, has left.
                     for id in leaving {
