@@ -18,6 +18,8 @@ pub(crate) struct FailureAlarm<'a> {
     task: &'static str,
     consequence: &'static str,
     failing_since: Cell<Option<Instant>>,
+    /// Two tasks may share a kind, and one must not clear an alarm that only the other has raised.
+    is_raised: Cell<bool>,
 }
 
 impl<'a> FailureAlarm<'a> {
@@ -33,6 +35,7 @@ impl<'a> FailureAlarm<'a> {
             task,
             consequence,
             failing_since: Cell::new(None),
+            is_raised: Cell::new(false),
         }
     }
 
@@ -48,11 +51,13 @@ impl<'a> FailureAlarm<'a> {
                 self.consequence
             );
             self.alarms.raise(Alarm::new(self.kind, text));
+            self.is_raised.set(true);
         }
     }
 
     pub(crate) fn clear(&self) {
-        if self.failing_since.take().is_some() {
+        self.failing_since.set(None);
+        if self.is_raised.take() {
             self.alarms.clear(self.kind);
         }
     }

@@ -517,8 +517,8 @@ pub(crate) struct Worker<'a> {
     /// After a failure: when an empty state may be written or deleted again.
     retry_at: Instant,
     checkpoint_alarm: FailureAlarm<'a>,
-    /// Apart from the other, because the checkpoint that replaces the state after a failed
-    /// compaction succeeds.
+    /// Tracks failed compactions. The successful checkpoint after each of those would reset
+    /// `checkpoint_alarm`.
     compaction_alarm: FailureAlarm<'a>,
     batch: CheckpointBatch,
 }
