@@ -48,8 +48,8 @@ pub(super) fn client_flags(variables: &Variables, dir: &Path) -> Result<String> 
         format!("ssl.trustStore.location={}", trusted.display()),
     ];
 
-    // With `want`, a server admits a client without a certificate, but not with an unfit one. With
-    // `none`, the server asks only if its other settings say so.
+    // Presents the servers' certificate as the client's, except with `want`. That mode admits a
+    // client without a certificate, but refuses one whose certificate is only for servers.
     if variables.get("ZOO_TLS_CLIENT_AUTH") != Some("want") {
         flags.push(format!("ssl.keyStore.location={}", store.path.display()));
         if let Some(key) = &store.key_path {

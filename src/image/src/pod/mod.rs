@@ -151,7 +151,12 @@ impl ChartContainer {
             variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
         }
 
-        if job_tls::port(&variables).is_some() {
+        let tls_port = job_tls::port(&variables);
+        if tls_port.is_none() && variables.get("ENSEMBLE_TLS_PORT").is_some() {
+            log("the running release names no TLS port, so this job connects without TLS");
+        }
+
+        if tls_port.is_some() {
             let flags = job_tls::client_flags(&variables, self.container.conf_dir())?;
             variables.add_flags("JVMFLAGS", &flags);
             variables.set("FERROKEEPER_SERVER", self.servers(self.size()?));

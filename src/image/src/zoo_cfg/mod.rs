@@ -5,7 +5,8 @@
 //!
 //! If the user and a feature such as `ZOO_ENABLE_AUTH` both set a key, the user's value wins,
 //! unless that value would weaken logins or TLS. A JVM flag never wins, because in ZooKeeper a line
-//! of zoo.cfg overrides a flag, and `JVMFLAGS` may be meant for the shell. Each loser is reported.
+//! of zoo.cfg overrides a flag, and `JVMFLAGS` may be meant for the shell. The start logs each
+//! setting of the user that a feature overrides.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -144,9 +145,9 @@ impl ZooCfg {
             let loser = match self.get(key) {
                 Some(users) if !is_weaker(key, users, own) => continue,
                 Some(_) => Some(format!("your {key}, which would weaken logins or TLS")),
-                None => flag
-                    .filter(|flag| *flag != own)
-                    .map(|_| format!("the flag -Dzookeeper.{key} in the server")),
+                None => flag.filter(|flag| *flag != own).map(|_| {
+                    format!("the JVM flag -Dzookeeper.{key}, which applies only to the shell")
+                }),
             };
             self.overridden
                 .extend(loser.map(|loser| format!("{switch} overrides {loser}{advice}")));
