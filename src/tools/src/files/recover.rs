@@ -134,7 +134,8 @@ fn not_emptied(MoveError { error, copy }: MoveError) -> Error {
 
     Error::failed(format!(
         "{}\nThe server's directories may be partly empty, and the previous data is in {}. Remove the cause, and \
-         repeat this command before you start the server. That copy then gets a number, as in reset-1",
+         repeat this command before you start the server. The repetition gives this complete copy a \
+         number, such as reset-1, and saves only the remaining files as reset",
         error.cause(),
         copy.display()
     ))
