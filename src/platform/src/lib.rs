@@ -45,9 +45,10 @@ pub const IS_PORTABLE: bool = cfg!(not(linux));
 /// What is weaker in this build than on Linux, for the log of a starting server.
 pub const WEAKNESSES: Option<&str> = if IS_PORTABLE {
     Some(
-        "this build is for development, because production needs Linux: it needs a restart of the machine after a \
-         failed write of the log, does not watch the memory that the process holds, replaces a dead connection \
-         between members later, and lacks some metrics and diagnoses",
+        "this build is for development, because production needs Linux: it notices a Java server on its files only \
+         if lsof is on the PATH, needs a restart of the machine after a failed write of the log, does not watch \
+         the memory that the process holds, replaces a dead connection between members later, and lacks some \
+         metrics and diagnoses",
     )
 } else {
     None
