@@ -42,6 +42,8 @@ def test_each_start_names_the_znode_until_a_super_user_sets_its_acl(start_server
 
     server.session(auth=SUPER_PASSWORD).write(*set_acl("/lost", OPEN_ACL, -1))
     assert server.connect().call(*read)[0] == 0
+    server.stop()
+    assert findings(server.start()) == []
 
 
 def test_member_names_the_znode_only_after_the_replay(sandbox):

@@ -86,8 +86,8 @@ impl AlarmMonitor {
         self.warn_of_missing_acls(&status.context);
     }
 
-    /// Checks each tree once, from the disk or from a leader. A member has applied the transactions
-    /// after the snapshot only when it serves.
+    /// Logs the znodes that have lost their ACL, once for each tree from the disk or from a leader.
+    /// Waits until a member serves, because the transactions after the snapshot may supply the ACL.
     pub(crate) fn warn_of_missing_acls(&mut self, context: &Context) {
         if self.checked_tree == Some(context.installs()) {
             return;

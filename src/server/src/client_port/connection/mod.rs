@@ -103,8 +103,9 @@ pub(crate) fn serve(
 /// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow
 /// work, which can wait for seconds.
 ///
-/// The watch budget bounds what waits: once that runs short, the removal goes ahead of other slow
-/// work, so that it frees the memory before an open connection is refused a watch.
+/// The watches stay charged to their budget, which bounds what waits. Once half of the budget is
+/// used, they could displace the watches of clients that reconnect. So the batches then stop joining
+/// the queue, at the price of other clients' latency.
 async fn remove_watches(pipeline: Arc<Pipeline>, scheduler: Arc<ThreadScheduler>, conn: ConnId) {
     let connections = pipeline.connections();
     let step = || connections.remove_some_watches(conn);
