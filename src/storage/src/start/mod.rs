@@ -9,6 +9,7 @@ pub mod view;
 
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -75,7 +76,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         || is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO);
     if is_declared_new(config) && has_old_data() {
         let why = "version-2 was empty, and the file `initialize` declared the server new";
-        let announce = |copy: &std::path::PathBuf| quarantine::announce(Reason::Reset, copy);
+        let announce = |copy: &PathBuf| quarantine::announce(Reason::Reset, copy);
         let copy = quarantine::move_all(config, why).map_err(|failed| {
             failed.copy.iter().for_each(announce);
             failed.error

@@ -104,8 +104,8 @@ pub(crate) fn serve(
 /// work, which can wait for seconds.
 ///
 /// The watches stay charged to their budget, which bounds what waits. Once half of the budget is
-/// used, they could displace the watches of clients that reconnect. So the batches then stop joining
-/// the queue, at the price of other clients' latency.
+/// used, they could displace the watches of clients that reconnect. So the batches then stop
+/// joining the queue, at the price of other clients' latency.
 async fn remove_watches(pipeline: Arc<Pipeline>, scheduler: Arc<ThreadScheduler>, conn: ConnId) {
     let connections = pipeline.connections();
     let step = || connections.remove_some_watches(conn);
