@@ -66,6 +66,14 @@ impl CpuShare {
     }
 }
 
+/// Where background work joins the queue. Either way it stays within the time slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    Normal,
+    /// Ahead of all other slow work.
+    Urgent,
+}
+
 #[derive(Default)]
 struct Scheduler {
     round: u64,
@@ -162,16 +170,24 @@ impl ThreadScheduler {
     }
 
     pub fn join(self: &Arc<Self>) -> Waiter {
+        self.join_with(Priority::Normal)
+    }
+
+    fn join_with(self: &Arc<Self>, priority: Priority) -> Waiter {
         hooks::reached("scheduler queue");
+        let join = |scheduler: &mut Scheduler| match priority {
+            Priority::Normal => scheduler.queue.join(),
+            Priority::Urgent => scheduler.queue.join_at_head(),
+        };
         Waiter {
             scheduler: self.clone(),
-            position: self.update(|scheduler| scheduler.queue.join()),
+            position: self.update(join),
         }
     }
 
     /// Runs one step of background work as slow work.
-    pub async fn run<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> T {
-        let waiter = self.join();
+    pub async fn run<T>(self: &Arc<Self>, priority: Priority, step: impl FnOnce() -> T) -> T {
+        let waiter = self.join_with(priority);
         poll_fn(|cx| waiter.poll(cx.waker())).await;
         let began = Instant::now();
         let result = step();
@@ -220,6 +236,22 @@ mod tests {
 
     const QUICK: Duration = Duration::from_micros(100);
     const SLOW: Duration = Duration::from_millis(2);
+
+    #[test]
+    fn urgent_work_overtakes_the_queue_but_not_the_end_of_the_slice() {
+        let mut scheduler = Scheduler::default();
+        let waker = Waker::noop();
+        let earlier = scheduler.queue.join();
+        let urgent = scheduler.queue.join_at_head();
+        assert!(!scheduler.poll_turn(earlier, waker));
+        assert!(scheduler.poll_turn(urgent, waker));
+
+        charge(&mut scheduler, CpuShare::Granted, TimeSlice::STANDARD);
+        assert!(!scheduler.poll_turn(urgent, waker));
+        assert!(scheduler.end_round().is_some());
+        assert!(scheduler.queue.leave(urgent).is_some());
+        assert!(scheduler.poll_turn(earlier, waker));
+    }
 
     /// Charges a batch of a connection without history.
     fn charge(scheduler: &mut Scheduler, share: CpuShare, took: Duration) -> bool {

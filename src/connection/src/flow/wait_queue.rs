@@ -5,13 +5,13 @@ use std::task::Waker;
 
 /// A position in a [`WaitQueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position(u64);
+pub(super) struct Position(i64);
 
 /// Wakers are returned to the caller, which wakes them after releasing its lock.
 #[derive(Default)]
 pub(super) struct WaitQueue {
     waiters: BTreeMap<Position, Option<Waker>>,
-    joined: u64,
+    joined: i64,
 }
 
 impl WaitQueue {
@@ -21,7 +21,16 @@ impl WaitQueue {
 
     pub(crate) fn join(&mut self) -> Position {
         self.joined += 1;
-        let position = Position(self.joined);
+        self.insert(Position(self.joined))
+    }
+
+    /// Joins ahead of all waiters. The former head is woken again when this one leaves.
+    pub(crate) fn join_at_head(&mut self) -> Position {
+        self.joined += 1;
+        self.insert(Position(-self.joined))
+    }
+
+    fn insert(&mut self, position: Position) -> Position {
         self.waiters.insert(position, None);
         position
     }

@@ -18,7 +18,7 @@ use connection::client::{Client, Next, Phase};
 use connection::flow::Blocked;
 use connection::flow::input_budget::READ_AHEAD_BYTES;
 use connection::flow::pacer::Pacer;
-use connection::flow::scheduler::ThreadScheduler;
+use connection::flow::scheduler::{Priority, ThreadScheduler};
 use connection::outbox::Outbox;
 use connection::waits::WaitRecorder;
 use datatree::auth::Id;
@@ -104,20 +104,19 @@ pub(crate) fn serve(
 /// work, which can wait for seconds.
 ///
 /// The watches stay charged to their budget, which bounds what waits. Once half of the budget is
-/// used, they could displace the watches of clients that reconnect. So the batches then stop
-/// joining the queue, at the price of other clients' latency.
+/// used, they could displace the watches of clients that reconnect, so their removal is urgent.
 async fn remove_watches(pipeline: Arc<Pipeline>, scheduler: Arc<ThreadScheduler>, conn: ConnId) {
     let connections = pipeline.connections();
     let step = || connections.remove_some_watches(conn);
 
     let mut has_more = true;
     while has_more {
-        has_more = if connections.is_short_of_watch_memory() {
-            tokio::task::yield_now().await;
-            step()
+        let priority = if connections.is_short_of_watch_memory() {
+            Priority::Urgent
         } else {
-            scheduler.run(step).await
+            Priority::Normal
         };
+        has_more = scheduler.run(priority, step).await;
     }
 }
 
