@@ -36,7 +36,7 @@ pub(crate) struct ZooCfg {
     pub member_lines: Vec<String>,
     /// The variables that have no effect.
     pub ignored: Vec<String>,
-    /// One line for the log for each setting of the user that has lost against a feature.
+    /// One line for the log for each setting of the user that has lost to a feature or to another.
     pub overridden: Vec<String>,
 }
 
@@ -143,7 +143,14 @@ impl ZooCfg {
             let flag = flags.get(&format!("zookeeper.{key}"));
 
             let loser = match self.get(key) {
-                Some(users) if !is_weaker(key, users, own) => continue,
+                Some(users) if !is_weaker(key, users, own) => {
+                    // The user has given two values, and one may be a leftover.
+                    let given = option.filter(|(name, _)| variables.get(name).is_some());
+                    if let Some((name, _)) = given.filter(|_| users != own) {
+                        self.overridden.push(format!("your {key} overrides {name}"));
+                    }
+                    continue;
+                }
                 Some(_) => Some(format!("your {key}, which would weaken logins or TLS")),
                 None => flag.filter(|flag| *flag != own).map(|_| {
                     format!("the JVM flag -Dzookeeper.{key}, which applies only to the shell")

@@ -172,7 +172,8 @@ fn setting_of_the_user_wins_over_a_feature_unless_it_is_weaker() {
                     spellings.extend(["ZOO", "ZOOKEEPER"].map(|of| format!("{of}_{name}={users}")));
                 }
                 for setting in spellings {
-                    check(setting, !is_weaker, is_weaker);
+                    let has_two_values = on.contains(' ') && users != own;
+                    check(setting, !is_weaker, is_weaker || has_two_values);
                 }
 
                 for name in ["JVMFLAGS", "SERVER_JVMFLAGS"] {
