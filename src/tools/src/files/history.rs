@@ -192,7 +192,7 @@ fn end_warning(last: Zxid, reached: Result<Zxid, String>) -> Option<String> {
     match reached {
         Ok(reached) if reached <= last => None,
         Ok(reached) => Some(format!(
-            "the log ends at zxid {last}, but the server had reached zxid {reached}: later changes are not listed"
+            "the log ends at zxid {last}, but the server had reached zxid {reached}: any later changes are not listed"
         )),
         Err(why) => Some(format!(
             "the log ends at zxid {last}, and later changes may be missing: {why}"
