@@ -24,8 +24,10 @@ CONDA_PACKAGES = ["rust=1.96", f"rust-std-{MAC}=1.96"]
 ARM64_PROGRAM = struct.pack("<4I", 0xFEEDFACF, 0x0100000C, 0, 2)
 
 
-def cargo(sandbox, *arguments, **variables):
-    return sandbox.run(["cargo", *arguments], cwd=ROOT, env={"CARGO_TARGET_DIR": TARGET} | variables, patience=None)
+def cargo(sandbox, *arguments, program="cargo", **variables):
+    # Not in the root: Zig would name its headers in the cache by relative paths, which no build script could follow.
+    variables = {"CARGO_TARGET_DIR": TARGET} | variables
+    return sandbox.run([program, *arguments], cwd=ROOT / "src", env=variables, patience=None)
 
 
 @pytest.fixture(scope="module")
@@ -110,5 +112,4 @@ def test_program_links_for_macos_and_syncs_through_the_cache_of_the_disk(sandbox
 
 @pytest.mark.micromamba
 def test_unit_tests_compile_for_macos(sandbox, for_mac):
-    check = ["cargo-zigbuild", "check", "--locked", f"--target={MAC}", "--tests"]
-    sandbox.run(check, cwd=ROOT, env=for_mac, patience=None)
+    cargo(sandbox, "check", "--locked", f"--target={MAC}", "--tests", program="cargo-zigbuild", **for_mac)

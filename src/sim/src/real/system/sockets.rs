@@ -156,6 +156,12 @@ replace! {
         adopt(real::accept4(fd, std::ptr::null_mut(), std::ptr::null_mut(), flags))
     }
 
+    // The portable side of `platform` calls this one.
+    fn accept(fd: c_int, from: *mut sockaddr, length: *mut socklen_t) -> c_int {
+        write_address(from, length);
+        adopt(real::accept(fd, std::ptr::null_mut(), std::ptr::null_mut()))
+    }
+
     fn getsockname(_fd: c_int, at: *mut sockaddr, length: *mut socklen_t) -> c_int {
         write_address(at, length);
         0
