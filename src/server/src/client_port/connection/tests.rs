@@ -227,7 +227,7 @@ fn received(client: &Client) -> u64 {
 
 fn add_watches(rig: &Rig, client: &Arc<Client>, count: usize) {
     for number in 0..count {
-        let watch = request(1, OpCode::ADD_WATCH, &(format!("/{number}").as_str(), 0));
+        let watch = request(1, OpCode::ADD_WATCH, &(format!("/{number}").as_str(), 1));
         rig.pipeline
             .receive(client, &watch, &mut Default::default());
     }
