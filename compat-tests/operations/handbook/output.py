@@ -65,6 +65,8 @@ MASKS = [
     # A migration takes the leader last, so the order of the members differs too.
     (r"^(VERSION .*?: |MAY STOP )(.*)", sorted_members),
     (r"^(note )(server [^:]*)(?=: a restart cannot be checked)", sorted_members),
+    # `ensemble recover --join`: once the second member has started, the recovered one may have led already.
+    (r"^(server 3 \(this one\): .*\nserver 1:) recovered, with", r"\1"),
     # `trial`, `backup` and `restore`: how much an application has written meanwhile.
     (r"^(server \S+ VERSION,) (leader|follower)", r"\1 ROLE"),
     (r"^(client \S+|digests|responses|load connections:|fit|orders written:) [1-9]\d*", r"\1 N"),
