@@ -46,7 +46,7 @@ use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
 use datatree::tree::changes::Image;
-use failures::FailureAlarm;
+use failures::{Failures, Task};
 use snapshots::Snapshots;
 pub use snapshots::{AfterSnapshot, Policy};
 use storage::{
@@ -516,10 +516,7 @@ pub(crate) struct Worker<'a> {
     check_at: Instant,
     /// After a failure: when an empty state may be written or deleted again.
     retry_at: Instant,
-    checkpoint_alarm: FailureAlarm<'a>,
-    /// Tracks failed compactions. The successful checkpoint after each of those would reset
-    /// `checkpoint_alarm`.
-    compaction_alarm: FailureAlarm<'a>,
+    failures: Failures<'a>,
     batch: CheckpointBatch,
 }
 
@@ -536,18 +533,7 @@ impl<'a> Worker<'a> {
             due: Due::new(checkpointer.log),
             check_at: Instant::now(),
             retry_at: Instant::now(),
-            checkpoint_alarm: FailureAlarm::new(
-                &checkpointer.context.alarms,
-                AlarmKind::CheckpointsFailing,
-                "checkpoints",
-                "No data is at risk, but a start takes longer",
-            ),
-            compaction_alarm: FailureAlarm::new(
-                &checkpointer.context.alarms,
-                AlarmKind::CheckpointsFailing,
-                "compactions",
-                "No data is at risk, but the server writes its whole tree after each failure",
-            ),
+            failures: Failures::new(&checkpointer.context.alarms),
             batch: CheckpointBatch::new(Zxid::ZERO),
         }
     }
@@ -572,8 +558,10 @@ impl<'a> Worker<'a> {
                 checkpointer.give_up_state(&error);
             }
             match state.take_compaction_result() {
-                Some(Err(error)) => self.compaction_alarm.note_failure(&error, Instant::now()),
-                Some(Ok(())) => self.compaction_alarm.clear(),
+                Some(Err(error)) => self
+                    .failures
+                    .record(Task::Compaction, &error, Instant::now()),
+                Some(Ok(())) => self.failures.clear(Task::Compaction),
                 None => {}
             }
             state.files().ensure_ballast();
@@ -590,9 +578,9 @@ impl<'a> Worker<'a> {
         if state.is_empty() && (is_resting || !state.files().is_complete()) {
             checkpointer.skip_changes();
         } else if !state.fits() {
-            // No checkpoint is tried now, so none could clear the alarms.
-            self.checkpoint_alarm.clear();
-            self.compaction_alarm.clear();
+            // No checkpoint is tried now, so none could clear the alarm.
+            self.failures.clear(Task::Checkpoint);
+            self.failures.clear(Task::Compaction);
             if let Err(error) = checkpointer.free_state_space() {
                 warn_or_exit("delete the state", &error);
                 self.retry_at = retry_time(began);
@@ -602,8 +590,10 @@ impl<'a> Worker<'a> {
             let was_empty = state.is_empty();
             let installs = checkpointer.context.installs();
             match checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop)) {
-                Some(error) => self.checkpoint_alarm.note_failure(&error, Instant::now()),
-                None => self.checkpoint_alarm.clear(),
+                Some(error) => self
+                    .failures
+                    .record(Task::Checkpoint, &error, Instant::now()),
+                None => self.failures.clear(Task::Checkpoint),
             }
 
             // On a full disk the state's files must go at once.

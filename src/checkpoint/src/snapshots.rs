@@ -11,9 +11,8 @@ use storage::snapshot::SnapshotWriter;
 use storage::{
     CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError, warn_or_exit,
 };
-use telemetry::alarms::AlarmKind;
 
-use super::failures::FailureAlarm;
+use super::failures::{Failures, Task};
 use super::log_age::Ages;
 use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
 
@@ -71,8 +70,7 @@ pub(super) struct Snapshots<'a> {
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
     retry_at: Instant,
-    snapshot_alarm: FailureAlarm<'a>,
-    purge_alarm: FailureAlarm<'a>,
+    failures: Failures<'a>,
 }
 
 impl<'a> Snapshots<'a> {
@@ -81,7 +79,6 @@ impl<'a> Snapshots<'a> {
         stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
-        let alarms = &checkpointer.context.alarms;
         Snapshots {
             checkpointer,
             files: checkpointer.state.files(),
@@ -91,18 +88,7 @@ impl<'a> Snapshots<'a> {
             daily_at: Instant::now() + AGE_MAX,
             rests_until: Instant::now(),
             retry_at: Instant::now(),
-            snapshot_alarm: FailureAlarm::new(
-                alarms,
-                AlarmKind::SnapshotsFailing,
-                "snapshots",
-                "The log cannot be purged, and will fill the disk",
-            ),
-            purge_alarm: FailureAlarm::new(
-                alarms,
-                AlarmKind::PurgesFailing,
-                "purges",
-                "Old snapshots and logs will fill the disk",
-            ),
+            failures: Failures::new(&checkpointer.context.alarms),
         }
     }
 
@@ -141,8 +127,8 @@ impl<'a> Snapshots<'a> {
             let began = Instant::now();
             let written = self.write(batch, is_urgent, log_generation);
             match &written {
-                Ok(_) => self.snapshot_alarm.clear(),
-                Err(error) => self.snapshot_alarm.note_failure(error, Instant::now()),
+                Ok(_) => self.failures.clear(Task::Snapshot),
+                Err(error) => self.failures.record(Task::Snapshot, error, Instant::now()),
             }
 
             // On a full disk writes may be waiting for this snapshot, and the disk budget refuses a
@@ -156,7 +142,7 @@ impl<'a> Snapshots<'a> {
             if attempt("write a snapshot", written) && due == Some(AfterSnapshot::Purge) {
                 let purged = self.apply_retention(log_generation);
                 if self.attempt_purge(purged) {
-                    self.purge_alarm.clear();
+                    self.failures.clear(Task::Purge);
                 }
                 self.free_space();
             }
@@ -166,7 +152,7 @@ impl<'a> Snapshots<'a> {
             self.checkpointer.reserve_snapshot();
             self.free_space();
         } else {
-            self.snapshot_alarm.clear();
+            self.failures.clear(Task::Snapshot);
         }
 
         // A damaged file is given up only once a snapshot covers its transactions.
@@ -185,7 +171,7 @@ impl<'a> Snapshots<'a> {
     fn attempt_purge(&self, purged: Result<(), StorageError>) -> bool {
         if let Err(error) = &purged {
             warn_or_exit(PURGE, error);
-            self.purge_alarm.note_failure(error, Instant::now());
+            self.failures.record(Task::Purge, error, Instant::now());
         }
         purged.is_ok()
     }

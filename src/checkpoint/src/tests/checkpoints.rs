@@ -19,7 +19,7 @@ use proto::{Acl, Buffer, Id, Text};
 use storage::{Log, LogHandle, Opened, Purge, StateStore, StorageConfig};
 use telemetry::alarms::AlarmKind;
 
-use crate::failures::FailureAlarm;
+use crate::failures::{Failures, Task};
 use crate::{
     AfterSnapshot, Checkpointer, Checkpoints, Policy, StopReceiver, Worker, log_bytes_max, replace,
 };
@@ -335,13 +335,13 @@ fn only_lasting_failures_raise_an_alarm() {
     let dir = tempfile::tempdir().unwrap();
     let server = Standalone::at(dir.path());
     let alarms = &server.pipeline.context().alarms;
-    let alarm = FailureAlarm::new(alarms, AlarmKind::PurgesFailing, "purges", "");
+    let failures = Failures::new(alarms);
     let error = storage::StorageError::LogMissing {
         place: dir.path().into(),
     };
     let began = Instant::now();
     let is_raised_by_failure_at = |second| {
-        alarm.note_failure(&error, began + Duration::from_secs(second));
+        failures.record(Task::Purge, &error, began + Duration::from_secs(second));
         alarms.is_raised(AlarmKind::PurgesFailing)
     };
 
@@ -349,6 +349,31 @@ fn only_lasting_failures_raise_an_alarm() {
         [0, 19, 20].map(is_raised_by_failure_at),
         [false, false, true]
     );
-    alarm.clear();
+    failures.clear(Task::Purge);
     assert!(!is_raised_by_failure_at(60));
+}
+
+#[test]
+fn shared_alarm_lasts_until_both_tasks_have_succeeded() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Standalone::at(dir.path());
+    let alarms = &server.pipeline.context().alarms;
+    let failures = Failures::new(alarms);
+    let error = storage::StorageError::LogMissing {
+        place: dir.path().into(),
+    };
+    let began = Instant::now();
+    for task in [Task::Checkpoint, Task::Compaction] {
+        failures.record(task, &error, began);
+        failures.record(task, &error, began + Duration::from_secs(20));
+    }
+
+    failures.clear(Task::Checkpoint);
+    let [alarm] = &alarms.list()[..] else {
+        panic!("{:?}", alarms.list());
+    };
+    assert!(alarm.text.starts_with("compactions keep failing"));
+
+    failures.clear(Task::Compaction);
+    assert!(alarms.list().is_empty());
 }
