@@ -138,27 +138,30 @@ impl ZooCfg {
             .filter_map(|(name, key)| Some((*key, variables.get(name)?)));
 
         for (key, own) in BTreeMap::from_iter(feature.settings.iter().copied().chain(options)) {
-            let option = feature.options.iter().find(|(_, of)| *of == key);
-            let advice = option.map_or(String::new(), |(name, _)| format!(". Set {name} instead"));
+            let option = feature.option_for(key);
             let flag = flags.get(&format!("zookeeper.{key}"));
+            let conflict = Conflict::find(key, own, self.get(key), flag);
 
-            let loser = match self.get(key) {
-                Some(users) if !is_weaker(key, users, own) => {
-                    // The user has given two values, and one may be a leftover.
-                    let given = option.filter(|(name, _)| variables.get(name).is_some());
-                    if let Some((name, _)) = given.filter(|_| users != own) {
-                        self.overridden.push(format!("your {key} overrides {name}"));
-                    }
-                    continue;
-                }
-                Some(_) => Some(format!("your {key}, which would weaken logins or TLS")),
-                None => flag.filter(|flag| *flag != own).map(|_| {
-                    format!("the JVM flag -Dzookeeper.{key}, which applies only to the shell")
-                }),
+            let advice = option.map_or(String::new(), |name| format!(". Set {name} instead"));
+            let notice = match conflict {
+                Conflict::None => None,
+                // The user has given two values, and one may be a leftover.
+                Conflict::UserWins => option
+                    .filter(|name| variables.get(name).is_some())
+                    .map(|name| format!("your {key} overrides {name}")),
+                Conflict::UserLoses => Some(format!(
+                    "{switch} overrides your {key}, which would weaken logins or TLS{advice}"
+                )),
+                Conflict::FlagLoses => Some(format!(
+                    "{switch} overrides the JVM flag -Dzookeeper.{key}, which applies only to the \
+                     shell{advice}"
+                )),
             };
-            self.overridden
-                .extend(loser.map(|loser| format!("{switch} overrides {loser}{advice}")));
-            self.set(key, own);
+            self.overridden.extend(notice);
+
+            if conflict != Conflict::UserWins {
+                self.set(key, own);
+            }
         }
     }
 
@@ -200,6 +203,28 @@ impl fmt::Display for ZooCfg {
         self.member_lines
             .iter()
             .try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+/// Who else gives a key of a feature another value, and whose value applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Conflict {
+    None,
+    UserWins,
+    UserLoses,
+    FlagLoses,
+}
+
+impl Conflict {
+    /// Takes the feature's own value, the user's setting, and the value of a JVM flag.
+    fn find(key: &str, own: &str, users: Option<&str>, flag: Option<&str>) -> Conflict {
+        match (users, flag) {
+            (Some(users), _) if users == own => Conflict::None,
+            (Some(users), _) if is_weaker(key, users, own) => Conflict::UserLoses,
+            (Some(_), _) => Conflict::UserWins,
+            (None, Some(flag)) if flag != own => Conflict::FlagLoses,
+            (None, _) => Conflict::None,
+        }
     }
 }
 

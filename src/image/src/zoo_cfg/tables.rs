@@ -120,6 +120,14 @@ pub(super) struct Feature {
     pub logins: Option<Logins>,
 }
 
+impl Feature {
+    /// The variable that sets this key.
+    pub(super) fn option_for(&self, key: &str) -> Option<&'static str> {
+        let (name, _) = self.options.iter().find(|(_, of)| *of == key)?;
+        Some(name)
+    }
+}
+
 /// The two JAAS sections of a feature.
 pub(super) struct Logins {
     pub server: JaasSection,
