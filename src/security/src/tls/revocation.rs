@@ -807,7 +807,13 @@ mod tests {
 
     #[test]
     fn only_self_checks_skip_an_unchanged_file() {
-        let place = format!("file:{}", data("chains/none.crl").display());
+        let path = data("chains/none.crl");
+        // In a new clone the file has no tag yet, and its change time cannot be set back.
+        while file_tag(&path.metadata().unwrap(), WallTime::now()).is_none() {
+            std::thread::sleep(TIMESTAMP_STEP);
+        }
+
+        let place = format!("file:{}", path.display());
         let fetch = |cache: &CrlCache| cache.downloads.fetch(&place, Instant::now()).unwrap();
         let running = CrlCache::default();
         let first = fetch(&running);
