@@ -1,6 +1,6 @@
 //! Everything that differs between operating systems, and the system calls that need `unsafe`. This
 //! crate knows nothing of ZooKeeper, and no other crate of the server asks which system it runs on.
-//! Only the build script of `rocksdb-unity` and the simulator do.
+//! Only the build script of `rocksdb-unity`, the simulator and some tests do.
 //!
 //! A function has Linux's implementation under `cfg(linux)`, and beside it a portable one for
 //! development on macOS. The portable one needs only what both systems have. Where that has no

@@ -103,8 +103,9 @@ pub(crate) fn serve(
 /// Removes the watches of a closed connection. Thousands may close at once, so this counts as slow
 /// work, which can wait for seconds.
 ///
-/// The watches stay charged to their budget, which bounds what waits. Once half of the budget is
-/// used, they could displace the watches of clients that reconnect, so their removal is urgent.
+/// The watches stay charged to their budget. That also bounds the number of these tasks, because
+/// each has more than [`FEW_WATCHES`]. Once half of the budget is used, the watches could displace
+/// those of clients that reconnect, so their removal is urgent.
 async fn remove_watches(pipeline: Arc<Pipeline>, scheduler: Arc<ThreadScheduler>, conn: ConnId) {
     let connections = pipeline.connections();
     let step = || connections.remove_some_watches(conn);
