@@ -159,6 +159,7 @@ def test_ensemble_predicts_and_shows_an_overwritten_key(sandbox, key):
 @pytest.mark.parametrize(
     "other", [pytest.param("java", marks=pytest.mark.java), pytest.param("previous", marks=pytest.mark.release)]
 )
+@pytest.mark.timeout(5400)  # may build the previous release
 def test_session_survives_the_way_back(sandbox, key, other):
     binary = previous_release().binary if other == "previous" else None
     ensemble = sandbox.ensemble(THREE, settings=keys(key))

@@ -101,6 +101,7 @@ def test_set_back_members_serve_beside_java(sandbox, order):
 @pytest.mark.release
 @pytest.mark.parametrize("previous", [(1,), (2,), (3,), (2, 3)], ids=str)
 @pytest.mark.parametrize("fate", ["kept", "deleted"])
+@pytest.mark.timeout(5400)  # may build the previous release
 def test_restored_members_serve_beside_the_previous_release(sandbox, previous, fate):
     """The binary under test writes each record first, so this is a rollback too."""
     ensemble = restored(sandbox, [(1, 1, "kept"), (2, 0, "deleted"), (3, 0, fate)])
