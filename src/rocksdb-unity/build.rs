@@ -194,13 +194,13 @@ fn stamp(compiler: &cc::Build) -> Result<String, String> {
 }
 
 /// Cargo runs this script again for each profile, and for each feature set of its dependencies.
-/// Returns the output directories of all those runs, `target/PROFILE/build/PACKAGE/out`. With
-/// another layout, nothing is reused.
+/// Returns the output directories of all those runs, `target/PROFILE/build/rocksdb-unity/HASH/out`.
+/// With another layout, nothing is reused.
 fn other_builds(own: &Path) -> impl Iterator<Item = PathBuf> {
-    let target = own.ancestors().nth(4).unwrap_or(own);
+    let target = own.ancestors().nth(5).unwrap_or(own);
     entries(target)
-        .flat_map(|profile| entries(&profile.join("build")))
-        .map(|package| package.join("out"))
+        .flat_map(|profile| entries(&profile.join("build").join(env!("CARGO_PKG_NAME"))))
+        .map(|run| run.join("out"))
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
