@@ -8,7 +8,7 @@
 #   docker build --file docker/Dockerfile --target packages --output target/packages .
 
 # This line also pins the compiler of the workflows, and so that of a release.
-ARG BUILDER=rust:1.95.0-slim-bookworm
+ARG BUILDER=rust:1.100.1-slim-bookworm
 ARG MICROMAMBA=mambaorg/micromamba:2
 FROM $BUILDER AS tools
 RUN apt-get update && \

@@ -112,7 +112,7 @@ impl AtomicZxid {
     /// thread has stored a zxid meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Zxid) -> Zxid) {
         let change = |bits| Some(change(Zxid(bits)).0);
-        let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
+        let _ = self.0.try_update(order, Ordering::Relaxed, change);
     }
 }
 

@@ -164,7 +164,7 @@ impl<C> AtomicTime<C> {
     /// thread has stored a time meanwhile.
     pub fn update(&self, order: Ordering, change: impl Fn(Time<C>) -> Time<C>) {
         let change = |count| Some(change(Time::from_millis(count)).0);
-        let _ = self.0.fetch_update(order, Ordering::Relaxed, change);
+        let _ = self.0.try_update(order, Ordering::Relaxed, change);
     }
 }
 

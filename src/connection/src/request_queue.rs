@@ -52,7 +52,7 @@ pub enum Waiting {
         op: Read,
         /// Most reads are short and fit inline, which avoids an allocation that another thread
         /// would have to free.
-        body: SmallVec<[u8; 64]>,
+        body: SmallVec<u8, 64>,
         ids: Arc<[Id]>,
         since: Instant,
         held: HeldPermits,

@@ -7,13 +7,11 @@ pub use std::alloc::System as Allocator;
 // This also links mimalloc where the global allocator is the system's, as in tests.
 #[cfg(linux)]
 pub use mimalloc::MiMalloc as Allocator;
-
-// SAFETY: part of mimalloc's stable API, callable from any thread at any time.
 #[cfg(linux)]
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-    safe fn mi_option_set(option: libc::c_int, value: libc::c_long);
-}
+use mimalloc::sys;
+
+#[cfg(linux)]
+const ARENA_KIB: libc::c_long = 64 << 10;
 
 /// Makes [`Allocator`] the global allocator, with a heap that starts small. For a program's
 /// `main.rs`, which should call [`use_huge_pages`] too.
@@ -23,8 +21,7 @@ unsafe extern "C" {
 /// arena uses small pages and is committed on demand, because it exists before the server knows
 /// whether its memory limit can afford huge pages. They would take 9 MB of that limit at once.
 ///
-/// mimalloc reads its options and creates the first arena at the first allocation, which happens
-/// before `main`.
+/// mimalloc creates the first arena at the first allocation, which can happen before `main`.
 #[macro_export]
 macro_rules! install_allocator {
     () => {
@@ -46,10 +43,14 @@ macro_rules! install_allocator {
 #[doc(hidden)]
 pub unsafe extern "C" fn lean_heap() {
     #[cfg(linux)]
-    // SAFETY: no other thread runs, and all strings are NUL-terminated.
+    // SAFETY: no other thread runs, and these calls have no other precondition.
     unsafe {
-        libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
-        libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
+        // If huge pages are off when mimalloc initialises, it disables them for the whole process.
+        sys::mi_process_init();
+        sys::mi_option_set_default(sys::mi_option_allow_thp, 0);
+        sys::mi_option_set_default(sys::mi_option_arena_eager_commit, 0);
+        sys::mi_option_set_default(sys::mi_option_arena_reserve, ARENA_KIB);
+
         // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other
         // threads.
         #[cfg(target_env = "gnu")]
@@ -57,19 +58,21 @@ pub unsafe extern "C" fn lean_heap() {
     }
 }
 
-/// Makes mimalloc commit new arenas eagerly, and therefore request huge pages for them.
+/// Makes mimalloc request huge pages for new arenas, and commit them eagerly. The kernel uses a huge
+/// page only where all of its range is committed.
 pub fn use_huge_pages() {
     #[cfg(linux)]
-    {
-        const ARENA_EAGER_COMMIT: libc::c_int = 4;
-        mi_option_set(ARENA_EAGER_COMMIT, 1);
+    // SAFETY: any thread may set an option at any time.
+    unsafe {
+        sys::mi_option_set_default(sys::mi_option_allow_thp, 1);
+        sys::mi_option_set_default(sys::mi_option_arena_eager_commit, 1);
     }
 }
 
 /// Returns the free pages of this thread to the system, and those that no thread owns.
 pub fn release_thread_pages() {
     #[cfg(linux)]
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 /// Returns the free pages of the C library's heap to the system.

@@ -43,7 +43,7 @@ macro_rules! atomic {
                 $($modify(value: $value, order: Ordering) -> $value;)+
                 compare_exchange(current: $value, new: $value, success: Ordering, failure: Ordering)
                     -> Result<$value, $value>;
-                fetch_update(set: Ordering, fetch: Ordering, change: impl FnMut($value) -> Option<$value>)
+                try_update(set: Ordering, fetch: Ordering, change: impl FnMut($value) -> Option<$value>)
                     -> Result<$value, $value>;
             }
         }

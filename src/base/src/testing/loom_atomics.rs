@@ -74,7 +74,7 @@ macro_rules! atomic {
                 twin.modify(success, |twin, order| twin.compare_exchange(current, new, order, failure))
             }
 
-            pub fn fetch_update(
+            pub fn try_update(
                 &self,
                 set: Ordering,
                 fetch: Ordering,

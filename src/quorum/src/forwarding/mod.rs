@@ -74,7 +74,7 @@ impl Forward for Forwarding {
         ids: &[Id],
         joined_at: Zxid,
     ) {
-        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
+        let ids: SmallVec<proto::Id<'_>, 4> = ids.iter().map(|id| id.to_wire()).collect();
 
         if let Some(link) = self.route.read().link() {
             link.ask(|out| ForwardedRequest::put(out, joined_at, session, cxid, op, body, &ids));

@@ -15,7 +15,7 @@ use crate::tree::size_class::allocated;
 /// The watchers of one path, with their modes. A sorted vector is enough, because 64,000 watchers
 /// are 1,000 blocks.
 #[derive(Default)]
-pub(super) struct WatcherSet(SmallVec<[Block; 1]>);
+pub(super) struct WatcherSet(SmallVec<Block, 1>);
 
 /// Of 64 consecutive watchers, those that have exactly these modes.
 #[derive(Clone, Copy)]
