@@ -65,9 +65,7 @@ NEEDS = {
         program("kinit", "krb5-user"),
         program("krb5kdc", "krb5-kdc"),
         program("kadmin.local", "krb5-admin-server"),
-        succeeds(
-            "Python's GSSAPI", "/usr/bin/python3 -c 'import gssapi, kerberos'", "python3-gssapi", "python3-kerberos"
-        ),
+        program("krb5-config", "libkrb5-dev"),
     ],
     "root": [ROOT],
     "mounts": [succeeds("the right to create a mount namespace", " ".join([*UNSHARE_MOUNTS, "true"]))],

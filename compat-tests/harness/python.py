@@ -16,13 +16,17 @@ def pip_install(python, *arguments):
     subprocess.run([python, "-m", "pip", "install", *options, *arguments], stdout=sys.stderr, check=True)
 
 
-def packages(group):
-    """A directory for PYTHONPATH with the packages of a dependency group."""
+def packages(group, *, build_isolation=False):
+    """A directory for PYTHONPATH with the packages of a dependency group.
+
+    With `build_isolation`, a package that has no wheel is built with the tools that it asks for, not with our setuptools.
+    """
     wanted = pins(group)
+    options = [] if build_isolation else ["--no-build-isolation"]
     return cached(
         f"python-{group}",
         (sys.version, wanted),
-        lambda directory: pip_install(sys.executable, "--no-build-isolation", "--target", directory, *wanted),
+        lambda directory: pip_install(sys.executable, *options, "--target", directory, *wanted),
     )
 
 

@@ -5,7 +5,6 @@ import os
 import re
 import select
 import shutil
-import sys
 import time
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
 
-from harness import jaas
+from harness import jaas, python
 from harness.project import IS_JAVA
 from harness.waiting import PATIENCE, eventually
 from harness.wire import blob
@@ -62,8 +61,7 @@ def realm(module_sandbox):
     realm = Realm(module_sandbox)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("KRB5_CONFIG", str(realm.conf))
-        # Debian's bindings, after the packages of the virtual environment.
-        patch.setattr(sys, "path", [*sys.path, "/usr/lib/python3/dist-packages"])
+        patch.syspath_prepend(python.packages("kerberos", build_isolation=True))
         importlib.reload(puresasl.mechanisms)  # Looks for the bindings when it is imported.
         yield realm
 
