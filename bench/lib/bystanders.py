@@ -133,7 +133,7 @@ def longest_wait(member):
             yield result
             for bystander in bystanders:
                 bystander.await_request()
-        except (Failed, OSError):
+        except Failed, OSError:
             if not any(bystander.has_given_up() for bystander in bystanders):
                 raise
 

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.strace, pytest.mark.root]
 def are_all_threads_traced(pid):
     try:
         return all("TracerPid:\t0" not in (task / "status").read_text() for task in Path(f"/proc/{pid}/task").iterdir())
-    except (FileNotFoundError, ProcessLookupError):  # A thread has just ended.
+    except FileNotFoundError, ProcessLookupError:  # A thread has just ended.
         return False
 
 

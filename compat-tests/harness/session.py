@@ -263,7 +263,7 @@ class Session:
         while True:
             try:
                 return self.attempt(opcode, body)
-            except (Lost, Moved):
+            except Lost, Moved:
                 if time.monotonic() > deadline:
                     raise NoServer(f"no response to opcode {opcode} of session {self.id:#x}") from None
 
@@ -308,7 +308,7 @@ class Session:
                     raise Lost("closed")
                 connection.buffer += data
             connection.socket.settimeout(connection.patience_s)
-        except (OSError, Lost):
+        except OSError, Lost:
             self.lose()
             return
         self.ping()

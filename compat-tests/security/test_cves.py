@@ -275,7 +275,7 @@ def test_cve_2026_24281(sandbox, allow_lookup):
             with connect(settings["secureClientPort"]) as plain, context.wrap_socket(plain) as secure:
                 secure.sendall(b"ruok")
                 return secure.recv(100) == b"imok"
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     assert accepts(by_address)
@@ -301,7 +301,7 @@ def test_cve_2026_24281_between_members(sandbox, turned_off, is_accepted):
             with connect(leader.quorum_port) as plain, authority.client_context(store).wrap_socket(plain) as secure:
                 secure.sendall(peers.learner_info(99, kind=peers.OBSERVER_INFO))
                 return secure.recv(4) == struct.pack(">i", peers.LEADER_INFO)
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     assert accepts(by_address)
@@ -357,7 +357,7 @@ def test_cve_2026_59969(sandbox, host, is_member):
     def succeeds(attempt, *arguments, **options):
         try:
             return attempt(*arguments, **options)
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     leader = start_sole_member(sandbox, settings | absent_observer(), "ferrokeeper")

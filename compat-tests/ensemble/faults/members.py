@@ -35,7 +35,7 @@ def repair_accepted_epoch(directory):
     """
     try:
         accepted, current = (int((directory / name).read_text()) for name in ("acceptedEpoch", "currentEpoch"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     if accepted < current:
         (directory / "acceptedEpoch").write_text(str(current))

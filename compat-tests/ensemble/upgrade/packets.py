@@ -74,6 +74,6 @@ def packet_length(buffer):
             end += 4 + count_at(end)
         if kind_of(buffer) == Kind.SNAP:
             end = buffer.index(SNAPSHOT_END, end) + len(SNAPSHOT_END)
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
     return end if end <= len(buffer) else None

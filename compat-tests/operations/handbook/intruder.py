@@ -69,7 +69,7 @@ def as_session_thief(port, transport):
         own = connect(timeout_ms=30_000)
         with own.socket:
             stolen = connect(session=guessed(own.session))
-    except (Lost, Refused):
+    except Lost, Refused:
         return False
     with stolen.socket, contextlib.suppress(Lost):
         stolen.call(CLOSE)
@@ -82,7 +82,7 @@ def as_member(greeting, port, transport):
         with transport((HOST, port), PATIENCE) as connection:
             connection.sendall(greeting)
             return connection.recv(1) == b"\0"
-    except (ConnectionError, ssl.SSLError):
+    except ConnectionError, ssl.SSLError:
         return False
 
 

@@ -60,7 +60,7 @@ def accepts(port, context, patience=PATIENCE):
         with connect(port, patience) as plain, context.wrap_socket(plain) as secure:
             secure.sendall(b"ruok")
             response = secure.recv(100)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
     assert response in (b"imok", b"")
     return response == b"imok"

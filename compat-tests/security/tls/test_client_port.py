@@ -403,7 +403,7 @@ def test_client_hostname_verification(sandbox, kind):
                 with context.wrap_socket(plain) as secure:
                     secure.sendall(b"ruok")
                     return secure.recv(100) == b"imok"
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     assert accepts_from_elsewhere("own-address", "IP:127.0.0.2") == (kind == "ferrokeeper")
