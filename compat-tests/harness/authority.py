@@ -12,7 +12,9 @@ class Authority:
         self.sandbox = sandbox
         self.directory = sandbox.directory("authority")
         self.certificate = self.directory / "ca.pem"
-        self.openssl("req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=Test CA")
+        # Python's default context refuses an authority that has no key usage.
+        usage = ("-addext", "keyUsage=keyCertSign,cRLSign")
+        self.openssl("req", "-x509", *NEW_KEY, *usage, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=Test CA")
 
     def openssl(self, *arguments):
         return self.sandbox.run(["openssl", *arguments], cwd=self.directory).stdout

@@ -20,7 +20,8 @@ def pki(module_sandbox):
     def openssl(arguments):
         module_sandbox.run(["openssl", *arguments.split()])
 
-    openssl("req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=CA")
+    usage = "-addext keyUsage=keyCertSign,cRLSign"
+    openssl(f"req -x509 -newkey rsa:2048 -nodes {usage} -keyout ca.key -out ca.pem -days 30 -subj /CN=CA")
     (directory / "extensions").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
     for name in ("server", "client"):
         openssl(f"req -newkey rsa:2048 -nodes -keyout {name}.key -out {name}.csr -subj /CN={name}")

@@ -14,7 +14,7 @@ password=secret
 
 make_ca() { # name
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 -subj "/O=Test/CN=$1" \
-    -keyout "$1.key" -out "$1.crt" 2> /dev/null
+    -addext keyUsage=keyCertSign,cRLSign -keyout "$1.key" -out "$1.crt" 2> /dev/null
 }
 
 certify() { # name, CA, subject, alternative names, extra arguments of openssl ca
