@@ -52,6 +52,7 @@ def test_keeper_map_uses_the_advertised_extensions(sandbox, server):
         "CREATE_TTL",
         "MAX_REQUEST_SIZE",
         "LIST_WITH_OPTIONS",
+        "PIPELINED_REQUESTS",
     }
 
     engine.query("insert into d.t values ('a', 1), ('b', 2), ('c', 3)")
