@@ -183,7 +183,7 @@ func (c *client) await(t *testing.T, wanted zk.State) {
 
 type quiet struct{}
 
-func (quiet) Printf(string, ...interface{}) {}
+func (quiet) Printf(string, ...any) {}
 
 var serial struct {
 	sync.Mutex
@@ -224,10 +224,9 @@ func wantErr(t *testing.T, what string, got, wanted error) {
 	}
 }
 
-// Before Go 1.20, an error does not count as comparable.
-func equal[T any](t *testing.T, what string, got, wanted T) {
+func equal[T comparable](t *testing.T, what string, got, wanted T) {
 	t.Helper()
-	if any(got) != any(wanted) {
+	if got != wanted {
 		t.Fatalf("%s: got %v, wanted %v", what, got, wanted)
 	}
 }

@@ -62,12 +62,10 @@ func contend(t *testing.T, s *server, root string, sessions, rounds int) {
 	create(t, c, root+"/counter", "0", zk.FlagPersistent)
 	create(t, c, root+"/lock", "", zk.FlagPersistent)
 	var wg sync.WaitGroup
-	for i := 0; i < sessions; i++ {
+	for range sessions {
 		member := connect(t, s, 20*time.Second)
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			for j := 0; j < rounds; j++ {
+		wg.Go(func() {
+			for range rounds {
 				lock := zk.NewLock(member.Conn, root+"/lock", zk.WorldACL(zk.PermAll))
 				if err := lock.Lock(); err != nil {
 					t.Errorf("lock: %v", err)
@@ -85,7 +83,7 @@ func contend(t *testing.T, s *server, root string, sessions, rounds int) {
 					t.Errorf("unlock: %v", err)
 				}
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	data, _, err := c.Get(root + "/counter")
@@ -204,7 +202,7 @@ func survivesRestart(t *testing.T, how os.Signal) {
 	_, _, changed, err := c.GetW(root)
 	must(t, err)
 
-	for round := 0; round < 3; round++ {
+	for range 3 {
 		s.end(how)
 		c.await(t, zk.StateDisconnected)
 		other.await(t, zk.StateDisconnected)

@@ -66,8 +66,7 @@ def go_test(sandbox, subtests, package, **variables):
 
 def parse_events(stdout):
     output = collections.defaultdict(str)
-    # Before Go 1.24, a build failure is reported as plain text.
-    for event in (json.loads(line) for line in stdout.splitlines() if line.startswith("{")):
+    for event in map(json.loads, stdout.splitlines()):
         if test := event.get("Test"):
             output[test] += event.get("Output", "")
             # A subtest that passes is counted with its parent.

@@ -62,7 +62,7 @@ func TestChildrenAndParentStat(t *testing.T) {
 	c := connect(t, shared(t), 10*time.Second)
 	root := home(t, c)
 	var wanted []string
-	for i := 0; i < 100; i++ {
+	for i := range 100 {
 		name := fmt.Sprintf("child-%03d", i)
 		wanted = append(wanted, name)
 		create(t, c, root+"/"+name, "", zk.FlagPersistent)
@@ -91,10 +91,8 @@ func TestSequentialNames(t *testing.T) {
 	var mu sync.Mutex
 	seen := map[string]bool{}
 	var wg sync.WaitGroup
-	for i := 0; i < 50; i++ {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+	for range 50 {
+		wg.Go(func() {
 			path, err := c.Create(root+"/q-", nil, zk.FlagSequence, zk.WorldACL(zk.PermAll))
 			mu.Lock()
 			defer mu.Unlock()
@@ -102,7 +100,7 @@ func TestSequentialNames(t *testing.T) {
 				t.Errorf("create: %q, error %v", path, err)
 			}
 			seen[path] = true
-		}()
+		})
 	}
 	wg.Wait()
 	for i := 3; i < 53; i++ {
@@ -316,16 +314,14 @@ func TestManyRequestsInFlight(t *testing.T) {
 	c := connect(t, shared(t), 20*time.Second)
 	root := home(t, c)
 	var wg sync.WaitGroup
-	for i := 0; i < 64; i++ {
-		wg.Add(1)
-		go func(i int) {
-			defer wg.Done()
+	for i := range 64 {
+		wg.Go(func() {
 			path := fmt.Sprintf("%s/%d", root, i)
 			if _, err := c.Create(path, nil, 0, zk.WorldACL(zk.PermAll)); err != nil {
 				t.Errorf("create %s: %v", path, err)
 				return
 			}
-			for version := int32(0); version < 20; version++ {
+			for version := range int32(20) {
 				value := []byte(fmt.Sprint(i, version))
 				if _, err := c.Set(path, value, version); err != nil {
 					t.Errorf("set %s: %v", path, err)
@@ -334,7 +330,7 @@ func TestManyRequestsInFlight(t *testing.T) {
 					t.Errorf("get %s: %q, error %v", path, data, err)
 				}
 			}
-		}(i)
+		})
 	}
 	wg.Wait()
 }
