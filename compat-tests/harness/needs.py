@@ -6,6 +6,7 @@
 import functools
 import glob
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -29,6 +30,18 @@ def file(pattern, *packages):
 
 def succeeds(what, command, *packages):
     return Requirement(what, lambda: subprocess.run(command, shell=True, capture_output=True).returncode == 0, packages)
+
+
+def version(name, oldest, command):
+    """A program whose Debian package is too old. The command prints its version."""
+
+    def numbers(text):
+        return [int(number) for number in re.findall(r"\d+", text)]
+
+    def is_met():
+        return numbers(subprocess.run(command, shell=True, capture_output=True, text=True).stdout) >= numbers(oldest)
+
+    return Requirement(f"{name} {oldest} or newer", is_met)
 
 
 # Runs a command in new network, mount and process namespaces, as root there.
@@ -55,8 +68,8 @@ NEEDS = {
     "strace": [program("strace", "strace")],
     "tcpdump": [program("tcpdump", "tcpdump"), ROOT],
     "shellcheck": [program("shellcheck", "shellcheck")],
-    "go": [program("go", "golang-go")],
-    "node": [program("node", "nodejs"), program("npm", "npm")],
+    "go": [version("Go", "1.27", "go env GOVERSION")],
+    "node": [version("Node.js", "26", "node --version"), program("npm")],
     "c_client": [file("/usr/include/zookeeper/zookeeper.h", "libzookeeper-mt-dev")],
     "libssl": [file("/usr/include/openssl/ssl.h", "libssl-dev")],
     "chromium": [program("chromium", "chromium", "fonts-dejavu-core")],
