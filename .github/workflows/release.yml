@@ -30,6 +30,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: ./.github/actions/languages
       - run: IMAGE_REPOSITORY=${REGISTRY:?see src/handbook/releasing.md}/${GITHUB_REPOSITORY,,} compat-tests/qualify build
         shell: bash
         env:
@@ -60,6 +61,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v4
         with:
           name: candidate
@@ -88,6 +90,11 @@ jobs:
           pattern: result-*
           merge-multiple: true
           path: compat-tests/qualification/results
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - uses: ./.github/actions/languages
       - run: compat-tests/qualify publish
       - uses: actions/upload-artifact@v4
         with:
@@ -111,6 +118,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: ./.github/actions/languages
       - run: docker/release
       - run: tar --extract --file target/packages/*-linux-*.tar.gz --strip-components=1 --directory /opt
       - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run

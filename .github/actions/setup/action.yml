@@ -18,6 +18,7 @@ runs:
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
+    - uses: ./.github/actions/languages
     # This action keeps the dependencies. RocksDB is compiled by a crate of the workspace, so ccache keeps that.
     - uses: Swatinem/rust-cache@v2
       with:
