@@ -1,4 +1,4 @@
-"""The README's quick start on a minimal Debian of another release, with its compilers, Java and Python.
+"""The README's quick start on a minimal Debian of another release, with its compilers and Java.
 
 DEBIAN=unstable chooses that release instead of Debian 13. It changes every day, so no tier depends on it.
 """
@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -20,21 +21,28 @@ RELEASE = os.environ.get("DEBIAN", "trixie")
 # The authorities that this machine's administrator has added, as for a proxy.
 LOCAL_AUTHORITIES = "usr/local/share/ca-certificates"
 
-# Runs the script $3 in the root directory $1, with the Rust toolchain $2, and without this machine's variables.
+# Runs the script $3 in the root directory $1, with the Rust toolchain $2 and the Python installation $4, and without
+# this machine's variables. That Python may have been built to look for the authorities elsewhere. Through a link,
+# it would make virtual environments that do not find its library.
 ENTER = """
 mount --rbind "$1" "$1"
 mount --rbind /dev "$1/dev"
 mount --rbind /sys "$1/sys"
 mount --types proc proc "$1/proc"
 mount --bind --read-only "$2" "$1/opt"
-exec env --ignore-environment HOME=/root PATH=/opt/bin:/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive \\
+mount --bind --read-only "$4" "$1/srv"
+echo '#!/bin/sh
+exec /srv/bin/python3 "$@"' > "$1/usr/local/bin/python3"
+chmod +x "$1/usr/local/bin/python3"
+exec env --ignore-environment HOME=/root PATH=/opt/bin:/usr/local/bin:/usr/sbin:/usr/bin \\
+  DEBIAN_FRONTEND=noninteractive SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt \\
   chroot "$1" env --chdir=/root/ferrokeeper bash -ec "$3"
 """
 
 
 @pytest.fixture
 def shell(sandbox):
-    """Runs a script in a copy of the project, on a new system that has Rust. Returns the output."""
+    """Runs a script in a copy of the project, on a new system that has Rust and Python. Returns the output."""
     root = sandbox.directory("debian")
     if Path("/", LOCAL_AUTHORITIES).exists():
         shutil.copytree(Path("/", LOCAL_AUTHORITIES), root / LOCAL_AUTHORITIES)
@@ -48,7 +56,7 @@ def shell(sandbox):
 
     toolchain = subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
     enter = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", ENTER, "sh", root, toolchain]
-    return lambda script: sandbox.run([*enter, script], patience=None).stdout
+    return lambda script: sandbox.run([*enter, script, sys.base_prefix], patience=None).stdout
 
 
 def test_quick_start_builds_and_passes_its_tests(shell):
