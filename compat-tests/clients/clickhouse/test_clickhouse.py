@@ -1,6 +1,7 @@
 """ClickHouse's engine with and without ClickHouse Keeper's extensions: KeeperMap, and the options of its client."""
 
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -20,6 +21,7 @@ WITHOUT_EXTENSIONS = {"clickhouse.extensions": "false"}
 THREE = ["ferrokeeper"] * 3
 # ZooKeeper's default tick, so that a busy engine costs the ensemble no election.
 LONG_TICKS = {"tickTime": 3000, "initLimit": 10, "syncLimit": 5}
+NEEDS_PYTHON_3_14 = pytest.mark.skipif(sys.version_info >= (3, 15), reason="needs Python 3.14: see .python-version")
 
 
 @pytest.fixture
@@ -72,7 +74,7 @@ def test_keeper_map_uses_the_advertised_extensions(sandbox, server):
     assert relay.errors == []
 
 
-@pytest.mark.parametrize("release", [CURRENT, OLDER])
+@pytest.mark.parametrize("release", [CURRENT, pytest.param(OLDER, marks=NEEDS_PYTHON_3_14)])
 def test_table_with_more_rows_than_a_block(sandbox, server, release):
     """The engine reads a block of 65,409 rows with one multiRead, which exceeds jute.maxbuffer."""
     engine = Engine(sandbox, server.port, release=release)
