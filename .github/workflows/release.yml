@@ -66,6 +66,7 @@ jobs:
         with:
           name: candidate
           path: target/qualification/candidate
+      - uses: ./.github/actions/java
       - run: compat-tests/qualify ${{ matrix.part }}
       - if: failure()
         uses: ./.github/actions/keep-failures
@@ -121,6 +122,7 @@ jobs:
       - uses: ./.github/actions/languages
       - run: docker/release
       - run: tar --extract --file target/packages/*-linux-*.tar.gz --strip-components=1 --directory /opt
+      - uses: ./.github/actions/java
       - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run
       - if: failure()
         uses: ./.github/actions/keep-failures

@@ -102,6 +102,7 @@ jobs:
           ferrokeeper dev kill leader
           ferrokeeper create /still-serving
           ferrokeeper dev stop
+      - uses: ./.github/actions/java
       - run: mvn --batch-mode -f compat-tests/clients/embedded install
       - run: mvn --batch-mode -f compat-tests/clients/embedded/example test
   oldest-rust:

@@ -58,7 +58,11 @@ ROOT = Requirement("root", lambda: os.getuid() == 0)
 X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
 NEEDS = {
-    "java": [program("javac", "default-jdk-headless"), program("mvn", "maven")],
+    # Debian 12's JDK and Maven are too old, so `run` installs neither.
+    "java": [
+        succeeds("a JDK 25 or later", "javac --release 25 --version"),
+        succeeds("Maven 3.10 or later", r"mvn --batch-mode --version | grep -Eq 'Maven (3\.[1-9][0-9]|[4-9])\.'"),
+    ],
     "debian_server": [file("/usr/share/java/zookeeper.jar", "libzookeeper-java")],
     "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],

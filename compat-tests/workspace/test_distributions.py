@@ -42,7 +42,7 @@ exec env --ignore-environment HOME=/root PATH=/opt/bin:/usr/local/bin:/usr/sbin:
 
 @pytest.fixture
 def shell(sandbox):
-    """Runs a script in a copy of the project, on a new system that has Rust and Python. Returns the output."""
+    """Runs a script in a copy of the project, on a new system that has Rust, Python and Maven. Returns the output."""
     root = sandbox.directory("debian")
     if Path("/", LOCAL_AUTHORITIES).exists():
         shutil.copytree(Path("/", LOCAL_AUTHORITIES), root / LOCAL_AUTHORITIES)
@@ -54,11 +54,16 @@ def shell(sandbox):
     copy = 'git ls-files -z | xargs -0 cp --no-dereference --parents --target-directory "$0"'
     sandbox.run(["sh", "-c", copy, root / "root/ferrokeeper"], cwd=ROOT)
 
+    # Debian 13's Maven is too old.
+    shutil.copytree(Path(shutil.which("mvn")).resolve().parents[1], root / "usr/local/maven")
+    (root / "usr/bin/mvn").symlink_to("../local/maven/bin/mvn")
+
     toolchain = subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
     enter = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", ENTER, "sh", root, toolchain]
     return lambda script: sandbox.run([*enter, script, sys.base_prefix], patience=None).stdout
 
 
+@pytest.mark.java
 def test_quick_start_builds_and_passes_its_tests(shell):
     build, test = [block.code for block in blocks(ROOT / "README.md") if block.section == "quick-start"][:2]
 
@@ -66,6 +71,7 @@ def test_quick_start_builds_and_passes_its_tests(shell):
     assert build.endswith("-- server\n")
     assert re.search(r"^ferrokeeper \d", shell(build.replace("-- server", "-- --version")), re.M)
 
+    shell("apt-get install -y openjdk-25-jdk-headless")
     summary = shell(test).splitlines()[-1]
     assert re.search(r"\d+ passed", summary)
     assert "skipped" not in summary

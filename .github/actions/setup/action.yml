@@ -19,6 +19,7 @@ runs:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
     - uses: ./.github/actions/languages
+    - uses: ./.github/actions/java
     # This action keeps the dependencies. RocksDB is compiled by a crate of the workspace, so ccache keeps that.
     - uses: Swatinem/rust-cache@v2
       with:
