@@ -12,7 +12,7 @@ VERSIONS = {
     "java": os.environ.get("ZK_VERSION", "3.10.0"),
     "java-3.9": "3.9.7",
     "java-3.9.5": "3.9.5",
-    "java-3.8": "3.8.6",
+    "java-3.8": "3.8.8",
 }
 # The kind `debian`, from the package libzookeeper-java. That server has no logging library, and is silent.
 DEBIAN_JAR = "/usr/share/java/zookeeper.jar"
@@ -21,6 +21,7 @@ DEBIAN_JAR = "/usr/share/java/zookeeper.jar"
 SHORT_JVM = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 TEST_JVM = ("-Xmx384m", *SHORT_JVM)
 
+# The libraries of a release have the versions that it ships with, so that it behaves as it does for its users.
 NETTY = ("io.netty:netty-handler:4.1.138.Final", "io.netty:netty-transport-native-epoll:4.1.138.Final")
 JETTY_12 = ("org.eclipse.jetty:jetty-server:12.1.12", "org.eclipse.jetty.ee10:jetty-ee10-servlet:12.1.12")
 JETTY_9 = ("org.eclipse.jetty:jetty-server:9.4.58.v20250814", "org.eclipse.jetty:jetty-servlet:9.4.58.v20250814")
@@ -40,6 +41,12 @@ LOGBACK = """<configuration>
   <root level="{level}"><appender-ref ref="CONSOLE"/></root>
 </configuration>
 """
+
+
+@functools.cache
+def jdk_version():
+    """Identifies the JDK on the PATH. It belongs in the key of cached files that only this JDK can read."""
+    return subprocess.run(["java", "--version"], capture_output=True, text=True, check=True).stdout
 
 
 def maven_environment():

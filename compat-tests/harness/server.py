@@ -89,7 +89,7 @@ def class_archive(kind, admin=False):
             server.stop()
         shutil.rmtree(server.directory)
 
-    return cached(f"classes-{kind}{'-admin' * admin}", classpath, record) / "classes.jsa"
+    return cached(f"classes-{kind}{'-admin' * admin}", (classpath, java.jdk_version()), record) / "classes.jsa"
 
 
 def disk_library():

@@ -22,7 +22,7 @@ from harness.sandbox import kill_group
 from harness.waiting import eventually
 
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "3.9.2")
-SOLR_VERSION = os.environ.get("SOLR_VERSION", "9.10.1")
+SOLR_VERSION = os.environ.get("SOLR_VERSION", "9.11.0")
 HBASE_VERSION = os.environ.get("HBASE_VERSION", "2.6.4-hadoop3")
 
 HERE = Path(__file__).parent
@@ -179,6 +179,8 @@ log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
                 f"hbase.{server}.ipc.address": "127.0.0.1",
             }
         artifacts = [f"org.apache.hbase:hbase-{part}:{HBASE_VERSION}" for part in ("server", "client")]
+        # Before 3.4.3, Hadoop calls Subject.getSubject, which throws on Java 25.
+        artifacts += [f"org.apache.hadoop:hadoop-{part}:3.4.3" for part in ("common", "auth")]
         self.command = [
             "java",
             *TEST_JVM,

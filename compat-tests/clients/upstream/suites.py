@@ -20,7 +20,7 @@ from harness.server import MAIN_CLASS, class_archive
 
 HERE = Path(__file__).parent
 EMBEDDED = HERE.parent / "embedded/src/main"
-JUNIT = ("org.junit.jupiter:junit-jupiter:5.10.5", "org.junit.platform:junit-platform-launcher:1.10.5")
+JUNIT = ("org.junit.jupiter:junit-jupiter:6.1.3", "org.junit.platform:junit-platform-launcher:6.1.3")
 
 # Cases that fail at times by a race inside the test, and are retried. The file names the race.
 RACY = "race in the test"

@@ -11,12 +11,12 @@ VERSION = "5.9.0"
 MODULES = ("client", "framework", "recipes")
 LIBRARIES = (
     f"org.apache.curator:curator-test:{VERSION}",
-    "com.fasterxml.jackson.core:jackson-databind:2.18.1",
-    "com.fasterxml.jackson.dataformat:jackson-dataformat-yaml:2.18.1",
+    f"{java.JACKSON}:2.23.1",
+    "com.fasterxml.jackson.dataformat:jackson-dataformat-yaml:2.23.1",
     "org.apache.commons:commons-math:2.2",
-    "org.assertj:assertj-core:3.23.1",
-    "org.awaitility:awaitility:4.1.1",
-    "org.mockito:mockito-core:4.11.0",
+    "org.assertj:assertj-core:3.27.7",
+    "org.awaitility:awaitility:4.4.1",
+    "org.mockito:mockito-core:5.25.0",
 )
 # A case that fails can leave a thread of the common pool blocked. On two cores that is the only one, and every retry fails.
 SPARE_THREADS = "-Djava.util.concurrent.ForkJoinPool.common.parallelism=32"

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.java
 
 # The lists are for this release, whichever server is the reference.
 VERSION = "3.10.0"
+# The versions of that release's own build, which its tests were compiled for.
 LIBRARIES = (
     f"org.apache.zookeeper:zookeeper:{VERSION}:tests",
     f"{java.JACKSON}:2.22.3",

@@ -44,8 +44,8 @@ def test_junit_extension(sandbox, operator_env):
         "development",
         f"org.apache.zookeeper:zookeeper:{java.VERSIONS['java-3.9']}",
         "org.apache.curator:curator-recipes:5.9.0",
-        "org.junit.jupiter:junit-jupiter:5.14.4",
-        "org.junit.platform:junit-platform-console:1.14.4",
+        "org.junit.jupiter:junit-jupiter:6.1.3",
+        "org.junit.platform:junit-platform-console:6.1.3",
     )
     for source in code("java"):
         name = re.search(r"^class (\w+)", source, re.M)[1]

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The smoke suite with the client of 3.8.6. -->
+<!-- The smoke suite with the client of 3.8.8. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <parent>
@@ -16,7 +16,7 @@
     <dependency>
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
-      <version>3.8.6</version>
+      <version>3.8.8</version>
       <exclusions>
         <exclusion>
           <groupId>ch.qos.logback</groupId>
