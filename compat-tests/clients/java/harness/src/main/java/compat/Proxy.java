@@ -107,8 +107,6 @@ public final class Proxy implements AutoCloseable {
     }
 
     private static void daemon(Runnable work) {
-        Thread thread = new Thread(work, "proxy");
-        thread.setDaemon(true);
-        thread.start();
+        Thread.ofPlatform().name("proxy").daemon().start(work);
     }
 }
