@@ -1,6 +1,6 @@
 """Counts the bytes that a server at rest has allocated, without the free space that its allocators keep.
 
-Neither allocator reports that, so this module reads their structures through /proc: those of mimalloc 3 for the Rust code, and
+Neither allocator reports that, so this module reads their structures through /proc: those of mimalloc 3.7 for the Rust code, and
 those of glibc for RocksDB and AWS-LC. `test_soak.py` checks the counts against known allocations.
 """
 
@@ -17,8 +17,10 @@ from harness.waiting import eventually
 
 # mimalloc's page map has two levels, and the address of a page header for each slice of 64 KiB.
 SLICE_BITS, SUBMAP_BITS = 16, 13
-# Of `mi_page_t`: the blocks in use, the blocks that fit, and the size of a block.
-PAGE = struct.Struct("16xH2xH18xQ")
+# The offsets of the page map's address in `mi_process_t`, and of the first level in `mi_page_map_t`.
+PAGE_MAP_OFFSET, SUBMAPS_OFFSET = 64, 88
+# Of `mi_page_t`: the size of a block, the blocks in use, and the blocks that fit.
+PAGE = struct.Struct("32xQH16xH")
 # A chunk of glibc has its size in its second word. The lowest bit says that the previous chunk is in use.
 CHUNK = struct.Struct("8xQ")
 PREVIOUS_IN_USE, FLAGS = 1, 7
@@ -48,17 +50,17 @@ def mimalloc_pages(pid, read):
     """The number of blocks in use and their size, for each page that has any."""
     words = lambda address, count=1: struct.unpack(f"{count}Q", read(address, 8 * count))
     program = os.readlink(f"/proc/{pid}/exe")
-    (page_map,) = words(mappings(pid, program)[0][0] + symbol(program, "_mi_page_map"))
+    (page_map,) = words(mappings(pid, program)[0][0] + symbol(program, "_mi_process") + PAGE_MAP_OFFSET)
 
     shift = SLICE_BITS + SUBMAP_BITS
     indexes = {index for start, end in mappings(pid, "") for index in range(start >> shift, (end >> shift) + 1)}
-    submaps = {words(page_map + 8 * index)[0] for index in indexes} - {0}
+    submaps = {words(page_map + SUBMAPS_OFFSET + 8 * index)[0] for index in indexes} - {0}
     headers = {header for submap in submaps for header in words(submap, 1 << SUBMAP_BITS)} - {0}
 
     pages = [PAGE.unpack(read(header, PAGE.size)) for header in headers]
-    if not pages or any(used > fitting or size % 8 for used, fitting, size in pages):
+    if not pages or any(used > fitting or size % 8 for size, used, fitting in pages):
         raise Inconsistent
-    return [(used, size) for used, _, size in pages if used]
+    return [(used, size) for size, used, _ in pages if used]
 
 
 def glibc_bytes(pid, read):
