@@ -11,5 +11,9 @@ def llvm_tool(name):
     """The tool from rustc's version of LLVM, because the format of a raw profile changes between versions."""
     major = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
     libraries = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip())
-    found = shutil.which(libraries.parent / "bin" / name) or shutil.which(f"{name}-{major}")
+    bundled = libraries.parent / "bin" / name
+    if not bundled.exists() and shutil.which("rustup"):
+        subprocess.run(["rustup", "component", "add", "llvm-tools"], stdout=sys.stderr, check=False)
+
+    found = shutil.which(bundled) or shutil.which(f"{name}-{major}")
     return found or sys.exit(f"needs {name}: rustup component add llvm-tools, or apt-get install llvm-{major}")

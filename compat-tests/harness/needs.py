@@ -145,12 +145,6 @@ NEEDS = {
     "dist": [
         program("clang++", "clang", "libclang-dev"),
         program("micromamba"),
-        # Debian's package fits the Rust that the workflows pin. For another one, `docker/train` says what to install.
-        succeeds(
-            "llvm-profdata",
-            'ls "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v llvm-profdata-22',
-            "llvm-22",
-        ),
     ],
     "aarch64": [program("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu"), program("qemu-aarch64", "qemu-user")],
     "systemd": [program("systemd-analyze", "systemd")],

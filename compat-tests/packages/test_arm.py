@@ -3,13 +3,11 @@
 The emulator has the host's memory ordering, so these tests cannot find a missing memory barrier.
 """
 
-import os
-import subprocess
 import sys
 
 import pytest
 
-from harness.project import ROOT, TARGET, TESTS, cached
+from harness.project import ROOT, TARGET, TESTS
 
 pytestmark = [
     pytest.mark.release,
@@ -21,27 +19,14 @@ pytestmark = [
     pytest.mark.timeout(9000),
 ]
 
-CONDA_PACKAGES = ["rust=1.94", "rust-std-aarch64-unknown-linux-gnu=1.94"]
-
-
-def install_rust(directory):
-    options = ["--yes", "--quiet", "--channel=conda-forge", f"--prefix={directory / 'rust'}"]
-    subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
-
 
 @pytest.fixture(scope="module")
 def emulated(module_sandbox):
     """A script that runs the archive's server in the emulator."""
     sandbox = module_sandbox
-    toolchain = cached("rust-aarch64", CONDA_PACKAGES, install_rust) / "rust/bin"
-    variables = {
-        "PATH": f"{toolchain}:{os.environ['PATH']}",
-        # Another compiler would replace what the release build has compiled for the host.
-        "CARGO_TARGET_DIR": TARGET / "aarch64",
-        "CARGO_BUILD_BUILD_DIR": TARGET / "aarch64",
-        # Build scripts use the system's libclang, which conda-forge's linker does not find.
-        "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER": "cc",
-    }
+    sandbox.run(["rustup", "target", "add", "aarch64-unknown-linux-gnu"])
+    # Its own directory, so that this build does not wait for the others.
+    variables = {"CARGO_TARGET_DIR": TARGET / "aarch64", "CARGO_BUILD_BUILD_DIR": TARGET / "aarch64"}
     sandbox.run([ROOT / "docker/release", "--target", "aarch64", sandbox.path], env=variables, patience=None)
     [archive] = sandbox.path.glob("*.tar.gz")
     home = sandbox.directory("archive")

@@ -3,7 +3,6 @@
 import os
 import shutil
 import struct
-import subprocess
 import sys
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 
 from harness import cases, python
 from harness.needs import UNSHARE
-from harness.project import ROOT, TARGET, TESTS, cached
+from harness.project import ROOT, TARGET, TESTS
 from operations.machines.test_environments import WITH_LOOPBACK
 
 # Cargo locks the target directory.
@@ -19,7 +18,6 @@ pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.xdist_group("ca
 
 PORTABLE = "--features=platform/portable"
 MAC = "aarch64-apple-darwin"
-CONDA_PACKAGES = ["rust=1.96", f"rust-std-{MAC}=1.96"]
 # How a Mach-O program begins: the magic number, the processor, its subtype, and the kind of file.
 ARM64_PROGRAM = struct.pack("<4I", 0xFEEDFACF, 0x0100000C, 0, 2)
 
@@ -75,27 +73,21 @@ def test_clippy(sandbox):
     cargo(sandbox, "clippy", "--locked", "--package=platform", "--all-targets", "--all-features", "--", "-Dwarnings")
 
 
-def install_rust(directory):
-    options = ["--yes", "--quiet", "--channel=conda-forge", f"--prefix={directory / 'rust'}"]
-    subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
-
-
 @pytest.fixture(scope="module")
-def for_mac():
+def for_mac(module_sandbox):
     """The variables with which `cargo zigbuild` compiles for macOS. Zig has that system's C headers, and a linker."""
-    rust = cached("rust-macos", CONDA_PACKAGES, install_rust) / "rust/bin"
+    module_sandbox.run(["rustup", "target", "add", MAC])
     zig = python.packages("macos")
     return {
-        "PATH": f"{rust}:{zig / 'bin'}:{os.environ['PATH']}",
+        "PATH": f"{zig / 'bin'}:{os.environ['PATH']}",
         "PYTHONPATH": zig,
         "CARGO_ZIGBUILD_PYTHON_PATH": sys.executable,
-        # Another compiler would replace what has been compiled for the host.
+        # Another C compiler would replace what has been compiled for the host.
         "CARGO_TARGET_DIR": TARGET / "macos",
         "CARGO_BUILD_BUILD_DIR": TARGET / "macos",
     }
 
 
-@pytest.mark.micromamba
 def test_program_links_for_macos_and_syncs_through_the_cache_of_the_disk(sandbox, for_mac):
     cargo(sandbox, "zigbuild", "--locked", f"--target={MAC}", "--package=ferrokeeper", **for_mac)
     program = (TARGET / "macos" / MAC / "debug/ferrokeeper").read_bytes()
@@ -110,6 +102,5 @@ def test_program_links_for_macos_and_syncs_through_the_cache_of_the_disk(sandbox
     assert [name for name in (b"fcntl", b"fsync", b"fdatasync") if b"\0_%s\0" % name in library] == [b"fcntl"]
 
 
-@pytest.mark.micromamba
 def test_unit_tests_compile_for_macos(sandbox, for_mac):
     cargo(sandbox, "check", "--locked", f"--target={MAC}", "--tests", program="cargo-zigbuild", **for_mac)
