@@ -9,7 +9,7 @@ from clients.c import library
 from harness import cases
 
 HERE = Path(__file__).parent
-CFLAGS = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-DTHREADED"]
+CFLAGS = ["-std=gnu23", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-DTHREADED"]
 
 
 @pytest.mark.c_client
