@@ -9,7 +9,7 @@ use jute::Text;
 const GOLDEN: &str = include_str!("java-text.txt");
 
 fn hex(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks_exact(2);
+    let digits = text.as_bytes().as_chunks::<2>().0.iter();
     digits
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap())
         .collect()
@@ -17,7 +17,7 @@ fn hex(text: &str) -> Vec<u8> {
 
 fn utf16(text: &str) -> Vec<u16> {
     let units = hex(text);
-    let units = units.chunks_exact(2);
+    let units = units.as_chunks::<2>().0.iter();
     units
         .map(|pair| u16::from_be_bytes([pair[0], pair[1]]))
         .collect()

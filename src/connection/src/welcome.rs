@@ -78,7 +78,7 @@ fn put_response(
     let response = ConnectResponse {
         protocol_version: 0,
         time_out: session.map_or(0, |_| terms.timeout.millis_i32()),
-        session_id: session.map_or(SessionId::NONE, |id| id),
+        session_id: session.unwrap_or(SessionId::NONE),
         passwd: (&password).into(),
         read_only: Trailing((!terms.legacy).then_some(context.role() == Role::ReadOnly)),
     };

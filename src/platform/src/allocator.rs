@@ -58,8 +58,8 @@ pub unsafe extern "C" fn lean_heap() {
     }
 }
 
-/// Makes mimalloc request huge pages for new arenas, and commit them eagerly. The kernel uses a huge
-/// page only where all of its range is committed.
+/// Makes mimalloc request huge pages for new arenas, and commit them eagerly. The kernel uses a
+/// huge page only where all of its range is committed.
 pub fn use_huge_pages() {
     #[cfg(linux)]
     // SAFETY: any thread may set an option at any time.

@@ -95,9 +95,9 @@ pub fn zookeeper_password(id: SessionId) -> [u8; PASSWORD_BYTES] {
 
     let mut state = ((id.0 ^ JAVA_SEED) as u64 ^ MULTIPLIER) & MASK;
     let mut bytes = [0; 16];
-    for word in bytes.chunks_exact_mut(4) {
+    for word in bytes.as_chunks_mut::<4>().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;
-        word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+        *word = ((state >> 16) as u32).to_le_bytes();
     }
     bytes
 }

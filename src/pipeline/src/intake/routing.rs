@@ -233,7 +233,7 @@ impl<'a, 'b> Router<'a, 'b> {
             bytes: bytes.ok_or(Blocked::UNTIL_IDLE)?,
             xid: request.xid,
             op,
-            body: SmallVec::from_slice_copy(request.body),
+            body: SmallVec::from(request.body),
             ids,
             since: self.batch.now,
             held: self.batch.take_held(request.large),

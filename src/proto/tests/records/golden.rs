@@ -46,7 +46,7 @@ pub(crate) fn golden() -> BTreeMap<(&'static str, &'static str), Vec<u8>> {
 }
 
 pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks_exact(2);
+    let digits = text.as_bytes().as_chunks::<2>().0.iter();
     digits
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap())
         .collect()

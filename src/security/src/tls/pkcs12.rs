@@ -160,7 +160,7 @@ impl BagAttributes {
             let value = attribute.enter(SET)?.any();
             match (pkcs(kind), value) {
                 ([9, 20], Some(name)) => {
-                    let units = name.contents.chunks_exact(2);
+                    let units = name.contents.as_chunks::<2>().0.iter();
                     let units = units.map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
                     attrs.name = String::from_utf16_lossy(&Vec::from_iter(units));
                 }

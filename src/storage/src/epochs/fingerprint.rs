@@ -8,7 +8,7 @@ use base::ids::Epoch;
 use proto::additions::timeline::Timeline;
 
 /// The characters for the bits 0 and 1. Tabs are taken by the check digit.
-const DIGITS: [u8; 2] = [b' ', b'\r'];
+const DIGITS: [u8; 2] = *b" \r";
 
 /// The lower half of an epoch's random tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
