@@ -145,6 +145,13 @@ def test_four_letter_commands(start_server, s_client, kazoo):
     eventually(f"{listed} in cons", lambda: server.four_letter("cons").count("/127.0.0.1:") == listed)
 
 
+def test_handshake_uses_the_key_share_of_the_first_hello(start_server, s_client):
+    """Java offers these groups, and sends no key for P-384. A server that insists on it costs a round trip."""
+    messages = s_client(start_server(), "ruok", "-tls1_3", "-groups", "X25519:P-256:P-384", "-msg")
+    assert "imok" in messages
+    assert messages.count("ClientHello") == 1
+
+
 def test_untrusted_clients_are_refused(start_server, s_client, kazoo):
     server = start_server()
     connect(server.secure_port).close()
