@@ -156,6 +156,31 @@ def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
     assert "evicted" in ferrokeeper("session", hex(greedy.session.id), "--server", server.connect_string)
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("size", [83_000, 130_000, 260_000, 1_000_000])
+def test_large_values_take_about_the_memory_that_the_tree_counts(start_server, size):
+    """With huge pages, the space that the allocator leaves between blocks is resident too."""
+    server = start_server({"memory.limit": "1g"}, "ferrokeeper")
+    connection = server.connect()
+
+    def grow(prefix):
+        for n in range(150 * MIB // size):
+            assert errors(connection, (wire.CREATE, wire.create_body(f"{prefix}{n}", bytes(size), 0))) == [0]
+        return heap_bytes(server), metric(server, "tree_bytes")
+
+    # The first values fill the arena that has small pages, and the server's buffers.
+    resident_before, counted_before = grow("/early")
+    resident, counted = grow("/late")
+    assert resident - resident_before < 1.2 * (counted - counted_before)
+
+
+def test_new_server_asks_for_no_huge_pages(start_server):
+    server = start_server(SMALL, "ferrokeeper")
+    mappings = Path(f"/proc/{server.process.pid}/smaps").read_text().splitlines()
+    flags = {flag for line in mappings if line.startswith("VmFlags:") for flag in line.split()}
+    assert "wr" in flags and "hg" not in flags
+
+
 def test_sessions_that_watch_the_same_paths_share_their_memory(start_server):
     """Unshared, these watches would take more than the server has."""
     server = start_server(SMALL | {"maxSessionTimeout": 900_000}, "ferrokeeper")

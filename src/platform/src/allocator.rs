@@ -50,6 +50,8 @@ pub unsafe extern "C" fn lean_heap() {
         sys::mi_option_set_default(sys::mi_option_allow_thp, 0);
         sys::mi_option_set_default(sys::mi_option_arena_eager_commit, 0);
         sys::mi_option_set_default(sys::mi_option_arena_reserve, ARENA_KIB);
+        // Free pages belong to no memory account, so they are purged after one second, not four.
+        sys::mi_option_set_default(sys::mi_option_arena_purge_mult, 1);
 
         // For RocksDB. `malloc_trim` cannot shrink the arenas that glibc would create for other
         // threads.
