@@ -343,6 +343,7 @@ def test_library_is_needed_only_for_kerberos(sandbox, realm, start_server):
     server = start_server(kind="ferrokeeper", env=env, start=False).spawn()
     assert server.wait_exit() != 0
     assert "install the package libgssapi-krb5-2" in server.log()
+    assert f"{libraries}/libgssapi_krb5.so.2: file too short" in server.log()
 
     flags = [jaas.flag(sandbox.path, Server=jaas.digest(user_bob="b")), f"-Djava.security.krb5.conf={realm.conf}"]
     assert Client(sandbox.server(kind="ferrokeeper", flags=flags, env=env)).sasl(b"")[1].startswith(b"realm=")

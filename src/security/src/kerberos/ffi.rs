@@ -10,6 +10,7 @@
 
 #![expect(unsafe_code, reason = "the bindings to a C library")]
 
+use std::error::Error as _;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::path::Path;
@@ -108,8 +109,10 @@ api! {
 }
 
 fn api() -> Result<&'static Api, Error> {
-    static API: LazyLock<Result<Api, Error>> =
-        LazyLock::new(|| Api::load().map_err(|e| Error::NoLibrary(e.to_string())));
+    static API: LazyLock<Result<Api, Error>> = LazyLock::new(|| {
+        // Only the source names the file or the symbol.
+        Api::load().map_err(|e| Error::NoLibrary(e.source().unwrap_or(&e).to_string()))
+    });
     API.as_ref().map_err(Error::clone)
 }
 
