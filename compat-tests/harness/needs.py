@@ -1,6 +1,7 @@
 """What a test can need from the machine. Each need is a marker: `@pytest.mark.java`.
 
-`run` installs the Debian packages of the selected tests' needs. A test whose need is not met is skipped.
+`run` installs the Debian packages of the selected tests' needs. A test whose need is not met is skipped, but a
+run that needs Java does not start without it.
 """
 
 import functools
@@ -59,10 +60,7 @@ X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
 NEEDS = {
     # Debian 12's JDK and Maven are too old, so `run` installs neither.
-    "java": [
-        succeeds("a JDK 25 or later", "javac --release 25 --version"),
-        succeeds("Maven 3.10 or later", r"mvn --batch-mode --version | grep -Eq 'Maven (3\.[1-9][0-9]|[4-9])\.'"),
-    ],
+    "java": [version("JDK", "25", "javac --version"), version("Maven", "3.10", "mvn --batch-mode --version")],
     "debian_server": [file("/usr/share/java/zookeeper.jar", "libzookeeper-java")],
     "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],

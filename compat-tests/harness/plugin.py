@@ -93,6 +93,9 @@ def pytest_collection_modifyitems(config, items):
     items[:] = filter(is_selected, items)
     if others and not items and not row:
         raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
+    # Without Java's servers and clients, a run that passes would say nothing about compatibility.
+    if (IS_JAVA or any(item.get_closest_marker("java") for item in items)) and (unmet := needs.unmet("java")):
+        raise pytest.UsageError(f"these tests need {' and '.join(each.what for each in unmet)} on the PATH")
     config.hook.pytest_deselected(items=others)
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
