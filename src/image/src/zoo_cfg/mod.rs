@@ -206,7 +206,7 @@ impl fmt::Display for ZooCfg {
     }
 }
 
-/// Who else gives a key of a feature another value, and whose value applies.
+/// Whether the user or a JVM flag contradicts a feature's setting, and whose value applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Conflict {
     None,
