@@ -112,17 +112,21 @@ def test_members_authenticate_also_after_failover(start_ensemble, kinds, observe
     assert_no_password_logged(ensemble)
 
 
-@for_mixes(mix("ferrokeeper,java,ferrokeeper"), mix("java,ferrokeeper,java-3.8", release=True))
+@for_mixes(
+    mix("ferrokeeper,java,java"),
+    mix("java,ferrokeeper,ferrokeeper"),
+    mix("ferrokeeper,java-3.8,java-3.8", release=True),
+)
 def test_member_with_wrong_password_is_refused(start_ensemble, kinds, observers):
+    """A member that dials the outsider first is never shown the password, so either of the others may refuse it."""
     ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble, start=False)
     outsider, others = start_all_but_one(ensemble)
     outsider.password = WRONG_PASSWORD
     outsider.spawn()
-    for server in others:
-        if server.kind == "ferrokeeper":
-            server.wait_log('user "member" gave a wrong password')
-        else:
-            wait_log_match(server, "Failed to authenticate using SASL|Exception handling connection")
+    refusal = "Failed to authenticate using SASL|Exception handling connection"
+    if others[0].kind == "ferrokeeper":
+        refusal = 'user "member" gave a wrong password'
+    eventually(f"{refusal!r} in a log", lambda: any(re.search(refusal, server.log()) for server in others))
     if outsider.kind == "ferrokeeper":
         wait_log_match(outsider, "SASL authentication against server addr .* failed")
     assert outsider.mode() is None
