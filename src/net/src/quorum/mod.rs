@@ -98,6 +98,8 @@ pub struct Link {
     queue: Mutex<SendQueue>,
     more: Notify,
     close: Notify,
+    /// The error with which [`Link::flush`] has closed the link, for the link's task to log.
+    flush_error: OnceLock<io::ErrorKind>,
     waits: OnceLock<Box<dyn QueueMetrics>>,
     /// The server at the other end, once it is known.
     server: OnceLock<ServerId>,
@@ -218,8 +220,8 @@ impl Link {
                     queue.sent(sent);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                // The reading task also sees and logs the error.
-                Err(_) => {
+                Err(e) => {
+                    let _ = self.flush_error.set(e.kind());
                     self.shut(&mut queue);
                     return 0;
                 }
@@ -359,7 +361,6 @@ impl Links {
         let _ = stream.tcp().set_nodelay(true);
         platform::sockets::limit_unsent(&SockRef::from(stream.tcp()), NOT_SENT_BYTES);
 
-        let input = stream.clone();
         let link = Arc::new(Link {
             id: LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)),
             remote,
@@ -367,6 +368,7 @@ impl Links {
             queue: Rank::SendQueue.mutex(SendQueue::new(&self.account)),
             more: Notify::new(),
             close: Notify::new(),
+            flush_error: OnceLock::new(),
             waits: OnceLock::new(),
             server: OnceLock::new(),
             slot,
@@ -375,21 +377,7 @@ impl Links {
         });
         events.up(&link);
 
-        let read = async {
-            tokio::select! {
-                ended = read(input, received, &link, &*events, limits) => ended,
-                () = link.close.notified() => Ok(()),
-                () = link.evicted() => {
-                    let why = "evicted: too many pending learner connections";
-                    Err(End::Refused(io::Error::other(why)))
-                }
-            }
-        };
-        let write = self.write(&link, limits.snapshot_silence);
-        let ended = tokio::select! {
-            ended = read => ended,
-            ended = write => ended.map_err(End::Left),
-        };
+        let ended = self.exchange(&link, received, &*events, limits).await;
 
         let closing = Instant::now();
         match ended {
@@ -409,6 +397,36 @@ impl Links {
         // Other threads may still hold the link.
         link.stream.close();
         events.down(&link, closing.elapsed());
+    }
+
+    /// Reads and writes until the link ends. Returns `Ok` if this server has chosen to close it.
+    async fn exchange(
+        &self,
+        link: &Arc<Link>,
+        received: BytesMut,
+        events: &dyn Events,
+        limits: LinkLimits,
+    ) -> Result<(), End> {
+        let read = async {
+            tokio::select! {
+                ended = read(link.stream.clone(), received, link, events, limits) => ended,
+                () = link.close.notified() => Ok(()),
+                () = link.evicted() => {
+                    let why = "evicted: too many pending learner connections";
+                    Err(End::Refused(io::Error::other(why)))
+                }
+            }
+        };
+        let write = self.write(link, limits.snapshot_silence);
+        tokio::select! {
+            ended = read => ended?,
+            ended = write => ended.map_err(End::Left)?,
+        }
+
+        match link.flush_error.get() {
+            Some(&kind) => Err(End::Left(kind.into())),
+            None => Ok(()),
+        }
     }
 
     /// A link's write loop.
@@ -505,7 +523,7 @@ impl Links {
     }
 }
 
-/// Why reading ended.
+/// Why a link has ended.
 enum End {
     /// The peer closed the connection, or the network failed.
     Left(io::Error),

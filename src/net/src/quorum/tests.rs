@@ -152,6 +152,31 @@ fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
 }
 
 #[test]
+fn failed_flush_counts_as_the_departure_of_the_peer() {
+    test(async {
+        let mut pair = pair(Recorder::default()).await;
+        tokio::select! {
+            biased;
+            () = &mut pair.link => panic!("it ended"),
+            () = tokio::task::yield_now() => {}
+        }
+        let link = pair.heard.ups.lock()[0].clone();
+        link.stream.tcp().writable().await.unwrap();
+
+        // The runtime does not run meanwhile, so the reader cannot notice the end first.
+        drop(pair.far);
+        while !link.queue.lock().is_closed() {
+            link.send(&QuorumPacket::new(PacketKind::PING, Zxid(1)));
+            link.flush();
+        }
+
+        let links = links_with(usize::MAX);
+        let ended = links.exchange(&link, BytesMut::new(), &*pair.heard, LIMITS);
+        assert!(matches!(ended.await, Err(End::Left(_))));
+    });
+}
+
+#[test]
 fn busy_link_yields_to_other_tasks() {
     test(async {
         let pair = pair(Recorder::default()).await;
