@@ -168,6 +168,8 @@ fn failed_flush_counts_as_the_departure_of_the_peer() {
         while !link.queue.lock().is_closed() {
             link.send(&QuorumPacket::new(PacketKind::PING, Zxid(1)));
             link.flush();
+            assert!(!link.queue.lock().is_busy, "the socket is full");
+            std::thread::sleep(Duration::from_millis(1));
         }
 
         let links = links_with(usize::MAX);
