@@ -60,7 +60,11 @@ X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
 NEEDS = {
     # Debian 12's JDK and Maven are too old, so `run` installs neither.
-    "java": [version("JDK", "25", "javac --version"), version("Maven", "3.10", "mvn --batch-mode --version")],
+    # The JVM prints its warnings to stdout.
+    "java": [
+        version("JDK", "25", "javac --version | grep '^javac'"),
+        version("Maven", "3.10", "mvn --batch-mode --version | grep '^Apache Maven'"),
+    ],
     "debian_server": [file("/usr/share/java/zookeeper.jar", "libzookeeper-java")],
     "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],

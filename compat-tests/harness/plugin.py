@@ -95,7 +95,8 @@ def pytest_collection_modifyitems(config, items):
         raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
     # Without Java's servers and clients, a run that passes would say nothing about compatibility.
     if (IS_JAVA or any(item.get_closest_marker("java") for item in items)) and (unmet := needs.unmet("java")):
-        raise pytest.UsageError(f"these tests need {' and '.join(each.what for each in unmet)} on the PATH")
+        missing = " and ".join(each.what for each in unmet)
+        raise pytest.UsageError(f"these tests need {missing} on the PATH. To leave them out, pass -m 'not java'")
     config.hook.pytest_deselected(items=others)
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
