@@ -189,12 +189,14 @@ def collect(tiers, *arguments):
 
 
 @pytest.mark.extended
+@pytest.mark.java
 def test_each_test_is_in_one_part():
     in_parts = [test for arguments in SUITES.values() for test in collect(TIERS, *arguments)]
     assert in_parts and sorted(in_parts) == sorted(collect(TIERS))
 
 
 @pytest.mark.extended
+@pytest.mark.java
 def test_workflows_leave_nothing_out():
     assert matrix("release.yml", "part") == list(PARTS)
     for workflow, tier in (("test.yml", "extended"), ("nightly.yml", "release")):
