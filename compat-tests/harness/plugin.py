@@ -96,7 +96,8 @@ def pytest_collection_modifyitems(config, items):
     # Without Java's servers and clients, a run that passes would say nothing about compatibility.
     if (IS_JAVA or any(item.get_closest_marker("java") for item in items)) and (unmet := needs.unmet("java")):
         missing = " and ".join(each.what for each in unmet)
-        raise pytest.UsageError(f"these tests need {missing} on the PATH. To leave them out, pass -m 'not java'")
+        advice = "unset SERVER, and pass -m 'not java'" if IS_JAVA else "pass -m 'not java'"
+        raise pytest.UsageError(f"these tests need {missing} on the PATH. To leave them out, {advice}")
     config.hook.pytest_deselected(items=others)
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
