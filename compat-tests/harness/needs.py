@@ -54,6 +54,7 @@ if os.getuid() != 0:
     UNSHARE_MOUNTS.append("--map-root-user")
 
 CGROUP_CONTROLLERS = ("cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids", "systemd")
+HUGE_PAGES_MODE = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 ROOT = Requirement("root", lambda: os.getuid() == 0)
 X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
@@ -100,6 +101,7 @@ NEEDS = {
         succeeds("the right to create namespaces", " ".join([*UNSHARE, "true"])),
     ],
     "ipv6": [succeeds("IPv6 on the loopback interface", "grep -qw lo /proc/net/if_inet6")],
+    "huge_pages": [succeeds("transparent huge pages", f"grep -vF '[never]' {HUGE_PAGES_MODE}")],
     "file_systems": [
         ROOT,
         file("/dev/loop-control"),

@@ -157,6 +157,7 @@ def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
 
 
 @pytest.mark.extended
+@pytest.mark.huge_pages
 @pytest.mark.parametrize("size", [83_000, 130_000, 260_000, 1_000_000])
 def test_large_values_take_about_the_memory_that_the_tree_counts(start_server, size):
     """With huge pages, the space that the allocator leaves between blocks is resident too."""
