@@ -29,7 +29,7 @@ def image(docker_environment):
     with Sandbox("image") as sandbox:
         docker = Docker(sandbox, docker_environment)
         tag = docker.tag("test")
-        docker.run([ROOT / "docker/build", tag], env={"FERROKEEPER": FERROKEEPER})
+        docker.build_image(tag)
         yield tag
 
 

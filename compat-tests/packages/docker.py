@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import platform
 import re
 import subprocess
 import time
@@ -10,7 +11,7 @@ import time
 from kazoo.client import KazooClient
 
 from harness.crashes import crash_log, is_fatal, may_follow
-from harness.project import lock
+from harness.project import FERROKEEPER, ROOT, lock
 from harness.sandbox import Sandbox
 from harness.waiting import PATIENCE, eventually
 
@@ -116,6 +117,15 @@ class Docker:
         tag = f"ferrokeeper:{name}-{os.getpid()}"
         self.sandbox.on_close(lambda: self("image", "rm", "--force", tag, f"{tag}-plain", check=False))
         return tag
+
+    def build_image(self, *tag, program=FERROKEEPER, sources=ROOT):
+        """Runs docker/build. The image gets the program's shared libraries, and only Debian's are allowed.
+
+        The quick build links the C++ library dynamically, and the machine may prefer that of a newer GCC.
+        """
+        debian_libraries = f"/lib/{platform.machine()}-linux-gnu"
+        env = {"FERROKEEPER": program, "LD_LIBRARY_PATH": debian_libraries, "DOCKER_BUILDKIT": 0}
+        self.run(["env", "--unset=LD_PRELOAD", sources / "docker/build", *tag], env=env)
 
     def network(self):
         name = self.sandbox.directory("network").name + "-" + self.sandbox.path.name

@@ -197,7 +197,7 @@ def test_upgrade_from_the_previous_release_and_rollback(sandbox, cluster, docker
     previous, source, tag = previous_release(), sandbox.directory("previous"), docker.tag("previous")
     git("archive", f"--output={source}.tar", previous.commit or previous_commit())
     sandbox.run(["tar", "-xf", f"{source}.tar"], cwd=source)
-    docker.run(["env", "--unset=LD_PRELOAD", source / "docker/build", tag], env={"FERROKEEPER": previous.binary})
+    docker.build_image(tag, program=previous.binary, sources=source)
     cluster.load(tag, f"{REGISTRY}/ferrokeeper:previous")
     images = lambda: set(release.get("pods", "{.items[*].spec.containers[?(@.name=='zookeeper')].image}").split())
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.preload import preload_library
-from harness.project import FERROKEEPER, ROOT, TESTS, cached
+from harness.project import ROOT, TESTS, cached
 from harness.sandbox import Sandbox
 from operations.handbook.pages import HANDBOOK, blocks
 from packages.docker import POLL_INTERVAL, Container, Docker, spawn_engine
@@ -105,7 +105,7 @@ def machine():
 
 
 def test_pages_with_a_prebuilt_image(machine):
-    machine.run([ROOT / "docker/build"], env={"FERROKEEPER": FERROKEEPER, "DOCKER_BUILDKIT": 0})
+    machine.build_image()
     follow_the_handbook(machine)
 
     readme = list(blocks(ROOT / "README.md"))
