@@ -44,7 +44,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [workspace, protocol, clients, ensemble, upgrade, endurance, vms, security, operations, packages, reproduce, soak]
+        part: [workspace, protocol, clients, ensemble, upgrade, endurance, vms, security, operations, packages, chart, reproduce, soak]
     runs-on: ubuntu-24.04
     container:
       image: ${{ needs.rust.outputs.pinned }}

@@ -18,7 +18,8 @@ SUITES = {
     "vms": ["ensemble/vms"],
     "security": ["security"],
     "operations": ["operations"],
-    "packages": ["packages"],
+    "packages": ["packages", "--ignore=packages/chart"],
+    "chart": ["packages/chart"],
 }
 PARTS = (*SUITES, "reproduce", "soak")
 
