@@ -1,6 +1,7 @@
 """A tree that grows to the memory limit: on a standalone server, and in an ensemble with one small voter."""
 
 import os
+import re
 import struct
 import time
 from pathlib import Path
@@ -175,11 +176,13 @@ def test_large_values_take_about_the_memory_that_the_tree_counts(start_server, s
     assert resident - resident_before < 1.2 * (counted - counted_before)
 
 
-def test_new_server_asks_for_no_huge_pages(start_server):
+def test_first_arena_asks_for_no_huge_pages(start_server):
+    """An arena has 64 MiB. In some starts a mapping of 2.25 MiB asks for huge pages too, and can hold one."""
     server = start_server(SMALL, "ferrokeeper")
-    mappings = Path(f"/proc/{server.process.pid}/smaps").read_text().splitlines()
-    flags = {flag for line in mappings if line.startswith("VmFlags:") for flag in line.split()}
-    assert "wr" in flags and "hg" not in flags
+    smaps = Path(f"/proc/{server.process.pid}/smaps").read_text()
+    mappings = re.findall(r"^Size: +(\d+) kB.*?^VmFlags:(.*?)$", smaps, re.M | re.S)
+    assert mappings
+    assert sum(int(kib) << 10 for kib, flags in mappings if "hg" in flags.split()) < 4 * MIB
 
 
 def test_sessions_that_watch_the_same_paths_share_their_memory(start_server):
