@@ -9,6 +9,7 @@ import concurrent.futures
 import hashlib
 import os
 import re
+import shlex
 import subprocess
 from pathlib import Path
 from typing import NamedTuple
@@ -30,6 +31,11 @@ APART = "run each method apart"
 RUN = ("run", APART, "standard", RACY)
 # Cases that show a difference which compatibility.md declares. They must fail against Ferrokeeper, and pass against Java.
 DECLARED = "declared difference"
+# The same for a difference that a quick restart hides. Each server starts later than a leader stays without a quorum.
+DECLARED_IF_SLOW = "declared difference if servers start slowly"
+DIFFERENCES = (DECLARED, DECLARED_IF_SLOW)
+# More than the tests' tick of 4 s.
+START_DELAY_S = 5
 REASONS = ("needs no server", "uses the server's objects", "fails with Java too")
 LEFT_OUT_BY_OUTCOME = {"offline": "needs no server", "skipped": "disabled upstream"}
 
@@ -76,7 +82,7 @@ def sections(path):
         entry = re.sub(r"(^|\s)#.*", "", line).strip()
         if entry.startswith("["):
             section = entry.strip("[]")
-            assert section in (*RUN, DECLARED, *REASONS), f"{path}: unknown section {entry}"
+            assert section in (*RUN, *DIFFERENCES, *REASONS), f"{path}: unknown section {entry}"
         elif entry:
             assert entry not in found, f"{path}: {entry} is listed twice"
             found[entry] = section
@@ -100,6 +106,7 @@ class Suite:
         self.classpath = ":".join([str(compile_stand_ins(name, jars)), str(EMBEDDED / "resources"), *jars])
         program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
         self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={program}", *flags]
+        self.slow_program = slow_server(sandbox, program)
         listed = sections(HERE / f"{name}.txt")
         self.order = list(listed)
         self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
@@ -124,14 +131,14 @@ class Suite:
 
     def report_row(self, subtests, describe_row, version):
         """Runs all that can run, each class in its own network."""
-        results = self.run(self.select(*RUN, DECLARED), JVMS_AT_ONCE, ISOLATED)
+        results = self.run(self.select(*RUN, *DIFFERENCES), JVMS_AT_ONCE, ISOLATED)
         if IS_JAVA:
             # The tests expect a server to start at once. Beside other classes, a JVM can take longer than their timeouts.
             failed = [method for method, case in results.items() if case.outcome == "failed"]
             print(f"run again, one class at a time: {', '.join(map(str, failed))}")
             results |= self.run(failed, 1, ISOLATED, suffix="-alone")
 
-        declared = [] if IS_JAVA else [results.pop(method) for method in self.select(DECLARED)]
+        declared = [] if IS_JAVA else [results.pop(method) for method in self.select(*DIFFERENCES)]
         stale = [cases.Case(case.name, "failed", "no difference") for case in declared if case.outcome != "failed"]
 
         left_out = collections.Counter(section for section in self.sections.values() if section in REASONS)
@@ -145,7 +152,7 @@ class Suite:
         groups = collections.defaultdict(list)
         for method in sorted(methods, key=lambda method: self.order.index(method.entry)):
             # A declared difference fails, and may leave its servers running.
-            is_apart = self.sections[method] in (APART, DECLARED)
+            is_apart = self.sections[method] in (APART, *DIFFERENCES)
             groups[f"{method.entry}.{method.name}" if is_apart else method.entry].append(method)
         with concurrent.futures.ThreadPoolExecutor(jvms_at_once) as pool:
             results = pool.map(lambda name: self.run_jvm(name + suffix, groups[name], wrapper), groups)
@@ -163,6 +170,8 @@ class Suite:
         if "SSL" in name:
             # They generate many RSA keys, which is slow without the optimising compiler.
             flags.append("-XX:TieredStopAtLevel=4")
+        if self.sections[methods[0]] == DECLARED_IF_SLOW:
+            flags.append(f"-Dferrokeeper.program={self.slow_program}")
         command = self.java("run", results, methods[0].type, *(method.name for method in methods), flags=flags)
         status = self.sandbox.spawn([*wrapper, *command], log=name, cwd=directory).wait()
 
@@ -217,5 +226,13 @@ def java_server(sandbox, jars):
 
     script = sandbox.path / "java-server"
     script.write_text(f"#!/usr/bin/env bash\n{UNIFIED_PORT}\nexec java {arguments}\n")
+    script.chmod(0o755)
+    return script
+
+
+def slow_server(sandbox, program):
+    """A script that waits, and then starts `program`."""
+    script = sandbox.path / "slow-server"
+    script.write_text(f'#!/bin/sh\nsleep {START_DELAY_S}\nexec {shlex.quote(str(program))} "$@"\n')
     script.chmod(0o755)
     return script
