@@ -104,9 +104,8 @@ class Suite:
         self.sandbox = sandbox
         self.sources = sources
         self.classpath = ":".join([str(compile_stand_ins(name, jars)), str(EMBEDDED / "resources"), *jars])
-        program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
-        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={program}", *flags]
-        self.slow_program = slow_server(sandbox, program)
+        self.program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
+        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={self.program}", *flags]
         listed = sections(HERE / f"{name}.txt")
         self.order = list(listed)
         self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
@@ -171,7 +170,7 @@ class Suite:
             # They generate many RSA keys, which is slow without the optimising compiler.
             flags.append("-XX:TieredStopAtLevel=4")
         if self.sections[methods[0]] == DECLARED_IF_SLOW:
-            flags.append(f"-Dferrokeeper.program={self.slow_program}")
+            flags.append(f"-Dferrokeeper.program={slow_server(directory, self.program)}")
         command = self.java("run", results, methods[0].type, *(method.name for method in methods), flags=flags)
         status = self.sandbox.spawn([*wrapper, *command], log=name, cwd=directory).wait()
 
@@ -223,16 +222,15 @@ def java_server(sandbox, jars):
     libraries = (jar for jar in jars if not jar.endswith("-tests.jar"))
     classpath = ":".join([java.classpath(KIND, admin=True), *libraries])
     arguments = f'{options} $provider "${{@:2:$#-2}}" -cp {classpath} {MAIN_CLASS} "${{@: -1}}"'
-
-    script = sandbox.path / "java-server"
-    script.write_text(f"#!/usr/bin/env bash\n{UNIFIED_PORT}\nexec java {arguments}\n")
-    script.chmod(0o755)
-    return script
+    return write_script(sandbox.path / "java-server", f"{UNIFIED_PORT}\nexec java {arguments}")
 
 
-def slow_server(sandbox, program):
+def slow_server(directory, program):
     """A script that waits, and then starts `program`."""
-    script = sandbox.path / "slow-server"
-    script.write_text(f'#!/bin/sh\nsleep {START_DELAY_S}\nexec {shlex.quote(str(program))} "$@"\n')
-    script.chmod(0o755)
-    return script
+    return write_script(directory / "slow-server", f'sleep {START_DELAY_S}\nexec {shlex.quote(str(program))} "$@"')
+
+
+def write_script(path, commands):
+    path.write_text(f"#!/usr/bin/env bash\n{commands}\n")
+    path.chmod(0o755)
+    return path
