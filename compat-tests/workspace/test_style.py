@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import python
 from harness.project import ROOT, TARGET, TESTS
 
 # Not in the standard tier: a user's own versions of these tools may have other rules.
@@ -89,6 +90,13 @@ def test_only_platform_knows_the_system():
 @pytest.mark.parametrize("command", [["check"], ["format", "--check"]], ids=["check", "format"])
 def test_ruff(sandbox, command):
     sandbox.run([*RUFF, *command, "--no-cache", *project_files(".py", "python3")], cwd=TESTS)
+
+
+def test_uv_lock_matches_pyproject(sandbox):
+    """If uv misses a package in its cache, it has tried to renew the lock file. Run `uv lock`, as README.md says."""
+    # Without a mirror that the user has configured, which uv would want to write into the lock file.
+    without_mirror = ["env", "--unset=UV_DEFAULT_INDEX", "--unset=UV_INDEX_URL", f"XDG_CONFIG_HOME={sandbox.path}"]
+    sandbox.run([*without_mirror, python.uv(), "lock", "--check", "--offline", "--python", sys.executable], cwd=TESTS)
 
 
 @pytest.mark.shellcheck

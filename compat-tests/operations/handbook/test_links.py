@@ -77,7 +77,7 @@ def test_known_issues_are_on_one_page_and_say_whom_they_concern_and_what_to_do()
         ("ZooKeeper server", "harness/java.py", '"ZK_VERSION", "'),
         ("Java client", "clients/java/pom.xml", "<zookeeper.version>"),
         ("Curator", "clients/java/pom.xml", "<curator.version>"),
-        ("Kazoo", "pyproject.toml", "kazoo=="),
+        ("Kazoo", "uv.lock", 'name = "kazoo"\nversion = "'),
     ],
 )
 def test_the_tested_version_is_named(product, file, before_version):

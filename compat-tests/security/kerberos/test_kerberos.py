@@ -61,7 +61,7 @@ def realm(module_sandbox):
     realm = Realm(module_sandbox)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("KRB5_CONFIG", str(realm.conf))
-        patch.syspath_prepend(python.packages("kerberos", build_isolation=True))
+        patch.syspath_prepend(python.packages("kerberos"))
         importlib.reload(puresasl.mechanisms)  # Looks for the bindings when it is imported.
         yield realm
 

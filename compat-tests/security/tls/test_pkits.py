@@ -51,7 +51,7 @@ class Pkits:
         self.crl_issuers = {
             path.name: children(children(path.read_bytes())[0])[2] for path in sorted(self.directory.glob("crls/*"))
         }
-        self.keys = cached("pkits-keys", (python.pins("pkits"), list(self.certificates)), self.extract_keys)
+        self.keys = cached("pkits-keys", (python.requirements("pkits"), list(self.certificates)), self.extract_keys)
 
     def extract_keys(self, directory):
         for name in self.certificates:
