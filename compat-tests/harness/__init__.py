@@ -5,7 +5,7 @@ This file refuses an old interpreter, which must therefore be able to parse it.
 
 import sys
 
-OLDEST_PYTHON = (3, 14)
+OLDEST_PYTHON = (3, 15)
 
 if sys.version_info < OLDEST_PYTHON:
     sys.exit(

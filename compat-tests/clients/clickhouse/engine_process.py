@@ -7,7 +7,7 @@ import chdb
 
 
 def main(directory):
-    log = "log-level=trace&logger.console=1" + ("" if chdb.engine_version.startswith("25.") else "&logger.async=0")
+    log = "log-level=trace&logger.console=1&logger.async=0"
     connection = chdb.connect(f"file:{directory}/data?config-file={directory}/config.xml&{log}")
     for line in sys.stdin:
         try:

@@ -8,9 +8,6 @@ from pathlib import Path
 
 from harness.python import packages
 
-# Dependency groups. The older release is 25.8.
-CURRENT, OLDER = "clickhouse", "clickhouse-25"
-
 
 class QueryError(AssertionError):
     pass
@@ -22,7 +19,7 @@ class Engine:
     `settings` go into the section <zookeeper> of its configuration.
     """
 
-    def __init__(self, sandbox, *ports, release=CURRENT, **settings):
+    def __init__(self, sandbox, *ports, **settings):
         directory = sandbox.directory("engine")
         self.name = directory.name
         self.log_path = sandbox.path / f"{self.name}.log"
@@ -38,7 +35,7 @@ class Engine:
         self.process = sandbox.spawn(
             [sys.executable, Path(__file__).with_name("engine_process.py"), directory],
             log=self.name,
-            env={"PYTHONPATH": packages(release)},
+            env={"PYTHONPATH": packages("clickhouse")},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

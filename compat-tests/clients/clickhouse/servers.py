@@ -7,7 +7,7 @@ import sys
 import urllib.parse
 from pathlib import Path
 
-from clients.clickhouse.engines import OLDER, QueryError
+from clients.clickhouse.engines import QueryError
 from harness.ports import free_ports
 from harness.python import packages
 from harness.sandbox import kill_group
@@ -84,7 +84,7 @@ class ClickHouseServer:
         self.process = self.sandbox.spawn(
             [sys.executable, Path(__file__).with_name("server_process.py"), f"--config-file={self.configure()}"],
             log=self.name,
-            env={"PYTHONPATH": packages(OLDER), "CLICKHOUSE_WATCHDOG_ENABLE": 0},
+            env={"PYTHONPATH": packages("clickhouse-25"), "CLICKHOUSE_WATCHDOG_ENABLE": 0},
         )
         return self
 

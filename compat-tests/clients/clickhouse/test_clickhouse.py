@@ -1,13 +1,13 @@
 """ClickHouse's engine with and without ClickHouse Keeper's extensions: KeeperMap, and the options of its client."""
 
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from clients.clickhouse.engines import CURRENT, OLDER, Engine, QueryError
+from clients.clickhouse.engines import Engine, QueryError
 from clients.clickhouse.request_log import MULTI_READ, RecordingRelay
+from clients.clickhouse.servers import ClickHouseServer
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
 from harness.session import SYNC
@@ -21,7 +21,6 @@ WITHOUT_EXTENSIONS = {"clickhouse.extensions": "false"}
 THREE = ["ferrokeeper"] * 3
 # ZooKeeper's default tick, so that a busy engine costs the ensemble no election.
 LONG_TICKS = {"tickTime": 3000, "initLimit": 10, "syncLimit": 5}
-NEEDS_PYTHON_3_14 = pytest.mark.skipif(sys.version_info >= (3, 15), reason="needs Python 3.14: see .python-version")
 
 
 @pytest.fixture
@@ -74,11 +73,24 @@ def test_keeper_map_uses_the_advertised_extensions(sandbox, server):
     assert relay.errors == []
 
 
-@pytest.mark.parametrize("release", [CURRENT, pytest.param(OLDER, marks=NEEDS_PYTHON_3_14)])
-def test_table_with_more_rows_than_a_block(sandbox, server, release):
+def current_engine(sandbox, server):
+    return Engine(sandbox, server.port)
+
+
+def older_server(sandbox, server):
+    """ClickHouse 25.8, with the database and the settings of an `Engine`."""
+    clickhouse = ClickHouseServer(sandbox, server.connect_string)
+    clickhouse.config["keeper_map_path_prefix"] = "/keeper_map"
+    clickhouse.config["profiles"]["default"]["keeper_map_strict_mode"] = 1
+    clickhouse.start().query("create database d")
+    return clickhouse
+
+
+@pytest.mark.parametrize("start", [current_engine, older_server])
+def test_table_with_more_rows_than_a_block(sandbox, server, start):
     """The engine reads a block of 65,409 rows with one multiRead, which exceeds jute.maxbuffer."""
-    engine = Engine(sandbox, server.port, release=release)
-    engine.create_table("t")
+    engine = start(sandbox, server)
+    engine.query("create table d.t (k String, v UInt64) engine=KeeperMap('/t') primary key k")
     for first in range(0, 70_000, 5000):
         engine.query(f"insert into d.t select toString(number + {first}), 1 from numbers(5000)")
     engine.query("alter table d.t update v = 2 where k like '1234%'")
