@@ -1,7 +1,7 @@
 """What a test can need from the machine. Each need is a marker: `@pytest.mark.java`.
 
 `run` installs the Debian packages of the selected tests' needs. A test whose need is not met is skipped, but a
-run that needs Java does not start without it.
+run that needs Java does not start without it. `run` also builds those of `PROGRAMS` whose markers the selected tests have.
 """
 
 import functools
@@ -11,7 +11,10 @@ import re
 import shutil
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
+
+from harness.project import BINARIES
 
 
 class Requirement(NamedTuple):
@@ -159,3 +162,15 @@ NEEDS = {
 @functools.cache
 def unmet(need):
     return [requirement for requirement in NEEDS[need] if not requirement.is_met()]
+
+
+# The Cargo packages of the programs that only some tests need, by marker. Every run has the server itself.
+PROGRAMS = {"differential": "compat-differential", "election_peer": "election-peer", "floor": "floor"}
+
+
+def built_program(marker: str) -> Path:
+    """The path of one of `PROGRAMS`. Fails unless this run has built it, because an earlier run's copy may be stale."""
+    package = PROGRAMS[marker]
+    if package not in os.environ.get("COMPAT_BUILT", "").split():
+        raise AssertionError(f"{package} was not built: give the test the marker `{marker}`, and start it with `run`")
+    return BINARIES / package.removeprefix("compat-")

@@ -32,6 +32,7 @@ MARKERS = {
     "seeded": "draws its inputs from SEED, which `explore` varies",
     "slow": "takes a minute or more, and so starts first",
     **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
+    **{marker: f"needs the program of the Cargo package {package}" for marker, package in needs.PROGRAMS.items()},
 }
 
 
@@ -42,6 +43,7 @@ def pytest_addoption(parser):
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
     parser.addoption("--totals", metavar="FILE", help="writes the number of cases, the failed ones, and the records")
     parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
+    parser.addoption("--cargo-packages", metavar="FILE", help="with --collect-only: lists what Cargo must build")
 
 
 def pytest_configure(config):
@@ -107,6 +109,10 @@ def pytest_collection_finish(session):
         packages = {name for item in session.items for need in unmet_needs(item) for name in need.packages}
         with open(file, "w") as output:
             output.writelines(f"{name}\n" for name in sorted(packages))
+    if file := session.config.getoption("cargo_packages"):
+        markers = {marker.name for item in session.items for marker in item.iter_markers()}
+        with open(file, "w") as output:
+            output.writelines(f"{package}\n" for marker, package in needs.PROGRAMS.items() if marker in markers)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -40,7 +40,9 @@ def emulated(module_sandbox):
 
 
 @pytest.mark.parametrize(
-    "tests", ["protocol", "ensemble/test_recovery.py::test_leader_killed"], ids=["protocol", "crash"]
+    "tests",
+    [pytest.param("protocol", marks=pytest.mark.differential), "ensemble/test_recovery.py::test_leader_killed"],
+    ids=["protocol", "crash"],
 )
 def test_passes_on_aarch64(sandbox, emulated, tests):
     options = ["-p", "no:cacheprovider", "--numprocesses=2", "-m", "not release"]

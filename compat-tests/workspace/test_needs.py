@@ -1,4 +1,4 @@
-"""A run that needs Java does not start with an old JDK, and the advice in its error works."""
+"""What a run does about the needs of its tests: it refuses an old JDK, and builds only the programs that they name."""
 
 import os
 import re
@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from harness.needs import built_program
 from harness.project import TESTS
 
 SUITE = """
@@ -37,3 +38,25 @@ def test_old_jdk_is_refused_with_advice_that_works(sandbox, server):
     options = shlex.split(re.search(r"pass (.*)", refused.stderr)[1])
     unset = [f"--unset={name}" for name in re.findall(r"unset (\w+)", refused.stderr)]
     assert sandbox.run(["env", *unset, *command, *options], env=env).stdout.endswith("1 passed, 0 failed\n")
+
+
+@pytest.mark.parametrize(
+    ("selection", "packages"),
+    [
+        (["operations/cli/test_floor.py"], ["floor"]),
+        (["protocol/differential", "operations/cli/test_floor.py", "-k", "harm"], ["compat-differential"]),
+        (["workspace/test_needs.py"], []),
+    ],
+)
+def test_only_the_programs_of_the_selected_tests_are_built(sandbox, selection, packages):
+    listed = sandbox.path / "packages"
+    options = ["-p", "no:cacheprovider", "--collect-only", f"--cargo-packages={listed}"]
+    sandbox.run([sys.executable, "-m", "pytest", *options, *selection], cwd=TESTS, env={"SERVER": "ferrokeeper"})
+    assert listed.read_text().split() == packages
+
+
+def test_program_of_an_earlier_run_is_refused(monkeypatch):
+    monkeypatch.setenv("COMPAT_BUILT", "compat-differential ferrokeeper")
+    assert built_program("differential").name == "differential"
+    with pytest.raises(AssertionError, match="give the test the marker `floor`"):
+        built_program("floor")

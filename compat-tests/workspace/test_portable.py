@@ -49,7 +49,11 @@ def test_start_says_once_what_is_weaker(start_server, portable):
 
 @pytest.mark.java
 @pytest.mark.lsof
-@pytest.mark.parametrize("tests", [["--tier=standard"], ["operations/test_dev.py"]], ids=["standard", "dev"])
+@pytest.mark.parametrize(
+    "tests",
+    [pytest.param(["--tier=standard"], marks=pytest.mark.differential), ["operations/test_dev.py"]],
+    ids=["standard", "dev"],
+)
 def test_passes_with_the_portable_program(sandbox, portable, tests):
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--numprocesses=2", *tests]
     sandbox.run(command, cwd=TESTS, env={"FERROKEEPER": portable})

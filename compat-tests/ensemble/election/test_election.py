@@ -3,11 +3,11 @@
 import pytest
 
 from harness.ensemble import Member
+from harness.needs import built_program
 from harness.ports import free_port
-from harness.project import BINARIES
 from harness.waiting import eventually
 
-pytestmark = pytest.mark.java
+pytestmark = [pytest.mark.java, pytest.mark.election_peer]
 
 
 class Election:
@@ -45,7 +45,7 @@ class Peer:
         members.write_text("".join(f"{line}\n" for line in lines))
         self.output, self.skipped = directory / "stdout.log", 0
         with open(self.output, "w") as stdout:
-            command = [BINARIES / "election-peer", sid, members, epoch, zxid]
+            command = [built_program("election_peer"), sid, members, epoch, zxid]
             self.process = election.sandbox.spawn(command, log=f"peer{sid}", stdout=stdout)
 
     def expect(self, text):

@@ -9,20 +9,22 @@ import struct
 
 import pytest
 
+from harness.needs import built_program
 from harness.ports import free_ports
-from harness.project import BINARIES, FERROKEEPER
+from harness.project import FERROKEEPER
 from harness.server import disk_library
 from harness.waiting import eventually
 
+pytestmark = pytest.mark.floor
+
 BENCH = [FERROKEEPER, "bench"]
-FLOOR = BINARIES / "floor"
 
 
 def start_bare(sandbox, *options, env=None):
     """Returns a function that waits until the server listens, and returns the address."""
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
-    sandbox.spawn([FLOOR, "--server", address, "--dir", sandbox.directory("bare"), *options], env=env)
+    sandbox.spawn([built_program("floor"), "--server", address, "--dir", sandbox.directory("bare"), *options], env=env)
 
     def listens():
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
@@ -71,7 +73,7 @@ def test_sigint_ends_the_measurement(sandbox):
 @pytest.mark.tracepoints
 def test_counts_one_sync_for_each_write(sandbox):
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    floor = sandbox.spawn([FLOOR, "--server", address, "--dir", sandbox.directory("bare")])
+    floor = sandbox.spawn([built_program("floor"), "--server", address, "--dir", sandbox.directory("bare")])
     load = [*BENCH, "set", "--server", address, *"--connections 1 --ops 300 --seconds 3000 --warmup 0 --json -".split()]
     eventually("the floor to serve", lambda: sandbox.run(load, check=False).returncode == 0)
     mount = 'cd /sys/kernel/tracing; [ -d events ] || mount -t tracefs none "$PWD"; exec "$@"'

@@ -14,7 +14,10 @@ import os
 import pytest
 
 from harness import cases
-from harness.project import BINARIES, KIND, ROOT, SEED, TESTS
+from harness.needs import built_program
+from harness.project import KIND, ROOT, SEED, TESTS
+
+pytestmark = pytest.mark.differential
 
 OPS = os.environ.get("DIFFERENTIAL_OPS")
 REPLAY = os.environ.get("DIFFERENTIAL_REPLAY")
@@ -25,7 +28,7 @@ def differential(sandbox, subtests):
     """Runs the program with these options, and reports its cases."""
 
     def run(*options):
-        command = [BINARIES / "differential", "--launcher", TESTS / "harness/launch", "--directory", sandbox.path]
+        command = [built_program("differential"), "--launcher", TESTS / "harness/launch", "--directory", sandbox.path]
         command += [*options, *cases.SUITE_ARGS]
         done = sandbox.run(command, env=sandbox.launcher_environment(), check=False)
         cases.report(subtests, cases.from_libtest(done.stdout), done)
