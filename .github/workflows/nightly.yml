@@ -20,7 +20,7 @@ jobs:
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0 # The upgrade test builds the previous release.
@@ -38,7 +38,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: docker compose -f docker/compose.yaml up --wait
@@ -57,7 +57,7 @@ jobs:
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -66,7 +66,7 @@ jobs:
       - if: failure()
         uses: ./.github/actions/keep-failures
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-inputs
           path: target/fuzz

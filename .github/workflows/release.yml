@@ -16,7 +16,7 @@ jobs:
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory '*'
@@ -26,7 +26,7 @@ jobs:
           grep -Fx "version: ${GITHUB_REF_NAME#v}" docker/helm/Chart.yaml
           grep -Ex "## ${GITHUB_REF_NAME#v} \([0-9-]{10}\)" src/handbook/changelog.md
       - run: rustup component add llvm-tools rustfmt
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -35,7 +35,7 @@ jobs:
         shell: bash
         env:
           REGISTRY: ${{ vars.REGISTRY }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: candidate
           path: target/qualification/candidate
@@ -51,18 +51,18 @@ jobs:
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes: [/tmp]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0 # The upgrade test builds the previous release.
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy llvm-tools rustfmt
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - uses: ./.github/actions/languages
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: candidate
           path: target/qualification/candidate
@@ -70,7 +70,7 @@ jobs:
       - run: compat-tests/qualify ${{ matrix.part }}
       - if: failure()
         uses: ./.github/actions/keep-failures
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: result-${{ matrix.part }}
           path: compat-tests/qualification/results/${{ matrix.part }}.*
@@ -79,25 +79,25 @@ jobs:
     runs-on: ubuntu-24.04
     container: ${{ needs.rust.outputs.pinned }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: candidate
           path: target/qualification/candidate
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: result-*
           merge-multiple: true
           path: compat-tests/qualification/results
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - uses: ./.github/actions/languages
       - run: compat-tests/qualify publish
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-x86-64
           path: target/qualified
@@ -109,13 +109,13 @@ jobs:
       image: ${{ needs.rust.outputs.pinned }}
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add rustfmt
       - run: .ci/apt-install busybox-static clang docker.io libclang-dev libgssapi-krb5-2
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -126,7 +126,7 @@ jobs:
       - run: FERROKEEPER=/opt/bin/ferrokeeper compat-tests/run
       - if: failure()
         uses: ./.github/actions/keep-failures
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-aarch64
           # The release has the chart that was qualified.
@@ -141,12 +141,12 @@ jobs:
       contents: write
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true
       - run: sha256sum ferrokeeper* soak.svg testing.md > SHA256SUMS
-      - uses: actions/attest-build-provenance@v2
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag ./*
@@ -162,7 +162,7 @@ jobs:
     env:
       REGISTRY: ${{ vars.REGISTRY }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true

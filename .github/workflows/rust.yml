@@ -16,7 +16,7 @@ jobs:
       pinned: ${{ steps.images.outputs.pinned }}
       oldest: ${{ steps.images.outputs.oldest }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: images

@@ -3,7 +3,7 @@ description: Installs the JDK and the Maven that the tests need. Debian 12's are
 runs:
   using: composite
   steps:
-    - uses: actions/setup-java@v5
+    - uses: actions/setup-java@v6
       with:
         distribution: temurin
         java-version: 25

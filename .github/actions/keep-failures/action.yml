@@ -9,7 +9,7 @@ runs:
         tar --create --gzip --sparse --one-file-system --ignore-failed-read --exclude=engine --files-from=/dev/null \
           --file failures.tar.gz /tmp/ferrokeeper-* target/qualification/*/ferrokeeper-soak-* target/compat/*.xml
       shell: bash
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@v7
       with:
         name: failures-${{ github.job }}-${{ strategy.job-index }}-${{ github.run_attempt }}
         path: failures.tar.gz

@@ -9,11 +9,11 @@ runs:
         micromamba create --yes --prefix "$RUNNER_TEMP/python" --channel conda-forge "python=$(cat .python-version)" pip
         ln -sf "$RUNNER_TEMP/python/bin/python3" /usr/local/bin/python3
       shell: bash
-    - uses: actions/setup-go@v6
+    - uses: actions/setup-go@v7
       with:
         go-version-file: compat-tests/clients/go/go.mod
         cache: false
-    - uses: actions/setup-node@v6
+    - uses: actions/setup-node@v7
       with:
         node-version-file: compat-tests/clients/node/package.json
         package-manager-cache: false

@@ -14,7 +14,7 @@ runs:
         echo /usr/lib/ccache >> "$GITHUB_PATH"
         echo CCACHE_DIR=/var/cache/ccache >> "$GITHUB_ENV"
       shell: bash
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
