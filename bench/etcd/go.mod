@@ -6,6 +6,7 @@ tool go.etcd.io/etcd/server/v3
 
 require go.etcd.io/etcd/client/v3 v3.7.5
 
+// These stay at the versions that this release of etcd ships with, so that the comparison measures what its users run.
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cenkalti/backoff/v5 v5.0.3 // indirect
