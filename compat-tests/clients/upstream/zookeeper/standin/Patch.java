@@ -47,6 +47,9 @@ public final class Patch {
         new ByteBuddy().redefine(ReconfigTest.class)
             .visit(Advice.to(Patch.class).on(named("testNormalOperation")))
             .make().saveIn(directory);
+        new ByteBuddy().redefine(Class.forName("org.apache.zookeeper.server.quorum.QuorumPeerTestBase$Servers"))
+            .visit(Advice.to(BeforeSearch.class).on(named("findLeader")))
+            .make().saveIn(directory);
 
         // The tests' base classes look for the server's JMX beans, which are in another process.
         new ByteBuddy().redefine(JMXEnv.class)
@@ -72,5 +75,13 @@ public final class Patch {
     @Advice.OnMethodExit
     static void afterWait() {
         Peers.refreshAll();
+    }
+
+    /** The advice for a test that looks for the leader as soon as its clients have sessions. */
+    static final class BeforeSearch {
+        @Advice.OnMethodEnter
+        static void refresh() {
+            Peers.refreshAll();
+        }
     }
 }
