@@ -2,6 +2,9 @@
 
 A suite's text file sorts every test class into a section, which is one of RUN or a reason for leaving it out.
 A line `Class#method` overrides the line of its class. SUITE_ARGS is a regular expression that selects by `Class#method`.
+
+Below each declared difference, an indented line `fails at FILE:LINE with MESSAGE` names the only failure that is accepted:
+the stack trace must have that line of the test, and the exception's message must contain that text.
 """
 
 import collections
@@ -9,7 +12,6 @@ import concurrent.futures
 import hashlib
 import os
 import re
-import shlex
 import subprocess
 from pathlib import Path
 from typing import NamedTuple
@@ -31,11 +33,9 @@ APART = "run each method apart"
 RUN = ("run", APART, "standard", RACY)
 # Cases that show a difference which compatibility.md declares. They must fail against Ferrokeeper, and pass against Java.
 DECLARED = "declared difference"
-# The same for a difference that a quick restart hides. Each server starts later than a leader stays without a quorum.
+# The same for a difference that a quick restart hides. No server starts while a leader is still without its quorum.
 DECLARED_IF_SLOW = "declared difference if servers start slowly"
 DIFFERENCES = (DECLARED, DECLARED_IF_SLOW)
-# More than the tests' tick of 4 s.
-START_DELAY_S = 5
 REASONS = ("needs no server", "uses the server's objects", "fails with Java too")
 LEFT_OUT_BY_OUTCOME = {"offline": "needs no server", "skipped": "disabled upstream"}
 
@@ -75,6 +75,23 @@ class Report(NamedTuple):
     details: str
 
 
+class DeclaredFailure(NamedTuple):
+    """How an upstream test fails because of a declared difference."""
+
+    place: str
+    message: str
+
+    def matches(self, report: Report) -> bool:
+        exception, _, trace = report.details.partition("\\n")
+        return report.outcome == "failed" and self.message in exception and f"({self.place})" in trace
+
+
+def declared_failures(path: Path) -> dict[str, DeclaredFailure]:
+    """Maps each class or method in a suite's file to the failure that is declared below it."""
+    found = re.findall(r"^(\S+)\n +fails at (\S+) with (.+)$", path.read_text(), re.M)
+    return {entry: DeclaredFailure(place, message) for entry, place, message in found}
+
+
 def sections(path):
     """Maps each class or method in a suite's file to its section, in the file's order."""
     found, section = {}, None
@@ -83,7 +100,7 @@ def sections(path):
         if entry.startswith("["):
             section = entry.strip("[]")
             assert section in (*RUN, *DIFFERENCES, *REASONS), f"{path}: unknown section {entry}"
-        elif entry:
+        elif entry and not entry.startswith("fails at "):
             assert entry not in found, f"{path}: {entry} is listed twice"
             found[entry] = section
     return found
@@ -104,9 +121,10 @@ class Suite:
         self.sandbox = sandbox
         self.sources = sources
         self.classpath = ":".join([str(compile_stand_ins(name, jars)), str(EMBEDDED / "resources"), *jars])
-        self.program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
-        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={self.program}", *flags]
+        program = java_server(sandbox, jars) if IS_JAVA else FERROKEEPER
+        self.flags = [java.logging_flag(sandbox.path), f"-Dferrokeeper.program={program}", *flags]
         listed = sections(HERE / f"{name}.txt")
+        self.failures = declared_failures(HERE / f"{name}.txt")
         self.order = list(listed)
         self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
 
@@ -138,13 +156,13 @@ class Suite:
             results |= self.run(failed, 1, ISOLATED, suffix="-alone")
 
         declared = [] if IS_JAVA else [results.pop(method) for method in self.select(*DIFFERENCES)]
-        stale = [cases.Case(case.name, "failed", "no difference") for case in declared if case.outcome != "failed"]
+        unexpected = [case for case in declared if case.outcome != "declared"]
 
         left_out = collections.Counter(section for section in self.sections.values() if section in REASONS)
         left_out.update(filter(None, (LEFT_OUT_BY_OUTCOME.get(case.outcome) for case in results.values())))
         print(f"left out: {dict(left_out)}; declared differences: {len(declared)}")
         describe_row(version, left_out=left_out.total(), declared=len(declared))
-        cases.report(subtests, counted(results.values()) + stale)
+        cases.report(subtests, counted(results.values()) + unexpected)
 
     def run(self, methods, jvms_at_once, wrapper, suffix=""):
         """Maps each method to its result. Each class gets a JVM, because tests leave static fields and properties behind."""
@@ -170,7 +188,7 @@ class Suite:
             # They generate many RSA keys, which is slow without the optimising compiler.
             flags.append("-XX:TieredStopAtLevel=4")
         if self.sections[methods[0]] == DECLARED_IF_SLOW:
-            flags.append(f"-Dferrokeeper.program={slow_server(directory, self.program)}")
+            flags.append("-DstartsSlowly=true")
         command = self.java("run", results, methods[0].type, *(method.name for method in methods), flags=flags)
         status = self.sandbox.spawn([*wrapper, *command], log=name, cwd=directory).wait()
 
@@ -184,7 +202,12 @@ class Suite:
         for report in reports:
             if report.outcome == "retried":
                 print(f"retried: {name}#{report.case}")
-        return {method: result_of(method, reports) for method in methods}
+        return {method: self.judge(method, reports) for method in methods}
+
+    def judge(self, method: Method, reports: list[Report]) -> cases.Case:
+        if IS_JAVA or self.sections[method] not in DIFFERENCES:
+            return result_of(method, reports)
+        return result_of_difference(method, reports, self.failures.get(str(method)) or self.failures.get(method.entry))
 
 
 def result_of(method, reports):
@@ -196,6 +219,18 @@ def result_of(method, reports):
         if any(report.outcome == outcome for report in own):
             return cases.Case(str(method), outcome)
     return cases.Case(str(method), "failed", "did not run")
+
+
+def result_of_difference(method: Method, reports: list[Report], failure: DeclaredFailure | None) -> cases.Case:
+    """The outcome is "declared" if each case of the method has failed as declared, and otherwise "failed".
+
+    Such a method has a JVM of its own, so all reports are about it.
+    """
+    if failure and reports and all(map(failure.matches, reports)):
+        return cases.Case(str(method), "declared")
+    expected = f"a failure at {failure.place} with {failure.message!r}" if failure else "a line `fails at` in the list"
+    found = "\n".join(f"{report.case}: {report.outcome} {report.details}" for report in reports) or "no case"
+    return cases.Case(str(method), "failed", f"expected {expected}, but found:\n{found}".replace("\\n", "\n"))
 
 
 def counted(results):
@@ -222,15 +257,7 @@ def java_server(sandbox, jars):
     libraries = (jar for jar in jars if not jar.endswith("-tests.jar"))
     classpath = ":".join([java.classpath(KIND, admin=True), *libraries])
     arguments = f'{options} $provider "${{@:2:$#-2}}" -cp {classpath} {MAIN_CLASS} "${{@: -1}}"'
-    return write_script(sandbox.path / "java-server", f"{UNIFIED_PORT}\nexec java {arguments}")
-
-
-def slow_server(directory, program):
-    """A script that waits, and then starts `program`."""
-    return write_script(directory / "slow-server", f'sleep {START_DELAY_S}\nexec {shlex.quote(str(program))} "$@"')
-
-
-def write_script(path, commands):
-    path.write_text(f"#!/usr/bin/env bash\n{commands}\n")
-    path.chmod(0o755)
-    return path
+    script = sandbox.path / "java-server"
+    script.write_text(f"#!/usr/bin/env bash\n{UNIFIED_PORT}\nexec java {arguments}\n")
+    script.chmod(0o755)
+    return script

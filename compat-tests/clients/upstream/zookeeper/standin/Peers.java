@@ -10,6 +10,8 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Collectors;
 import org.apache.zookeeper.server.ServerCnxnFactory;
 import org.apache.zookeeper.server.SyncRequestProcessor;
 import org.apache.zookeeper.server.quorum.Follower;
@@ -141,6 +143,19 @@ public final class Peers {
 
     public static long getCurrentEpoch(QuorumPeer peer) {
         return SERVERS.get(peer).number("version-2/currentEpoch");
+    }
+
+    /** Waits until each leader that has lost the majority of its members has noticed that, and has given up. */
+    public static void awaitNoLeaderWithoutQuorum() {
+        while (SERVERS.keySet().stream().anyMatch(Peers::leadsWithoutQuorum)) {
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(POLL_MS));
+        }
+    }
+
+    private static boolean leadsWithoutQuorum(QuorumPeer peer) {
+        var running = SERVERS.keySet().stream().filter(Peers::isRunning).map(QuorumPeer::getMyId);
+        return getPeerState(peer) == ServerState.LEADING && !peer.getQuorumVerifier().containsQuorum(
+            running.filter(peer.getVotingView()::containsKey).collect(Collectors.toSet()));
     }
 
     /** Also called when a test has waited for a server, because it may look for the leader right away. */

@@ -58,6 +58,9 @@ public final class Server {
     }
 
     public void start() throws IOException {
+        if (Boolean.getBoolean("startsSlowly")) {
+            Peers.awaitNoLeaderWithoutQuorum();
+        }
         Properties settings = settings();
         logDir = settings.getProperty("dataLogDir", settings.getProperty("dataDir", "")).trim();
         isStopped = false;
