@@ -65,7 +65,10 @@ def uv() -> Path:
 
 def run(*command: str | Path, stdin: str = "") -> str:
     """Runs a command beside pyproject.toml, where uv finds its settings, and returns the output."""
-    return subprocess.run(command, cwd=TESTS, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+    # Checkouts share uv's cache. On a busy machine, another one may compile a package for longer than uv would wait.
+    env = {"UV_LOCK_TIMEOUT": "3600"} | os.environ
+    done = subprocess.run(command, cwd=TESTS, env=env, input=stdin, stdout=subprocess.PIPE, text=True, check=True)
+    return done.stdout
 
 
 if __name__ == "__main__":
