@@ -15,10 +15,10 @@ public class QuorumPeerMain {
         }
 
         Server server = new Server(Path.of(args[0]));
+        // The first peer takes longer to create than a process takes to serve, and a test cannot stop a member without its peer.
+        QuorumPeer peer = server.isMember() ? Peers.of(server) : null;
         server.start();
-        if (server.isMember()) {
-            quorumPeer = Peers.of(server);
-        }
+        quorumPeer = peer;
         server.awaitEnd();
     }
 
