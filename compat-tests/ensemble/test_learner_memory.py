@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from ensemble.test_sync import assert_synced_by, pause_during_snapshot
+from ensemble.syncs import assert_synced_by, pause_during_snapshot
 from harness import trees
 from harness.ports import free_port
 from harness.session import set_body

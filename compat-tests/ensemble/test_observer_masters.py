@@ -4,26 +4,14 @@ import time
 
 import pytest
 
+from ensemble.own_addresses import EnsembleOnOwnAddresses
 from ensemble.scenario import connected
 from harness import trees
-from harness.ensemble import Ensemble, Member
 from harness.ports import free_port
 from harness.session import EPHEMERAL
 from harness.waiting import eventually
 
 pytestmark = pytest.mark.java
-
-
-class MemberOnOwnAddress(Member):
-    """All members have the same observerMasterPort, so each needs its own address."""
-
-    @property
-    def line(self):
-        return super().line.replace("127.0.0.1", f"127.0.0.{self.sid}", 1)
-
-
-class EnsembleOnOwnAddresses(Ensemble):
-    member = MemberOnOwnAddress
 
 
 @pytest.mark.parametrize(

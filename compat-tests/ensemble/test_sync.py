@@ -1,30 +1,16 @@
 """A leader brings a returning follower or observer up to date with DIFF, SNAP or TRUNC."""
 
 import os
-import re
-from pathlib import Path
 
 from ensemble.mixes import mixes
 from ensemble.scenario import super_session
+from ensemble.syncs import assert_synced_by, pause_during_snapshot
 from harness import trees
-from harness.waiting import PATIENCE, eventually
+from harness.waiting import eventually
 from harness.wire import CREATE2, create_body
 
-JAVA_LOG = {
-    "DIFF": "Getting a diff from the leader",
-    "TRUNC": "Truncating log to get in sync",
-    "SNAP": "Getting a snapshot from leader",
-}
 # A snapshot of this tree is far larger than the socket buffers, and only a snapshot queues that many bytes.
 LARGE_ZNODES, LARGE_ZNODE_BYTES = 160, 400_000
-SNAPSHOT_QUEUED_BYTES = 256 << 10
-
-
-def assert_synced_by(server, *methods):
-    if server.kind == "debian":  # has no log
-        return
-    pattern = "|".join(rf"\b{method}\b" if server.kind == "ferrokeeper" else JAVA_LOG[method] for method in methods)
-    eventually(f"{pattern!r} in the log of {server}", lambda: re.search(pattern, server.log()))
 
 
 def assert_synced_from_scratch(server):
@@ -165,31 +151,6 @@ def test_leader_killed_during_snap(start_scenario):
         scenario.restart(leader)
         scenario.compare_trees()
     scenario.finish()
-
-
-def pause_during_snapshot(follower, leader):
-    """Runs the follower in short slices, and leaves it paused once a snapshot is queued for it."""
-
-    def caught():
-        follower.pause()
-        if queued_bytes(leader.quorum_port) > SNAPSHOT_QUEUED_BYTES:
-            return True
-        follower.resume()
-        follower.must_run()
-
-    # On a busy machine the slices leave a starting JVM only a small part of the time.
-    eventually(f"a snapshot for {follower}", caught, 3 * PATIENCE)
-
-
-def queued_bytes(port):
-    """The bytes sent from this port that are still in a send queue or a receive queue."""
-    total = 0
-    for table in "/proc/net/tcp", "/proc/net/tcp6":
-        for line in Path(table).read_text().splitlines()[1:]:
-            local, remote, _, queues = line.split()[1:5]
-            unsent, unread = (int(queue, 16) for queue in queues.split(":"))
-            total += unsent * local.endswith(f":{port:04X}") + unread * remote.endswith(f":{port:04X}")
-    return total
 
 
 class UncommittedTail:

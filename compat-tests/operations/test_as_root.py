@@ -8,11 +8,10 @@ import pytest
 
 from harness.needs import UNSHARE_MOUNTS
 from harness.project import FERROKEEPER
+from operations.service_user import AS_USER, USER, give
 
 pytestmark = pytest.mark.root
 
-USER = 65534
-AS_USER = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"]
 WITHOUT_CAPABILITIES = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
 
 TOOLS = [
@@ -40,10 +39,6 @@ LINKS = [
     ["data/ferrokeeper/log/ack-mark", "data/ferrokeeper/state/db/LOG", "backup/ENSEMBLE.tmp", "new/ENSEMBLE.tmp"],
     ["zoo.cfg.tmp", "zoo.cfg.before-recovery.tmp"],
 ]
-
-
-def give(path, user=USER):
-    subprocess.run(["chown", "-R", f"{user}:{user}", path], check=True)
 
 
 def contents(directory):

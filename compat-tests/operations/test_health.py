@@ -5,84 +5,25 @@ import signal
 
 import pytest
 
-from harness.ensemble import Ensemble, Member
+from harness.ensemble import Ensemble
 from harness.ports import free_port
-from harness.preload import preload_library
 from harness.project import FERROKEEPER, ROOT
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from operations.admin.helpers import HOUR_MS, under_load
+from operations.health import EXIT_CODES, OURS, MemberOnOwnHost, UsualEnsemble, out_of_reach, run, shown
 
-OURS = ["ferrokeeper"] * 3
-EXIT_CODES = {"healthy": 0, "slow": 1, "degraded": 1, "unavailable": 3}
 CERTIFICATES = ROOT / "src/security/testdata"
-
-
-class UsualMember(Member):
-    """As in the usual zoo.cfg: the server.N lines have no client port, and only `srvr` is whitelisted."""
-
-    @property
-    def line(self):
-        return super().line.partition(";")[0]
-
-    def default_settings(self):
-        return super().default_settings() | {"clientPort": self.port, "4lw.commands.whitelist": None}
-
-
-class UsualEnsemble(Ensemble):
-    member = UsualMember
-
-
-class MemberOnOwnHost(UsualMember):
-    def __init__(self, ensemble, sid, *arguments, **options):
-        super().__init__(ensemble, sid, *arguments, **options)
-        self.host = f"127.0.0.{sid + 1}"
-
-    @property
-    def line(self):
-        return super().line.replace("127.0.0.1", self.host)
-
-    @property
-    def address(self):
-        return self.host, self.port
-
-    def default_settings(self):
-        return super().default_settings() | {"clientPortAddress": self.host}
 
 
 class EnsembleOnOwnHosts(Ensemble):
     member = MemberOnOwnHost
 
 
-def run(sandbox, *arguments, **options):
-    return sandbox.run([FERROKEEPER, "ensemble", *arguments], check=False, **options)
-
-
-def shown(sandbox, server, health, states, *arguments, **options):
-    """Repeats the command until it shows this verdict and these states, and returns the JSON."""
-    results = []
-
-    def matches():
-        done = run(sandbox, "--server", server, "--output", "json", *arguments, **options)
-        results.append(result := json.loads(done.stdout))
-        assert done.returncode == EXIT_CODES[result["health"]]
-        return result["health"] == health and [member["state"] for member in result["members"]] == states
-
-    eventually(lambda: f"{health} with {states}, and not {results[-1]}", matches)
-    return results[-1]
-
-
 def wait(sandbox, member):
     done = run(sandbox, "--server", member.connect_string, "--wait", f"{PATIENCE}s")
     assert done.returncode == 0 and done.stdout.startswith("HEALTHY"), done
     return done.stdout
-
-
-def out_of_reach(members):
-    """The environment of a command whose connections to these members' client ports are refused."""
-    closed = free_port()
-    redirects = "".join(f" {member.port}:{closed}" for member in members)
-    return {"LD_PRELOAD": preload_library("redirect"), "REDIRECTS": redirects}
 
 
 def test_any_member_or_its_file_leads_to_all_members(sandbox):

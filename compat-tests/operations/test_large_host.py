@@ -7,7 +7,7 @@ import pytest
 from harness import wire
 from harness.preload import preload_library
 from harness.session import set_body
-from operations.test_memory import MIB, heap_bytes
+from operations.memory import MIB, heap_bytes
 
 CLIENTS, WRITES = 128, 4000
 

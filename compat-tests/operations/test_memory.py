@@ -14,8 +14,8 @@ from harness.server import ferrokeeper
 from harness.session import multi_body, set_body, strings
 from harness.waiting import eventually
 from operations.admin import prometheus
+from operations.memory import MIB, heap_bytes
 
-MIB = 1 << 20
 LIMIT = 128 * MIB
 SMALL = {"memory.limit": "128m"}
 DATA = os.urandom(10_000)
@@ -55,12 +55,6 @@ def fill(server, prefix="/", count=TOO_MANY):
 
 def metric(server, name):
     return int(server.mntr()[f"memory_{name}"])
-
-
-def heap_bytes(server):
-    """The resident memory without the program's code, which the kernel can drop."""
-    status = Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(status.partition("RssAnon:")[2].split()[0]) << 10
 
 
 def assert_only_growth_is_refused(server, victims):

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from ensemble.accidents.test_restores import remove_timeline
+from ensemble.accidents.members import remove_timeline
 from harness.project import FERROKEEPER
 from operations.java_files.files import put_back
 from operations.one_volume import AT_STOP, assert_only_its_log_serves, assert_refused, new_log_dir, stopped_server

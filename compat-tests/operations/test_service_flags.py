@@ -4,7 +4,7 @@ import pytest
 
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
-from security.test_sasl import REQUIRED, SaslEnsemble
+from security.sasl import REQUIRED, SaslEnsemble
 
 TTL_FLAG = "-Dzookeeper.extendedTypesEnabled=true"
 

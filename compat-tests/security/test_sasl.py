@@ -7,46 +7,26 @@ import pytest
 from puresasl.client import SASLClient
 
 from harness import jaas, trees
-from harness.ensemble import Ensemble, Member
 from harness.session import Session
 from harness.waiting import eventually
 from harness.wire import blob
 from security import calls, java_cli
+from security.sasl import (
+    BOB_PASSWORD,
+    CLIENT_ACCOUNTS,
+    ENABLED,
+    LEARNERS_REQUIRE,
+    MEMBER_PASSWORD,
+    NO_FIPS,
+    REQUIRED,
+    SUPER_PASSWORD,
+    WRONG_PASSWORD,
+    SaslEnsemble,
+    quorum_sections,
+)
 from security.servers import SASL_PROVIDER
 
-MEMBER_PASSWORD, WRONG_PASSWORD, BOB_PASSWORD, SUPER_PASSWORD = "mEmbers", r"wRong\"", "b o b", "aDmin"
 SECRETS = [MEMBER_PASSWORD, WRONG_PASSWORD.replace("\\", ""), BOB_PASSWORD, SUPER_PASSWORD]
-CLIENT_ACCOUNTS = jaas.digest(user_bob=BOB_PASSWORD, user_super=SUPER_PASSWORD)
-# Java servers and clients refuse DIGEST-MD5 by default since 3.9.6.
-NO_FIPS = "-Dzookeeper.fips-mode=false"
-
-# The three stages of a rolling upgrade to quorum authentication.
-ENABLED = {"quorum.auth.enableSasl": "true"}
-LEARNERS_REQUIRE = ENABLED | {"quorum.auth.learnerRequireSasl": "true"}
-REQUIRED = LEARNERS_REQUIRE | {"quorum.auth.serverRequireSasl": "true"}
-
-
-def quorum_sections(password=MEMBER_PASSWORD):
-    return {
-        "QuorumServer": jaas.digest(user_member=MEMBER_PASSWORD),
-        "QuorumLearner": jaas.digest(username="member", password=password),
-    }
-
-
-class SaslMember(Member):
-    """Has a JAAS file of its own, which is written at each start."""
-
-    password = MEMBER_PASSWORD
-
-    def spawn(self):
-        self.flags = [jaas.flag(self.directory, **quorum_sections(self.password), Server=CLIENT_ACCOUNTS)]
-        if self.kind != "ferrokeeper":
-            self.flags.append(NO_FIPS)
-        return super().spawn()
-
-
-class SaslEnsemble(Ensemble):
-    member = SaslMember
 
 
 def mix(participants, observers="", release=False):

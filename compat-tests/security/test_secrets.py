@@ -14,7 +14,7 @@ from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.session import EPHEMERAL, SEQUENTIAL
 from harness.waiting import PATIENCE, eventually
 from harness.wire import blob, text
-from operations.test_health import OURS, MemberOnOwnHost, UsualEnsemble, shown
+from operations.health import OURS, MemberOnOwnHost, UsualEnsemble, shown
 from security import calls, peers
 from security.calls import ALL, READ, Caller, acl
 from security.servers import start_sole_member

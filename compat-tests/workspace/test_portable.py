@@ -11,7 +11,7 @@ import pytest
 from harness import cases, python
 from harness.needs import UNSHARE
 from harness.project import ROOT, TARGET, TESTS
-from operations.machines.test_environments import WITH_LOOPBACK
+from operations.machines.environments import WITH_LOOPBACK
 
 # Cargo locks the target directory.
 pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.xdist_group("cargo"), pytest.mark.timeout(9000)]

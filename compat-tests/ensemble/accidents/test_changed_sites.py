@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from ensemble.accidents.test_lost_quorum import (
+from ensemble.accidents.recoveries import (
     RECONFIG,
     create,
     lose,

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from ensemble.test_observer_masters import EnsembleOnOwnAddresses
+from ensemble.own_addresses import EnsembleOnOwnAddresses
 from harness import trees
 from harness.ports import free_port
 from harness.project import FERROKEEPER

@@ -7,11 +7,10 @@ that starts after that election stays out if it is on another branch of the hist
 import random
 import shutil
 import subprocess
-import zlib
 
 import pytest
 
-from ensemble.accidents.test_voters import assert_all_have, start_in_order, wait_stored
+from ensemble.accidents.members import assert_all_have, remove_timeline, start_in_order, wait_stored
 from ensemble.upgrade.previous import previous_release
 from harness.project import FERROKEEPER, SEED
 from harness.waiting import eventually
@@ -116,14 +115,6 @@ def test_restored_members_serve_beside_the_previous_release(sandbox, previous, f
 
 def has_snapshot_with(member, path):
     return any(path.encode() in file.read_bytes() for file in member.data.glob("version-2/snapshot.*[0-9a-f]"))
-
-
-def remove_timeline(member):
-    """Leaves the member record as 0.3.0 writes it."""
-    record = member.data / "version-2/ferrokeeper.identity"
-    lines = record.read_text().splitlines(keepends=True)[1:]
-    text = "".join(line for line in lines if not line.startswith("timeline="))
-    record.write_text(f"crc32={zlib.crc32(text.encode()):08x}\n{text}")
 
 
 @pytest.mark.extended

@@ -3,10 +3,10 @@
 import re
 import shutil
 import socket
-import time
 
 import pytest
 
+from ensemble.accidents.members import assert_all_have, start_in_order, wait_stored
 from harness.ports import free_port
 from harness.relay import MemberRelays
 from harness.server import ferrokeeper
@@ -17,30 +17,9 @@ from operations.java_files.files import put_back
 THREE = ["ferrokeeper"] * 3
 
 
-def wait_stored(member, line):
-    record = member.data / "version-2/ferrokeeper.identity"
-    eventually(f"{line} in {record}", lambda: record.exists() and line in record.read_text().splitlines())
-
-
 def wait_until_all_know_each_other(ensemble):
     for member in ensemble:
         wait_stored(member, "had-data=1,2,3")
-
-
-def start_in_order(*members):
-    """Gives each member time to meet those that run. Nothing shows that an election has had no result."""
-    for member in members:
-        member.spawn()
-        eventually(f"{member} to start", lambda: member.four_letter("ruok"))
-        time.sleep(1.5)
-
-
-def assert_all_have(ensemble, path):
-    for member in ensemble:
-        session = member.session()
-        session.sync()
-        assert session.exists(path), f"{member} lacks {path}"
-        session.close()
 
 
 @pytest.mark.parametrize("is_restored", [False, True], ids=["empty", "restored"])

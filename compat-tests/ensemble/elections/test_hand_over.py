@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from ensemble.test_observer_masters import EnsembleOnOwnAddresses
+from ensemble.own_addresses import EnsembleOnOwnAddresses
 from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD

@@ -9,11 +9,10 @@ from ensemble.elections.applications import JavaApplications
 from ensemble.elections.audit import Writes, applied, holders, write_violations
 from ensemble.elections.workload import LONG_SESSION_MS, Workload
 from harness.ensemble import OVERDUE
-from harness.project import FERROKEEPER
 from harness.relay import MemberRelays
 from harness.sandbox import Sandbox
-from harness.server import SUPER_PASSWORD
 from harness.waiting import eventually
+from operations.members.tool import hand_over
 
 THREE = ["ferrokeeper"] * 3
 # With this syncLimit, ZooKeeper's rules would let a member that is cut off answer pings for 30 s. No test
@@ -95,16 +94,6 @@ def test_clients_of_survivors_notice_nothing(role, fault, timing):
         return workload, planned_epoch
 
     assert_unnoticed(f"{role}-{fault}", scenario, must_resend=role == "leader" and fault in ("frozen", "cut"))
-
-
-def hand_over(sandbox, successor):
-    """Repeats the command if the leader refuses: on a starved machine the successor may lag."""
-    command = [FERROKEEPER, "ensemble", "move-leader", "--server", successor.connect_string, "--to", successor.sid]
-    command += ["--auth", f"digest:{SUPER_PASSWORD}"]
-    eventually(
-        f"{successor} to lead",
-        lambda: successor.mode() == "leader" or sandbox.run(command, check=False).returncode == 0,
-    )
 
 
 @pytest.mark.java

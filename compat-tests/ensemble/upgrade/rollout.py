@@ -7,7 +7,6 @@ import signal
 from collections import Counter
 
 from ensemble.elections.applications import JavaApplications
-from ensemble.elections.test_real_clients import hand_over
 from ensemble.histories.checkers import linearizability
 from ensemble.histories.history import select
 from ensemble.histories.recorders import MovingRegister, Pair, Register
@@ -18,6 +17,7 @@ from harness.relay import MemberRelays
 from harness.server import SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from harness.wire import PING, Lost
+from operations.members.tool import hand_over
 
 SESSION_MS = 60_000  # No session of a running client may expire.
 PROFILE = SCENARIO._replace(

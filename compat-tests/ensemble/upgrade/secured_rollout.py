@@ -15,8 +15,8 @@ from harness.authority import Authority
 from harness.waiting import PATIENCE, eventually
 from harness.wire import NODE_EXISTS, Lost
 from security import calls
+from security.sasl import NO_FIPS, REQUIRED, quorum_sections
 from security.servers import SASL_PROVIDER
-from security.test_sasl import NO_FIPS, REQUIRED, quorum_sections
 
 
 class SecuredRollout(Rollout):

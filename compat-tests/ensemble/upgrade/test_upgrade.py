@@ -12,8 +12,8 @@ from ensemble.upgrade.rollout import Fallback, Rollout
 from ensemble.upgrade.secured_rollout import SecuredRollout
 from harness import trees
 from harness.project import FERROKEEPER
+from operations.health import out_of_reach, shown
 from operations.one_volume import assert_only_its_log_serves, stopped_server
-from operations.test_health import out_of_reach, shown
 from operations.tree.raises import assert_raises
 
 # The timeout includes the build of the previous release, beside other tests.

@@ -8,75 +8,29 @@ import random
 import re
 import shutil
 import struct
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from harness.project import FERROKEEPER, SEED
+from harness.project import SEED
 from harness.server import Server
-from harness.session import set_body
 from harness.waiting import eventually
-from harness.wire import DELETE, SET, Lost, text
+from harness.wire import DELETE, Lost, text
+from operations.backup.backups import (
+    ENSEMBLE_SETTINGS,
+    SESSION_MS,
+    SETTINGS,
+    Writer,
+    empty_server,
+    fails,
+    read_tree,
+    restored_tree,
+    succeeds,
+)
 
 pytestmark = pytest.mark.xdist_group("backup")
-
-ZNODES = 20
-# No session expires during a test.
-SESSION_MS = 600_000
-SETTINGS = {"maxSessionTimeout": SESSION_MS}
-ENSEMBLE_SETTINGS = SETTINGS | {"tickTime": 2000, "initLimit": 10, "syncLimit": 5}
-
-
-class Write(NamedTuple):
-    zxid: int
-    time: int
-    path: str
-    data: bytes
-
-
-class Writer:
-    """Updates znodes in turn, and records every acknowledged write."""
-
-    def __init__(self, server):
-        self.connection = server.connect(SESSION_MS)
-        self.initial_tree = {f"/n{number}": b"0" for number in range(ZNODES)}
-        for path, data in self.initial_tree.items():
-            self.connection.create(path, data)
-        self.initial_zxid = self.connection.last_zxid
-        self.writes = []
-
-    @contextlib.contextmanager
-    def running(self):
-        stop = threading.Event()
-        with ThreadPoolExecutor() as pool:
-            self.task = pool.submit(self.write_until, stop)
-            try:
-                yield
-            finally:
-                stop.set()
-                self.task.result()
-
-    def write_until(self, stop):
-        while not stop.is_set():
-            count = len(self.writes) + 1
-            path, data = f"/n{count % ZNODES}", b"%d " % count + b"x" * (count % 500)
-            error, reply = self.connection.call(SET, set_body(path, data, -1))
-            assert error == 0
-            self.writes.append(Write(self.connection.last_zxid, reply.stat().mtime, path, data))
-
-    def write_for(self, seconds):
-        """Lets the writer run for this long, and then for 20 more writes."""
-        time.sleep(seconds)
-        count = len(self.writes) + 20
-        eventually("more writes", lambda: len(self.writes) >= count or self.task.done())
-
-    def tree(self, included=lambda write: True):
-        """The data of the znodes after the included writes."""
-        return self.initial_tree | {write.path: write.data for write in self.writes if included(write)}
 
 
 class Backup(NamedTuple):
@@ -101,28 +55,9 @@ def backup(module_sandbox):
     return Backup(directory, server, writer, outputs, first_zxid)
 
 
-def succeeds(sandbox, *arguments):
-    """Runs a subcommand, and returns its standard output."""
-    return sandbox.run([FERROKEEPER, *arguments]).stdout
-
-
-def fails(sandbox, *arguments):
-    """Runs a subcommand that must exit with status 1, and returns its error output."""
-    done = sandbox.run([FERROKEEPER, *arguments], check=False)
-    assert done.returncode == 1, done
-    return done.stderr
-
-
 def back_up(sandbox, server, directory):
     """Returns the last zxid in the backup."""
     return int(re.search(r"up to zxid (0x[0-9a-f]+)", succeeds(sandbox, "backup", server.config, directory))[1], 16)
-
-
-def empty_server(sandbox):
-    """A server that has a zoo.cfg, and has never run."""
-    server = sandbox.server(SETTINGS, "ferrokeeper", start=False)
-    server.configure()
-    return server
 
 
 def stopped_server(sandbox, path, data):
@@ -131,21 +66,6 @@ def stopped_server(sandbox, path, data):
     server.connect().create(path, data)
     server.stop()
     return server
-
-
-def read_tree(server):
-    connection = server.connect()
-    tree = {f"/{name}": connection.read(f"/{name}")[0] for name in connection.children("/") if name != "zookeeper"}
-    connection.close()
-    return tree
-
-
-def restored_tree(sandbox, directory, *options):
-    server = empty_server(sandbox)
-    succeeds(sandbox, "restore", directory, server.config, *options)
-    tree = read_tree(server.start())
-    server.stop()
-    return tree
 
 
 # -- a standalone server --

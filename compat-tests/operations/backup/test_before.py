@@ -6,7 +6,7 @@ import pytest
 
 from harness.project import FERROKEEPER
 from harness.server import ferrokeeper
-from operations.backup.test_backup import SESSION_MS, empty_server, fails, restored_tree, succeeds
+from operations.backup.backups import SESSION_MS, empty_server, fails, restored_tree, succeeds
 
 
 @pytest.mark.extended

@@ -3,7 +3,7 @@
 import re
 
 from ensemble.endurance.members import Clock
-from operations.backup.test_backup import SESSION_MS, SETTINGS, empty_server, fails, restored_tree, succeeds
+from operations.backup.backups import SESSION_MS, SETTINGS, empty_server, fails, restored_tree, succeeds
 
 
 def test_write_under_a_slow_clock_makes_the_time_ambiguous(sandbox, start_server):

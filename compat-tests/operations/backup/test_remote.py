@@ -14,7 +14,7 @@ from harness.server import SUPER_DIGEST, SUPER_PASSWORD, ferrokeeper
 from harness.session import set_body
 from harness.waiting import eventually
 from harness.wire import DELETE, SET
-from operations.backup.test_backup import (
+from operations.backup.backups import (
     ENSEMBLE_SETTINGS,
     SESSION_MS,
     SETTINGS,

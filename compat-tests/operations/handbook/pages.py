@@ -62,3 +62,9 @@ def save_programs(page, language, directory):
     for block in blocks(page):
         if block.info == [language]:
             (directory / block.code.split()[1]).write_text(block.code)
+
+
+def first_commands(page):
+    """The blocks with which a new user first writes, reads and restores a znode."""
+    sections = ("write-and-read-a-znode", "delete-it-and-get-it-back")
+    return [block for block in blocks(page) if block.section in sections]

@@ -3,9 +3,8 @@
 import pytest
 
 from operations.handbook.output import Recorder, masked
-from operations.handbook.pages import HANDBOOK, PAGES, README, blocks
+from operations.handbook.pages import HANDBOOK, PAGES, README, blocks, first_commands
 from operations.handbook.procedures import SCENARIOS, procedures, recorded_in
-from operations.handbook.test_quick_start import first_commands
 
 pytestmark = pytest.mark.standard
 

@@ -12,7 +12,7 @@ from ensemble.java_client import curator_classpath
 from harness import java
 from harness.needs import UNSHARE
 from harness.project import FERROKEEPER
-from operations.handbook.pages import HANDBOOK, PAGES, README, blocks
+from operations.handbook.pages import HANDBOOK, PAGES, README, blocks, first_commands
 
 WITH_SERVER = """
 ip link set lo up
@@ -36,11 +36,6 @@ def code(section, language):
     found = [block.code for block in blocks(README) if (block.section, block.info) == (section, [language])]
     assert found
     return "".join(found)
-
-
-def first_commands(page):
-    sections = ("write-and-read-a-znode", "delete-it-and-get-it-back")
-    return [block for block in blocks(page) if block.section in sections]
 
 
 def output(sandbox, *command):

@@ -17,6 +17,8 @@ from harness.relay import MemberRelays
 UNKNOWN_USER = 1000660000  # as OpenShift assigns them
 X86_64_V2 = "qemu64,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3"
 GVISOR = ("runsc", "--network=none", "--ignore-cgroups", "do", "--force-overlay=false")
+# Runs the command that follows in a new network namespace, whose loopback interface is down at first.
+WITH_LOOPBACK = ["sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$@"', "sh"]
 
 
 class Environment(NamedTuple):

@@ -7,9 +7,7 @@ import pytest
 
 from harness.needs import UNSHARE
 from harness.project import ROOT, TESTS
-from operations.machines.environments import ENVIRONMENTS
-
-WITH_LOOPBACK = ["sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$@"', "sh"]
+from operations.machines.environments import ENVIRONMENTS, WITH_LOOPBACK
 
 
 def case(name):

@@ -43,3 +43,13 @@ class Tool:
             return why in done.stderr
 
         return self.until(arguments, is_refused)
+
+
+def hand_over(sandbox, successor):
+    """Repeats the command if the leader refuses: on a starved machine the successor may lag."""
+    command = [FERROKEEPER, "ensemble", "move-leader", "--server", successor.connect_string, "--to", successor.sid]
+    command += ["--auth", f"digest:{SUPER_PASSWORD}"]
+    eventually(
+        f"{successor} to lead",
+        lambda: successor.mode() == "leader" or sandbox.run(command, check=False).returncode == 0,
+    )

@@ -19,7 +19,7 @@ from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
 from harness.session import set_body
 from harness.wire import SET
-from operations.test_as_root import AS_USER, give
+from operations.service_user import AS_USER, give
 
 TOP = "/app"
 # A purge keeps 500 transactions, which the clients never write. Stepping this counter would write several times as

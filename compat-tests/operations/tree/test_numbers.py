@@ -25,7 +25,7 @@ from operations.tree.raises import (
     numbers,
     raise_number,
 )
-from operations.tree.test_tree import BOB, CREATE_CONTAINER, FAILED, INCOMPLETE, SUPER, Site
+from operations.tree.site import BOB, CREATE_CONTAINER, FAILED, INCOMPLETE, SUPER, Site
 from operations.trial.recording import trial
 
 BAD_ARGUMENTS, NO_AUTH, NO_CHILDREN = -8, -102, -108

@@ -85,3 +85,12 @@ class TlsServer(Server):
 
     def accepts(self, name):
         return accepts(self.secure_port, client_context(name))
+
+
+def quorum_settings(name="server", ssl_quorum="true", port_unification="false"):
+    settings = {
+        "sslQuorum": ssl_quorum,
+        "portUnification": port_unification,
+        "quorumCnxnTimeoutMs": 30000,  # A JVM's first handshake takes seconds on few cores.
+    }
+    return settings | NETTY | store_settings(f"{name}.jks", "ca.jks", "ssl.quorum")

@@ -11,20 +11,11 @@ from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, four_letter
 from harness.waiting import eventually
 from security.tls import pki
-from security.tls.stores import NETTY, accepts, client_context, connect, listens, store_settings
+from security.tls.stores import NETTY, accepts, client_context, connect, listens, quorum_settings, store_settings
 
 pytestmark = [pytest.mark.java, pytest.mark.openssl]
 
 BAD_ARGUMENTS = -8
-
-
-def quorum_settings(name="server", ssl_quorum="true", port_unification="false"):
-    settings = {
-        "sslQuorum": ssl_quorum,
-        "portUnification": port_unification,
-        "quorumCnxnTimeoutMs": 30000,  # A JVM's first handshake takes seconds on few cores.
-    }
-    return settings | NETTY | store_settings(f"{name}.jks", "ca.jks", "ssl.quorum")
 
 
 def check_replication(ensemble, prefix):

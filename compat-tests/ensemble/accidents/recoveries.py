@@ -1,0 +1,58 @@
+"""Loses members for good, and runs `ferrokeeper ensemble recover` on a survivor."""
+
+from harness.project import FERROKEEPER
+from harness.server import ferrokeeper
+from harness.waiting import eventually
+
+RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
+
+
+def start(sandbox, voters=3, observers=0, settings=None):
+    """An ensemble in which every member has /kept."""
+    ensemble = sandbox.ensemble(["ferrokeeper"] * voters, ["ferrokeeper"] * observers, settings)
+    create(ensemble, "/kept")
+    return ensemble
+
+
+def create(ensemble, path):
+    ensemble.leader().connect().create(path)
+    ensemble.wait_equal_zxid()
+
+
+def lose(*members):
+    for member in members:
+        member.kill()
+    for member in members:
+        member.wipe()
+
+
+def recover(member, *options):
+    output = ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
+    assert "--dry-run" in options or "help recovery lost-quorum" in output
+    return output
+
+
+def refusal(sandbox, member, *options, answer="yes\n"):
+    done = sandbox.run([FERROKEEPER, "ensemble", "recover", member.config, *options], check=False, input=answer)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def wait_looking(member):
+    eventually(f"{member} to run without a leader", lambda: "not currently" in (member.four_letter("srvr") or ""))
+
+
+def wait_znodes(members, *names):
+    """Waits until these are the children of the root at each member."""
+    for member in members:
+
+        def children():
+            member.must_run()
+            if not member.mode():
+                return None
+            session = member.session()
+            found = set(session.children("/"))
+            session.close()
+            return found - {"zookeeper"}
+
+        eventually(lambda: f"{names} at {member}, not {children()}", lambda: children() == set(names), interval=0.1)

@@ -1,0 +1,11 @@
+"""Measures a server's memory."""
+
+from pathlib import Path
+
+MIB = 1 << 20
+
+
+def heap_bytes(server):
+    """The resident memory without the program's code, which the kernel can drop."""
+    status = Path(f"/proc/{server.process.pid}/status").read_text()
+    return int(status.partition("RssAnon:")[2].split()[0]) << 10

@@ -1,0 +1,10 @@
+"""The unprivileged user who owns the data and runs the server, while the tools run as root."""
+
+import subprocess
+
+USER = 65534
+AS_USER = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"]
+
+
+def give(path, user=USER):
+    subprocess.run(["chown", "-R", f"{user}:{user}", path], check=True)
