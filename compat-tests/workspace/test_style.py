@@ -1,5 +1,6 @@
 """Formatting and lints that need no build."""
 
+import ast
 import os
 import re
 import sys
@@ -97,6 +98,26 @@ def test_uv_lock_matches_pyproject(sandbox):
     # Without a mirror that the user has configured, which uv would want to write into the lock file.
     without_mirror = ["env", "--unset=UV_DEFAULT_INDEX", "--unset=UV_INDEX_URL", f"XDG_CONFIG_HOME={sandbox.path}"]
     sandbox.run([*without_mirror, python.uv(), "lock", "--check", "--offline", "--python", sys.executable], cwd=TESTS)
+
+
+def imports_of_tests(source):
+    """The numbers of the lines that import a test module, or something from one."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import | ast.ImportFrom) and re.search(r"\btest_", ast.unparse(node)):
+            yield node.lineno
+
+
+def test_imports_of_tests_are_found():
+    found = ["from a.test_b import c", "from a import b, test_c", "import test_a", "from .test_a import b"]
+    allowed = ["from a.latest_b import c", "import pytest_timeout", "# import test_a"]
+    assert list(imports_of_tests("\n".join(found + allowed))) == [1, 2, 3, 4]
+
+
+def test_nothing_imports_a_test_module():
+    """What two test modules need belongs in a module of its own beside them, or in a conftest.py if it is a fixture."""
+    files = {file: Path(file).read_text() for file in project_files(".py", "python3")}
+    assert __file__ in files
+    assert not [f"{file}:{number}" for file, source in files.items() for number in imports_of_tests(source)]
 
 
 @pytest.mark.shellcheck
