@@ -4,9 +4,13 @@ import os
 import re
 import shlex
 import xml.etree.ElementTree as ElementTree
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+
+from harness.types import Completed
 
 # Additional arguments for the suite's own runner, usually to select cases: SUITE_ARGS="-k test_lock".
 SUITE_ARGS = shlex.split(os.environ.get("SUITE_ARGS", ""))
@@ -18,7 +22,7 @@ class Case(NamedTuple):
     details: str = ""
 
 
-def report(subtests, cases, done=None):
+def report(subtests: pytest.Subtests, cases: Iterable[Case], done: Completed | None = None) -> None:
     """Makes a subtest of each case. Fails if none ran, or if the process `done` failed although no case did."""
     cases = list(cases)
     for case in cases:
@@ -35,7 +39,7 @@ def report(subtests, cases, done=None):
         pytest.fail(f"no case ran\n{output}", pytrace=False)
 
 
-def from_junit(*files):
+def from_junit(*files: Path) -> Iterator[Case]:
     for file in files:
         for case in ElementTree.parse(file).iter("testcase"):
             name = ".".join(filter(None, (case.get("classname"), case.get("name"))))
@@ -48,7 +52,7 @@ def from_junit(*files):
             yield Case(name, outcome, details)
 
 
-def from_libtest(output):
+def from_libtest(output: str) -> Iterator[Case]:
     """The cases in the standard output of Rust's test runner."""
     captured = dict(
         re.findall(r"^---- (.+?) stdout ----\n(.*?)(?=^---- |^failures:$|^successes:$)", output, re.M | re.S)

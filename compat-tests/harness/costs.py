@@ -2,6 +2,7 @@
 
 import collections
 import os
+from typing import cast
 
 import pytest
 
@@ -9,7 +10,7 @@ import pytest
 LISTED_FROM_S = 30
 
 
-def cpu_seconds():
+def cpu_seconds() -> float:
     """The CPU time of this process, and of those descendants that have ended and were waited for."""
     times = os.times()
     return times.user + times.system + times.children_user + times.children_system
@@ -18,19 +19,20 @@ def cpu_seconds():
 class Costs:
     """A pytest plugin that sums the time of the tests in each directory."""
 
-    def __init__(self):
-        self.elapsed = collections.Counter()
-        self.cpu = collections.Counter()
+    def __init__(self) -> None:
+        self.elapsed = collections.defaultdict[str, float](float)
+        self.cpu = collections.defaultdict[str, float](float)
 
-    def pytest_runtest_logreport(self, report):
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not isinstance(report, pytest.SubtestReport):
             directory = os.path.dirname(report.fspath)
             self.elapsed[directory] += report.duration
-            self.cpu[directory] += dict(report.user_properties).get("cpu_seconds", 0)
+            self.cpu[directory] += cast(float, dict(report.user_properties).get("cpu_seconds", 0))
 
-    def pytest_terminal_summary(self, terminalreporter):
-        rows = [(name, seconds, self.cpu[name]) for name, seconds in self.elapsed.most_common()]
-        rows.append(("all", self.elapsed.total(), self.cpu.total()))
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        rows = [(name, seconds, self.cpu[name]) for name, seconds in self.elapsed.items()]
+        rows.sort(key=lambda row: row[1], reverse=True)
+        rows.append(("all", sum(self.elapsed.values()), sum(self.cpu.values())))
         if listed := [row for row in rows if row[1] >= LISTED_FROM_S]:
             terminalreporter.section("minutes, summed over the workers")
             for name, elapsed, cpu in listed:

@@ -30,23 +30,23 @@ PANIC = b"ferrokeeper is aborting"
 EXIT_IS_JUDGED = {"HARNESS_JUDGES_EXIT": "1"}
 
 
-def is_fatal(status):
+def is_fatal(status: int) -> bool:
     """Whether an exit status stands for a fatal signal, as Python or a shell reports that."""
     return -status in FATAL_SIGNALS or status - 128 in FATAL_SIGNALS
 
 
-def may_follow(status, sent):
+def may_follow(status: int, sent: int) -> bool:
     """Whether a healthy process can end with this status after the signal `sent`."""
     return status in (0, -sent, 128 + sent)
 
 
 class CrashLog:
-    def __init__(self):
+    def __init__(self) -> None:
         self.path = Path(os.environ.get("HARNESS_CRASH_LOG") or self.create())
         self.taken_bytes = self.path.stat().st_size
 
     @staticmethod
-    def create():
+    def create() -> Path:
         """Puts the log and the library into a directory that processes of other users can reach too."""
         directory = Path(tempfile.mkdtemp(prefix="crashes-"))
         atexit.register(shutil.rmtree, directory)
@@ -57,7 +57,7 @@ class CrashLog:
         directory.chmod(0o711)
         return path
 
-    def watching(self, environment):
+    def watching(self, environment: dict[str, str]) -> dict[str, str]:
         """Adds crashes.c to the environment of a new process."""
         libraries = [*environment.get("LD_PRELOAD", "").split(), str(self.path.with_name("crashes.so"))]
         return environment | {
@@ -66,11 +66,11 @@ class CrashLog:
             "HARNESS_PROGRAM": os.path.realpath(FERROKEEPER),
         }
 
-    def record(self, text):
+    def record(self, text: str) -> None:
         with open(self.path, "a") as file:
             file.write(f"{text}\n")
 
-    def take(self):
+    def take(self) -> list[str]:
         """The lines since the last call in this process."""
         new = self.path.read_bytes()[self.taken_bytes :]
         self.taken_bytes += len(new)
@@ -80,13 +80,13 @@ class CrashLog:
 crash_log = functools.cache(CrashLog)
 
 
-def panics(directory):
+def panics(directory: Path) -> list[str]:
     """Describes the first panic of each log below the directory."""
     paths = (Path(parent, name) for parent, _, names in os.walk(directory) for name in names)
     return [f"{path}: {panic}" for path in paths if path.suffix in (".log", ".out") and (panic := first_panic(path))]
 
 
-def first_panic(path):
+def first_panic(path: Path) -> str | None:
     """The message and the start of the backtrace, or None."""
     if not path.is_file() or not path.stat().st_size:
         return None

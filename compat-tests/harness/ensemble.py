@@ -2,16 +2,19 @@
 
 import re
 import shutil
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
 from harness.ports import free_ports
 from harness.server import SUPER_DIGEST, Server, four_letter
+from harness.types import Settings, StrPath
 from harness.waiting import eventually
 
 # In the log of a member that closes connections, because an election has outlasted their hold.
 OVERDUE = "no contact with a quorum"
 
-SETTINGS = {
+SETTINGS: Settings = {
     "tickTime": 500,
     "initLimit": 40,
     "syncLimit": 10,
@@ -27,27 +30,27 @@ SETTINGS = {
 class Member(Server):
     """A server of an ensemble. Its own `settings` override those of the ensemble."""
 
-    def __init__(self, ensemble, sid, kind, role="participant", **options):
+    def __init__(self, ensemble: Ensemble, sid: int, kind: str, role: str = "participant", **options: Any) -> None:
         super().__init__(ensemble.directory / f"server{sid}", kind, **options)
         self.ensemble, self.sid, self.role = ensemble, sid, role
         self.quorum_port, self.election_port = free_ports(2)
         # For trees.py: digest mismatches that were counted while a snapshot was completed.
-        self.excused_at = None
+        self.excused_at: tuple[int, int] | None = None
         self.excused = 0
         self.forgotten = 0
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"server {self.sid} ({self.kind}, {self.role}, client port {self.port})"
 
     @property
-    def line(self):
+    def line(self) -> str:
         """The member's line in zoo.cfg and in a reconfig request."""
         return f"server.{self.sid}=127.0.0.1:{self.quorum_port}:{self.election_port}:{self.role};127.0.0.1:{self.port}"
 
-    def default_settings(self):
+    def default_settings(self) -> Settings:
         return self.ensemble.settings
 
-    def configure(self, members=None):
+    def configure(self, members: Iterable[Member] | None = None) -> None:
         """Writes myid, and zoo.cfg with these members or with all of the ensemble."""
         for file in self.directory.glob("zoo.cfg*"):
             file.unlink()
@@ -56,16 +59,16 @@ class Member(Server):
             file.writelines(f"{member.line}\n" for member in members or self.ensemble)
         self.write_myid()
 
-    def write_myid(self):
+    def write_myid(self) -> None:
         self.data.mkdir(parents=True, exist_ok=True)
         (self.data / "myid").write_text(f"{self.sid}\n")
 
-    def wipe(self):
+    def wipe(self) -> None:
         """Deletes everything but myid."""
         super().wipe()
         self.write_myid()
 
-    def replace(self, kind, keep_data=False):
+    def replace(self, kind: str, keep_data: bool = False) -> None:
         """Puts another implementation in the place of the stopped server, with a new zoo.cfg."""
         assert self.process is None, f"{self} is running"
         self.kind = kind
@@ -73,26 +76,26 @@ class Member(Server):
             shutil.rmtree(self.data)
         self.configure()
 
-    def take_over(self, kind):
+    def take_over(self, kind: str) -> None:
         """Puts another implementation in the place of the stopped server, with its zoo.cfg and without data."""
         self.wipe()
         self.kind = kind
 
-    def wait_position(self, voter, zxid):
+    def wait_position(self, voter: Member, zxid: int) -> None:
         """Waits until this member has stored that the voter has reached the zxid, and so would detect older data."""
 
-        def position():
+        def position() -> int:
             record = (self.data / "version-2/ferrokeeper.identity").read_text()
             found = re.search(rf"reached=.*\b{voter.sid}:(\d+)", record)
             return int(found[1]) if found else 0
 
         eventually(f"{self} to store the position {zxid:#x} of {voter}", lambda: position() >= zxid)
 
-    def four_letter(self, word):
+    def four_letter(self, word: str) -> str | None:
         # A member without a quorum may accept the connection and never respond.
         return four_letter(self.address, word)
 
-    def must_run(self):
+    def must_run(self) -> None:
         """Restarts a Java server that hit a known defect of 3.9, as a supervisor would.
 
         The defect: if the role ends while the CommitProcessor has applied a transaction and not yet cached it for
@@ -106,51 +109,63 @@ class Member(Server):
         super().must_run()
 
 
-class Ensemble:
+# The class of an ensemble's members. It is covariant, so that a function for an `Ensemble` takes every subclass too.
+M = TypeVar("M", bound=Member, default=Member, covariant=True)
+
+
+class Ensemble(Generic[M]):
     """The first of `kinds` gets the highest id among the participants, and so leads at first.
 
-    `settings` go into every member's zoo.cfg, and `options` to every `Server`.
+    `settings` go into every member's zoo.cfg, and `options` to every `Server`. For members of another class, a
+    subclass of `Ensemble[ThatClass]` sets `member = ThatClass`.
     """
 
-    member = Member
+    member: ClassVar[type[Member]] = Member
 
-    def __init__(self, directory, kinds, observers=(), settings=None, **options):
+    def __init__(
+        self,
+        directory: StrPath,
+        kinds: Sequence[str],
+        observers: Sequence[str] = (),
+        settings: Settings | None = None,
+        **options: Any,
+    ) -> None:
         self.directory = Path(directory)
         self.directory.mkdir(parents=True, exist_ok=True)
         self.settings = SETTINGS | (settings or {})
         self.options = options
-        self.servers = {}
+        self.servers: dict[int, M] = {}
         for kind in reversed(kinds):
             self.add(kind)
         for kind in observers:
             self.add(kind, "observer")
 
-    def add(self, kind, role="participant"):
+    def add(self, kind: str, role: str = "participant") -> M:
         """Adds a member that is not started, and that the running members do not know."""
         sid = max(self.servers, default=0) + 1
-        self.servers[sid] = self.member(self, sid, kind, role, **self.options)
+        self.servers[sid] = cast(M, self.member(self, sid, kind, role, **self.options))
         return self.servers[sid]
 
-    def __iter__(self):
+    def __iter__(self) -> Iterator[M]:
         return iter(list(self.servers.values()))
 
-    def __getitem__(self, sid):
+    def __getitem__(self, sid: int) -> M:
         return self.servers[sid]
 
     @property
-    def connect_string(self):
+    def connect_string(self) -> str:
         return ",".join(server.connect_string for server in self)
 
-    def participants(self):
+    def participants(self) -> Sequence[M]:
         return [server for server in self if server.role == "participant"]
 
-    def observers(self):
+    def observers(self) -> Sequence[M]:
         return [server for server in self if server.role == "observer"]
 
-    def running(self):
+    def running(self) -> Sequence[M]:
         return [server for server in self if server.process]
 
-    def start(self):
+    def start(self) -> Self:
         """Starts a bare majority first, so that the highest id leads, and then the others."""
         participants = self.participants()
         for server in reversed(participants[-(len(participants) // 2 + 1) :]):
@@ -164,41 +179,41 @@ class Ensemble:
         self.wait_serving()
         return self
 
-    def wait_serving(self, *servers):
+    def wait_serving(self, *servers: Member) -> None:
         """Waits until these members (default: all that run) serve in their roles."""
         wanted = servers or [server for server in self.running() if not server.paused]
 
-        def serves(server):
+        def serves(server: Member) -> bool:
             mode = server.mode()
             return mode not in (None, "read-only") and (mode == "observer") == (server.role == "observer")
 
-        def all_serve():
+        def all_serve() -> bool:
             for server in wanted:
                 server.must_run()
             return all(map(serves, wanted))
 
         eventually(lambda: "members to serve: " + ", ".join(f"{server}: {server.mode()}" for server in self), all_serve)
 
-    def leader(self):
+    def leader(self) -> M:
         """Waits until exactly one member leads, and returns that member."""
 
-        def only_leader():
+        def only_leader() -> M | None:
             leaders = [server for server in self.running() if server.mode() == "leader"]
             return leaders[0] if len(leaders) == 1 else None
 
         return eventually("a leader", only_leader)
 
-    def followers(self):
+    def followers(self) -> Sequence[M]:
         leader = self.leader()
         return [server for server in self.participants() if server is not leader and server.process]
 
-    def wait_equal_zxid(self):
+    def wait_equal_zxid(self) -> int:
         """Waits until all running members report one zxid, and returns that zxid. Needs a pause in the writes.
 
         Afterwards the Ferrokeeper members also have that zxid in their files.
         """
 
-        def common_zxid():
+        def common_zxid() -> int | None:
             zxids = {server.zxid() for server in self.running()}
             return zxids.pop() if len(zxids) == 1 and -1 not in zxids else None
 
@@ -210,6 +225,6 @@ class Ensemble:
             server.wait_logged()
         return zxid
 
-    def kill(self):
+    def kill(self) -> None:
         for server in self:
             server.kill()

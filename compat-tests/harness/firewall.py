@@ -3,16 +3,20 @@
 import contextlib
 import os
 import subprocess
+from collections.abc import Generator
+
+from harness.ensemble import Ensemble
+from harness.types import StrPath
 
 ENVIRONMENT = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}
 
 
-def run(*command):
+def run(*command: StrPath) -> str:
     return subprocess.run(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
 @contextlib.contextmanager
-def outage(ensemble):
+def outage(ensemble: Ensemble) -> Generator[None]:
     """No packet passes between the members, and no sender is told. Clients still reach every member."""
     ports = ", ".join(f"{member.quorum_port}, {member.election_port}" for member in ensemble)
     rules = "".join(f"tcp {end} {{ {ports} }} drop; " for end in ("sport", "dport"))

@@ -4,6 +4,7 @@ import functools
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 from harness.project import cached, lock
 
@@ -44,25 +45,25 @@ LOGBACK = """<configuration>
 
 
 @functools.cache
-def jdk_version():
+def jdk_version() -> str:
     """Identifies the JDK on the PATH. It belongs in the key of cached files that only this JDK can read."""
     return subprocess.run(["java", "--version"], capture_output=True, text=True, check=True).stdout
 
 
-def maven_environment():
+def maven_environment() -> dict[str, str]:
     return {**os.environ, "MAVEN_OPTS": " ".join((*SHORT_JVM, os.environ.get("MAVEN_OPTS", "")))}
 
 
-def dependency(artifact):
+def dependency(artifact: str) -> str:
     parts = "".join(f"<{tag}>{value}</{tag}>" for tag, value in zip(COORDINATES, artifact.split(":")))
     return f"<dependency>{parts}</dependency>"
 
 
 @functools.cache
-def maven_classpath(name, *artifacts):
+def maven_classpath(name: str, *artifacts: str) -> str:
     """The class path of GROUP:ARTIFACT:VERSION[:CLASSIFIER] and their dependencies, kept in the cache as `name`."""
 
-    def fill(directory):
+    def fill(directory: Path) -> None:
         dependencies = "".join(map(dependency, artifacts))
         (directory / "pom.xml").write_text(POM.format(dependencies))
         command = ["mvn", "-q", "-B", "dependency:build-classpath", "-Dmdep.outputFile=classpath"]
@@ -72,7 +73,7 @@ def maven_classpath(name, *artifacts):
     return (cached(f"maven-{name}", artifacts, fill) / "classpath").read_text()
 
 
-def release_classpath(name, version, *extras):
+def release_classpath(name: str, version: str, *extras: str) -> str:
     """A ZooKeeper release with its optional dependencies. Not every release brings a logging library."""
     return maven_classpath(
         f"{name}-{version}",
@@ -84,7 +85,7 @@ def release_classpath(name, version, *extras):
     )
 
 
-def classpath(kind="java", admin=False, logging=True):
+def classpath(kind: str = "java", admin: bool = False, logging: bool = True) -> str:
     """The server and client of a release. `admin` adds the AdminServer's libraries, `logging` adds logback."""
     if kind == "debian":
         return DEBIAN_JAR
@@ -97,13 +98,13 @@ def classpath(kind="java", admin=False, logging=True):
     return f"{jars}:{logback()}" if logging and "/logback-" not in jars else jars
 
 
-def logback():
+def logback() -> str:
     """Logback's jars, which only the oldest release depends on."""
     jars = release_classpath("zookeeper", VERSIONS["java-3.8"]).split(":")
     return ":".join(jar for jar in jars if "/logback-" in jar)
 
 
-def logging_flag(directory, level="INFO", target="System.out"):
+def logging_flag(directory: Path, level: str = "INFO", target: str = "System.out") -> str:
     """Writes a configuration for logback into the directory, and returns the JVM option that names the file."""
     path = directory / f"logback-{level.lower()}-{target.removeprefix('System.')}.xml"
     path.write_text(LOGBACK.format(level=level, target=target))

@@ -2,19 +2,25 @@
 
 import struct
 import zlib
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from harness.wire import blob, text
 
 RESERVED = ["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"]
 
 
-def znode(path, data=b"", czxid=0, cversion=0, pzxid=0, owner=0, acl=-1):
+def znode(
+    path: str, data: bytes = b"", czxid: int = 0, cversion: int = 0, pzxid: int = 0, owner: int = 0, acl: int = -1
+) -> bytes:
     """A snapshot's record of a znode. The key -1 stands for the open ACL."""
     stat = struct.pack(">qqqqiiiqq", czxid, czxid, 0, 0, 0, cversion, 0, owner, pzxid)
     return text(path) + blob(data) + struct.pack(">q", acl) + stat
 
 
-def write_java_files(data_dir, zxid, znodes, transactions=()):
+def write_java_files(
+    data_dir: Path, zxid: int, znodes: Iterable[bytes], transactions: Sequence[tuple[int, bytes]] = ()
+) -> None:
     """Writes a snapshot that began at `zxid`, and a log of the later transactions, which are (opcode, record)."""
     directory = data_dir / "version-2"
     directory.mkdir(parents=True)
@@ -28,5 +34,5 @@ def write_java_files(data_dir, zxid, znodes, transactions=()):
         (directory / f"log.{zxid + 1:x}").write_bytes(log)
 
 
-def checksum(content):
+def checksum(content: bytes) -> bytes:
     return struct.pack(">q", zlib.adler32(content))

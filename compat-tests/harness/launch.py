@@ -9,31 +9,34 @@ launch supervise KINDS DIR [KEY=VALUE ...]   starts a standalone server, or an e
 
 import os
 import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import NoReturn
 
 from harness.crashes import EXIT_IS_JUDGED
 from harness.ensemble import Ensemble
 from harness.project import KIND
 from harness.server import Server, four_letter, server_command
+from harness.types import Settings, StrPath
 from harness.waiting import eventually
 
 FLAGS = os.environ.get("JVMFLAGS", "").split()
 
 
-def parse(lines):
+def parse(lines: Iterable[str]) -> Settings:
     return dict(line.split("=", 1) for line in lines)
 
 
-def become(command, directory):
+def become(command: Sequence[StrPath], directory: StrPath) -> NoReturn:
     log = os.open(Path(directory) / "server.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(log, 1)
     os.dup2(log, 2)
     # A suite ends its servers by signals, and ignores their status.
     environment = {name: value for name, value in os.environ.items() if name not in EXIT_IS_JUDGED}
-    os.execvpe(command[0], command, environment)
+    os.execvpe(command[0], tuple(command), environment)
 
 
-def serve(directory, port, *lines):
+def serve(directory: StrPath, port: str, *lines: str) -> None:
     server = Server(directory, KIND, parse(lines), flags=FLAGS, port=int(port))
     server.configure()
     command, pid = server.command(), os.getpid()
@@ -44,13 +47,13 @@ def serve(directory, port, *lines):
         announce(server, pid)
 
 
-def announce(server, pid):
+def announce(server: Server, pid: int) -> None:
     """Prints the port once the parent process, `pid`, serves."""
 
-    def log():
+    def log() -> str:
         return (server.directory / "server.log").read_text(errors="replace")
 
-    def serves():
+    def serves() -> bool:
         if os.getppid() != pid:
             sys.exit(f"{server} exited before it served:\n{log()}")
         return "Mode: standalone" in (four_letter(server.port, "srvr") or "")
@@ -59,11 +62,11 @@ def announce(server, pid):
     print(server.port)
 
 
-def config(file):
+def config(file: str) -> None:
     become(server_command(KIND, file, FLAGS), Path(file).parent)
 
 
-def supervise(kinds, directory, *lines):
+def supervise(kinds: str, directory: StrPath, *lines: str) -> None:
     if "," in kinds:
         # Long ticks: a slow caller must not cost the ensemble its leader.
         owner = Ensemble(directory, kinds.split(","), settings={"tickTime": 2000} | parse(lines), flags=FLAGS)

@@ -6,10 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness.types import required
 
-def llvm_tool(name):
+
+def llvm_tool(name: str) -> str:
     """The tool from rustc's version of LLVM, because the format of a raw profile changes between versions."""
-    major = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
+    major = required(re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True)))[1]
     libraries = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip())
     bundled = libraries.parent / "bin" / name
     if not bundled.exists() and shutil.which("rustup"):

@@ -11,12 +11,12 @@ _FIRST, _END = 10_000, 30_000
 _COUNTER = os.path.join(tempfile.gettempdir(), f"ferrokeeper-test-ports-{os.getuid()}")
 
 
-def free_port():
+def free_port() -> int:
     """One that nobody listens on, and that nobody was given lately."""
     return free_ports(1)[0]
 
 
-def free_ports(count):
+def free_ports(count: int) -> list[int]:
     with open(_COUNTER, "a+") as counter:
         fcntl.flock(counter, fcntl.LOCK_EX)
         counter.seek(0)
@@ -36,7 +36,7 @@ def free_ports(count):
     return found
 
 
-def _is_free(port):
+def _is_free(port: int) -> bool:
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))

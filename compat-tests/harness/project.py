@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import os
 import shutil
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
@@ -24,7 +25,7 @@ SEED = int(os.environ.get("SEED") or 1)
 
 
 @contextlib.contextmanager
-def lock(name):
+def lock(name: str) -> Generator[None]:
     """Excludes the other test processes that use this cache."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with open(CACHE / f"{name}.lock", "w") as file:
@@ -32,7 +33,7 @@ def lock(name):
         yield
 
 
-def cached(name, key, fill):
+def cached(name: str, key: object, fill: Callable[[Path], object]) -> Path:
     """A directory of the cache. `fill(directory)` runs unless the directory was filled for the same `key` before."""
     directory = CACHE / name
     stamp = directory / ".key"

@@ -2,23 +2,32 @@
 
 import contextlib
 import re
+from collections.abc import Collection, Sequence
+from pathlib import Path
 
-from harness.server import SUPER_PASSWORD
+from harness.ensemble import Ensemble, Member
+from harness.server import SUPER_PASSWORD, Server
 from harness.session import CHILDREN2, GET, GET_ACL, SESSION_EXPIRED, Session, SessionLost, Violation
+from harness.types import required
 from harness.waiting import PATIENCE, eventually
-from harness.wire import NO_NODE, Lost, text
+from harness.wire import NO_NODE, Connection, Lost, Request, Response, Stat, text
 
 CONFIG = "/zookeeper/config"
 JAVA_RECEIVED_SNAPSHOT = "Getting a snapshot from leader"
 RECEIVED_SNAPSHOT = re.compile(rf"{JAVA_RECEIVED_SNAPSHOT}|\bSNAP\b")
 BATCH = 200  # outstanding requests
 
+# The data, the ACL and the stat of each znode, by path. An entry of an ACL has permissions, a scheme and an id.
+type Tree[Data = bytes | None] = dict[str, tuple[Data, list[tuple[int, str, str]], Stat]]
+# The result of `normal`, in which the data of CONFIG is a set of lines.
+type NormalTree = Tree[bytes | frozenset[str] | None]
+
 
 class Changed(Exception):
     """A znode disappeared while the tree was read, because a session expired."""
 
 
-def pipelined(connection, requests):
+def pipelined(connection: Connection, requests: Sequence[Request]) -> list[Response]:
     """Sends a list of (opcode, body), and returns the (error, reply) of each."""
     replies = []
     for start in range(0, len(requests), BATCH):
@@ -28,7 +37,7 @@ def pipelined(connection, requests):
     return replies
 
 
-def dump(connection):
+def dump(connection: Connection) -> Tree:
     """{path: (data, ACL, stat)} of the server's tree."""
     tree, level = {}, ["/"]
     while level:
@@ -55,21 +64,19 @@ def dump(connection):
     return tree
 
 
-def members(config):
+def members(config: bytes | None) -> frozenset[str]:
     """The lines of a configuration. Their order differs between servers."""
     return frozenset(config.decode().split("\n")) if config else frozenset()
 
 
-def normal(tree):
+def normal(tree: Tree) -> NormalTree:
     """The tree without the fields that may differ between members."""
-    tree = dict(tree)
-    data, acl, stat = tree.pop(CONFIG)
+    data, acl, stat = tree[CONFIG]
     # Each member writes this znode locally, with its own clock.
-    tree[CONFIG] = members(data), acl, stat._replace(mtime=0, length=0)
-    return tree
+    return {**tree, CONFIG: (members(data), acl, stat._replace(mtime=0, length=0))}
 
 
-def ephemerals(server):
+def ephemerals(server: Server) -> dict[str, set[str]]:
     """{session id: paths of its ephemeral znodes}, from the four-letter command `dump`."""
     found, owner = {}, None
     for line in (server.four_letter("dump") or "").partition("Sessions with Ephemerals")[2].splitlines()[1:]:
@@ -80,7 +87,7 @@ def ephemerals(server):
     return found
 
 
-def digests(server):
+def digests(server: Server) -> dict[str, str]:
     """{zxid: line} of the server's digest history, from the four-letter command `hash`."""
     found = {}
     for line in (server.four_letter("hash") or "").splitlines():
@@ -90,20 +97,20 @@ def digests(server):
     return found
 
 
-def wrong_tree(server):
+def wrong_tree(server: Server) -> Path | None:
     """The directory with a wrong tree that the server has replaced, or None."""
     return next(server.data.glob("ferrokeeper/quarantine/diverged"), None)
 
 
-def compare(ensemble, repaired=()):
+def compare(ensemble: Ensemble, repaired: Collection[Member] = ()) -> int:
     """Compares all running members at one zxid, and returns the number of znodes. Needs a pause in the writes.
 
     A repair would hide a difference, so only the members in `repaired` may have replaced a wrong tree.
     """
-    sessions = {}
+    sessions: dict[Member, Session] = {}
     try:
 
-        def dumps():
+        def dumps() -> tuple[dict[Member, NormalTree], dict[Member, dict[str, set[str]]]] | None:
             try:
                 for server in ensemble.running():
                     if server not in sessions:
@@ -116,7 +123,7 @@ def compare(ensemble, repaired=()):
                     for each in sessions.values():
                         each.ping()
                     session.sync()
-                    found[server] = normal(dump(session.connection))
+                    found[server] = normal(dump(required(session.connection)))
             except Changed:
                 return None
             except Lost:
@@ -147,21 +154,21 @@ def compare(ensemble, repaired=()):
         close_all(sessions)
 
 
-def close_all(sessions):
+def close_all(sessions: dict[Member, Session]) -> None:
     for session in sessions.values():
         with contextlib.suppress(AssertionError):
             session.close()
     sessions.clear()
 
 
-def different(one, one_tree, other, other_tree):
+def different(one: Server, one_tree: NormalTree, other: Server, other_tree: NormalTree) -> None:
     paths = [path for path in sorted(one_tree.keys() | other_tree.keys()) if one_tree.get(path) != other_tree.get(path)]
     if paths:
         lines = [f"{path}\n    {one_tree.get(path)}\n    {other_tree.get(path)}" for path in paths[:5]]
         raise AssertionError(f"the trees of {one} and {other} differ in {len(paths)} znodes:\n  " + "\n  ".join(lines))
 
 
-def compare_digests(ensemble):
+def compare_digests(ensemble: Ensemble) -> None:
     """Checks that no member counted a digest mismatch, and that the digest histories agree where they overlap."""
     history = {}
     for server in ensemble.running():
