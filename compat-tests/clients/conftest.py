@@ -5,10 +5,12 @@ import os
 import pytest
 
 from harness.authority import Authority
+from harness.sandbox import Sandbox
+from harness.types import Word
 
 
 @pytest.fixture
-def tls_environment(sandbox):
+def tls_environment(sandbox: Sandbox) -> dict[str, Word]:
     """The launcher's variables for a run over TLS.
 
     The client port takes plaintext too, for four-letter commands. A suite that finds TLS_CA connects over TLS, with the

@@ -7,15 +7,19 @@ import os
 import queue
 import subprocess
 import threading
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Protocol
 
 from harness import java
+from harness.sandbox import Sandbox
+from harness.types import StrPath, required
 from harness.waiting import PATIENCE
 
 CURATOR_VERSION = os.environ.get("CURATOR_VERSION", "5.9.0")
 
 
-def curator_classpath():
+def curator_classpath() -> str:
     jars = java.maven_classpath(
         f"curator-tracker-{CURATOR_VERSION}",
         f"org.apache.zookeeper:zookeeper:{java.VERSIONS['java']}",
@@ -24,10 +28,19 @@ def curator_classpath():
     return f"{jars}:{java.logback()}"
 
 
+class Endpoint(Protocol):
+    """Where a client connects: an ensemble, a server, or something that stands for another port of a server."""
+
+    @property
+    def connect_string(self) -> str: ...
+
+
 class JavaClient:
     """Runs a source file below this directory. The program also prints "state ..." when its connection state changes."""
 
-    def __init__(self, sandbox, source, classpath, ensemble, flags=()):
+    def __init__(
+        self, sandbox: Sandbox, source: StrPath, classpath: str, ensemble: Endpoint, flags: Sequence[str] = ()
+    ) -> None:
         logging = java.logging_flag(sandbox.path, "WARN", "System.err")
         program = Path(__file__).parent / source
         self.log_path = sandbox.path / f"{program.stem}.log"
@@ -38,20 +51,20 @@ class JavaClient:
             stdout=subprocess.PIPE,
             text=True,
         )
-        self.states, self.responses = queue.Queue(), queue.Queue()
+        self.states, self.responses = queue.Queue[str](), queue.Queue[str]()
         threading.Thread(target=self._read_output, daemon=True).start()
 
-    def _read_output(self):
-        for line in self.process.stdout:
+    def _read_output(self) -> None:
+        for line in required(self.process.stdout):
             (self.states if line.startswith("state ") else self.responses).put(line.strip())
 
-    def next_state(self):
+    def next_state(self) -> str:
         return self.states.get(timeout=PATIENCE).removeprefix("state ")
 
-    def call(self, command):
+    def call(self, command: str) -> str:
         print(command, file=self.process.stdin, flush=True)
         return self.responses.get(timeout=PATIENCE)
 
-    def kill(self):
+    def kill(self) -> None:
         self.process.kill()
         self.process.wait()

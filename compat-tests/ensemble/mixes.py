@@ -11,7 +11,8 @@ The environment variable MIX replaces the mixes of every test:
 
 import itertools
 import os
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple, Self
 
 import pytest
 
@@ -22,20 +23,20 @@ class Mix(NamedTuple):
     new: str
 
     @classmethod
-    def parse(cls, text):
+    def parse(cls, text: str) -> Self:
         first, *options = text.split()
         servers = first.split(",")
         return cls(servers, **{"observer": servers[0], "new": servers[0]} | dict(each.split("=") for each in options))
 
-    def participants(self, at_least):
+    def participants(self, at_least: int) -> list[str]:
         return list(itertools.islice(itertools.cycle(self.servers), max(at_least, len(self.servers))))
 
-    def needs(self):
+    def needs(self) -> list[str]:
         kinds = {*self.servers, self.observer, self.new}
         return ["java"] * (kinds != {"ferrokeeper"}) + ["debian_server"] * ("debian" in kinds)
 
 
-def mixes(**tiers):
+def mixes(**tiers: Sequence[str]) -> pytest.MarkDecorator:
     """Runs the test once for each mix, in the tier that lists the mix: `mixes(extended=[...], release=[...])`."""
     if override := os.environ.get("MIX"):
         tiers = {"extended": [override]}

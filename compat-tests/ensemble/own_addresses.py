@@ -7,9 +7,9 @@ class MemberOnOwnAddress(Member):
     """All members have the same observerMasterPort, so each needs its own address."""
 
     @property
-    def line(self):
+    def line(self) -> str:
         return super().line.replace("127.0.0.1", f"127.0.0.{self.sid}", 1)
 
 
-class EnsembleOnOwnAddresses(Ensemble):
+class EnsembleOnOwnAddresses(Ensemble[MemberOnOwnAddress]):
     member = MemberOnOwnAddress

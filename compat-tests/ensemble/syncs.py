@@ -2,7 +2,10 @@
 
 import re
 from pathlib import Path
+from typing import Literal
 
+from harness.ensemble import Member
+from harness.server import Server
 from harness.waiting import PATIENCE, eventually
 
 JAVA_LOG = {
@@ -13,17 +16,17 @@ JAVA_LOG = {
 SNAPSHOT_QUEUED_BYTES = 256 << 10
 
 
-def assert_synced_by(server, *methods):
+def assert_synced_by(server: Server, *methods: Literal["DIFF", "TRUNC", "SNAP"]) -> None:
     if server.kind == "debian":  # has no log
         return
     pattern = "|".join(rf"\b{method}\b" if server.kind == "ferrokeeper" else JAVA_LOG[method] for method in methods)
     eventually(f"{pattern!r} in the log of {server}", lambda: re.search(pattern, server.log()))
 
 
-def pause_during_snapshot(follower, leader):
+def pause_during_snapshot(follower: Member, leader: Member) -> None:
     """Runs the follower in short slices, and leaves it paused once a snapshot is queued for it."""
 
-    def caught():
+    def caught() -> bool | None:
         follower.pause()
         if queued_bytes(leader.quorum_port) > SNAPSHOT_QUEUED_BYTES:
             return True
@@ -34,7 +37,7 @@ def pause_during_snapshot(follower, leader):
     eventually(f"a snapshot for {follower}", caught, 3 * PATIENCE)
 
 
-def queued_bytes(port):
+def queued_bytes(port: int) -> int:
     """The bytes sent from this port that are still in a send queue or a receive queue."""
     total = 0
     for table in "/proc/net/tcp", "/proc/net/tcp6":

@@ -6,13 +6,17 @@ Each client is a thread. `finish` adds the final tree to the clients' history, a
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from types import ModuleType
 from typing import NamedTuple
 
 from ensemble.histories.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
-from ensemble.histories.history import Epochs, History, select
+from ensemble.histories.history import Epochs, History, Statistics, select
 from ensemble.histories.ledgers import Banker, Incrementer, Reader
 from ensemble.histories.recorders import (
     FREE,
+    Client,
     Emitter,
     EphemeralLister,
     Locker,
@@ -26,14 +30,16 @@ from ensemble.histories.recorders import (
     Watcher,
 )
 from harness.session import Session
+from harness.types import Json, required
 from harness.waiting import PATIENCE, eventually
+from harness.wire import Address, Response, Stat
 
 CHECKERS = [linearizability, session_order, sequences, locks, ephemerals, watches, pairs]
 EMPTY_ZNODES = ("/r", "/q", "/lock", "/e", "/w", "/m", "/m/a", "/m/b", "/counters", "/accounts", "/transfers")
 
 
 class Profile(NamedTuple):
-    clients: dict  # class: count
+    clients: dict[type[Client], int]  # how many of each class
     has_nemesis: bool  # Only then may the session of a client expire, or a disk be full.
     pace_s: float  # between the steps of a client
     session_ms: int
@@ -44,7 +50,7 @@ class Profile(NamedTuple):
     extra_back_off_s: float = 0  # between attempts to connect
 
 
-COMMON = {Sequencer: 2, Emitter: 1, Watcher: 2, OneShot: 1}
+COMMON: dict[type[Client], int] = {Sequencer: 2, Emitter: 1, Watcher: 2, OneShot: 1}
 SCENARIO = Profile(
     COMMON | {Locker: 2, SessionChurn: 1, Incrementer: 3, Reader: 2, Banker: 2, Sleeper: 1},
     has_nemesis=False,
@@ -70,11 +76,11 @@ class FinalReader(Session):
 
     PING_INTERVAL_S = 1.5
 
-    def __init__(self, addresses, kept_alive):
+    def __init__(self, addresses: Callable[[], Sequence[Address]], kept_alive: list[Session]) -> None:
         super().__init__(addresses, 60_000)
         self.kept_alive, self.next_ping = kept_alive, 0
 
-    def attempt(self, opcode, body):
+    def attempt(self, opcode: int, body: bytes) -> Response:
         if time.monotonic() >= self.next_ping:
             for session in self.kept_alive:
                 session.ping()
@@ -85,17 +91,26 @@ class FinalReader(Session):
 class Workload:
     """All clients. They connect to the servers that `addresses()` currently returns."""
 
-    def __init__(self, profile, directory, seed, addresses, has_weak_sync):
+    def __init__(
+        self,
+        profile: Profile,
+        directory: Path,
+        seed: int,
+        addresses: Callable[[], Sequence[Address]],
+        has_weak_sync: Callable[[Address | None], bool],
+    ) -> None:
         """`has_weak_sync(address)` is true if a read after a sync on that server may miss an acknowledged write."""
         self.profile, self.seed, self.addresses, self.has_weak_sync = profile, seed, addresses, has_weak_sync
         self.history = History(directory / "history.jsonl")
         self.operations = 0  # of all Registers
-        self.lock = threading.Lock()  # for the next line, which Incrementers and Readers share
-        self.acknowledged, self.unknown, self.highest = defaultdict(list), defaultdict(list), defaultdict(int)
+        self.lock = threading.Lock()  # for the next three, which Incrementers and Readers share
+        self.acknowledged = defaultdict[tuple[str, int], list[str]](list)  # the authors by path and version
+        self.unknown = defaultdict[tuple[str, int], list[str]](list)  # likewise
+        self.highest = defaultdict[str, int](int)  # the acknowledged version by path
         self.stopping = self.paused = False
         self.clients = [cls(self, number) for cls, count in profile.clients.items() for number in range(count)]
 
-    def start(self):
+    def start(self) -> None:
         session = Session(self.addresses)
         for path in EMPTY_ZNODES:
             session.ensure(path)
@@ -108,12 +123,12 @@ class Workload:
         for client in self.clients:
             client.start()
 
-    def raise_failures(self):
+    def raise_failures(self) -> None:
         failures = [f"{client.name}: {client.failure}" for client in self.clients if client.failure]
         if failures:
             raise AssertionError("\n".join(failures))
 
-    def progress(self, steps):
+    def progress(self, steps: int) -> None:
         """Waits until each client has made that many more steps."""
         self.raise_failures()
         wanted = {
@@ -122,30 +137,30 @@ class Workload:
             if not isinstance(client, (Sleeper, OneShot, Locker))
         }
 
-        def slow():
+        def slow() -> list[str]:
             self.raise_failures()
             return [client.name for client, count in wanted.items() if client.steps < count]
 
         eventually(lambda: f"progress of {', '.join(slow())}", lambda: not slow())
 
-    def stalled_since(self, since):
+    def stalled_since(self, since: float) -> list[str]:
         return [client.name for client in self.clients if client.last_step < since]
 
-    def pause(self):
+    def pause(self) -> None:
         """Waits until no client has an outstanding request. The sessions stay alive."""
         self.paused = True
 
-        def busy():
+        def busy() -> list[str]:
             self.raise_failures()
             return [client.name for client in self.clients if not client.idle]
 
         eventually(lambda: f"{', '.join(busy())} to pause", lambda: not busy())
 
-    def resume(self):
+    def resume(self) -> None:
         self.paused = False
         self.progress(1)
 
-    def close(self):
+    def close(self) -> None:
         """Stops the clients without any check, and prints their failures, which may explain a failed test."""
         self.stopping = True
         self.history.close()
@@ -153,7 +168,7 @@ class Workload:
             if client.failure:
                 print(f"{client.name}: {client.failure}")
 
-    def stop(self, patience_s=PATIENCE):
+    def stop(self, patience_s: float = PATIENCE) -> None:
         """Stops the clients, and leaves their sessions open."""
         self.stopping = True
         deadline = time.monotonic() + patience_s
@@ -163,7 +178,7 @@ class Workload:
         stuck = [client.name for client in self.clients if client.is_alive()]
         assert not stuck, f"{stuck} did not stop"
 
-    def finish(self):
+    def finish(self) -> dict[ModuleType, Statistics]:
         """Stops the clients, closes their sessions, checks all invariants, and returns each checker's statistics."""
         self.stop()
         survivors = [client for client in self.clients if client.has_survived()]
@@ -178,31 +193,35 @@ class Workload:
             if client.session.close():
                 reader.sync()
                 if self.has_weak_sync(reader.port):
-                    eventually(f"the znode of {client.name} to go", lambda: not reader.exists(client.ephemeral))
-                assert not reader.exists(client.ephemeral), f"the znode of {client.name} outlived its session"
+                    eventually(
+                        f"the znode of {client.name} to go", lambda: not reader.exists(required(client.ephemeral))
+                    )
+                assert not reader.exists(required(client.ephemeral)), f"the znode of {client.name} outlived its session"
         self.record_tree(reader)
         reader.close()
-        statistics = {checker: checker.check(self.history.records) for checker in CHECKERS}
+        statistics: dict[ModuleType, Statistics] = {
+            checker: checker.check(self.history.records) for checker in CHECKERS
+        }
         for checker, counts in statistics.items():
             print(f"{checker.__name__.rpartition('.')[2]}: {counts}")
         return statistics
 
-    def check_no_stale_reads(self):
+    def check_no_stale_reads(self) -> None:
         """The checkers excuse a stale read after a sync with a deposed leader. Only Java needs that excuse."""
         epochs = Epochs(self.history.records)
         stale = [record for record in select(self.history.records, "read") if not epochs.is_current(record)]
         assert not stale, f"reads after a sync are from an earlier epoch: {stale}"
 
-    def record_ephemerals(self, reader):
+    def record_ephemerals(self, reader: FinalReader) -> None:
         """Waits until only the sessions that `reader` keeps alive have ephemeral znodes."""
         alive = [session.id for session in reader.kept_alive]
 
-        def owners():
+        def owners() -> list[list[Json]]:
             reader.sync()
             stats = {f"/e/{name}": reader.exists(f"/e/{name}") for name in reader.children("/e")}
             return [[path, stat.owner] for path, stat in stats.items() if stat]
 
-        def only_live_owners():
+        def only_live_owners() -> bool:
             return all(owner in alive for _, owner in owners())
 
         eventually(
@@ -210,11 +229,11 @@ class Workload:
         )
         self.record("end of ephemerals", alive=alive, znodes=owners())
 
-    def record_tree(self, reader):
-        def read_children(parent):
+    def record_tree(self, reader: FinalReader) -> None:
+        def read_children(parent: str) -> Iterator[tuple[float, str, str, Stat]]:
             for name in reader.children(parent):
                 begun, path = time.monotonic(), f"{parent}/{name}"
-                data, stat = reader.get(path)
+                data, stat = reader.get_existing(path)
                 yield begun, path, data.decode(), stat
 
         self.record(
@@ -225,6 +244,6 @@ class Workload:
         for begun, path, data, stat in read_children("/r"):
             self.record("read", begun, key=path, value=data, version=stat.version, zxid=reader.last_zxid)
 
-    def record(self, op, begun=None, **fields):
+    def record(self, op: str, begun: float | None = None, **fields: Json) -> None:
         now = time.monotonic()
         self.history.add(client="end", session=0, op=op, t0=begun or now, t1=now, **fields)

@@ -1,5 +1,8 @@
 """One Docker engine and one image for all tests. Those that use them are in `xdist_group("docker")`."""
 
+from collections.abc import Iterator
+from pathlib import Path
+
 import pytest
 
 from harness import java
@@ -9,7 +12,7 @@ from packages.docker import Docker, running_engine
 
 
 @pytest.fixture(scope="session")
-def package():
+def package() -> Iterator[Path]:
     """The Debian package. Its tests are in `xdist_group("debian")`."""
     with Sandbox("package") as sandbox:
         sandbox.run([ROOT / "docker/debian/build", sandbox.path], env={"FERROKEEPER": FERROKEEPER})
@@ -18,13 +21,13 @@ def package():
 
 
 @pytest.fixture(scope="session")
-def docker_environment():
+def docker_environment() -> Iterator[dict[str, str]]:
     with running_engine() as environment:
         yield environment
 
 
 @pytest.fixture(scope="session")
-def image(docker_environment):
+def image(docker_environment: dict[str, str]) -> Iterator[str]:
     """The tag of the image that docker/build makes from the binary under test."""
     with Sandbox("image") as sandbox:
         docker = Docker(sandbox, docker_environment)
@@ -34,7 +37,7 @@ def image(docker_environment):
 
 
 @pytest.fixture(scope="session")
-def java_image(docker_environment):
+def java_image(docker_environment: dict[str, str]) -> Iterator[str]:
     """The tag of a stand-in for the official image of ZooKeeper 3.9, whose metrics existing dashboards use."""
     # Not every release has its exporter on Maven Central.
     exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4"
@@ -49,5 +52,5 @@ def java_image(docker_environment):
 
 
 @pytest.fixture
-def docker(sandbox, docker_environment):
+def docker(sandbox: Sandbox, docker_environment: dict[str, str]) -> Docker:
     return Docker(sandbox, docker_environment).watch_exits()

@@ -3,6 +3,10 @@
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Self, Unpack
+
+from harness.sandbox import RunOptions, Sandbox
+from harness.types import Completed, Word, required
 
 # The upper layer is a tmpfs because it cannot be on an overlay, and the machine's own root may be one.
 MOUNT_OVERLAY = """
@@ -21,26 +25,26 @@ exec chroot root sh -c 'echo mounted; exec sleep infinity'
 class System:
     """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox."""
 
-    def __init__(self, sandbox):
+    def __init__(self, sandbox: Sandbox) -> None:
         self.sandbox = sandbox
         command = ["unshare", "--mount", "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
         holder = sandbox.spawn(command, stdout=subprocess.PIPE)
-        with holder.stdout:
-            assert holder.stdout.readline() == b"mounted\n", sandbox.log_tails()
+        with required(holder.stdout) as output:
+            assert output.readline() == b"mounted\n", sandbox.log_tails()
         self.root = Path(f"/proc/{holder.pid}/root")
         self.enter = ["nsenter", f"--target={holder.pid}", "--mount", "--root", "--wd"]
 
-    def path(self, name):
+    def path(self, name: str) -> Path:
         return self.root / name.lstrip("/")
 
-    def run(self, *command, **options):
+    def run(self, *command: Word, **options: Unpack[RunOptions]) -> Completed:
         environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "FERROKEEPER": ""}
         return self.sandbox.run([*self.enter, *command], env=environment, **options)
 
-    def output(self, *command):
+    def output(self, *command: Word) -> str:
         return self.run(*command).stdout.strip()
 
-    def install(self, package):
+    def install(self, package: Path) -> Self:
         shutil.copyfile(package, self.path("/ferrokeeper.deb"))
         # Without triggers, because man-db takes seconds to rebuild its index.
         self.run("dpkg", "--no-triggers", "--force-depends", "--install", "/ferrokeeper.deb")

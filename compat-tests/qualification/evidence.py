@@ -1,10 +1,13 @@
 """Fills the results of a qualification into the handbook's page "How Ferrokeeper is tested", and into the README."""
 
 import textwrap
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 
 from harness.project import ROOT
 from harness.rows import ROWS
-from qualification.result import PARTS, missing_parts
+from harness.types import JsonObject, required
+from qualification.result import PARTS, Result, missing_parts
 
 PAGE = ROOT / "src/handbook/testing.md"
 README = ROOT / "README.md"
@@ -25,7 +28,7 @@ COUNTS = {
 }
 
 
-def page(results, chart):
+def page(results: Mapping[str, Result], chart: str) -> str:
     """The page's new text. `chart` is the link to the soak's chart."""
     rows = [row(part, results.get(part)) for part in PARTS]
     sections = [verdict(results), table(["Part", "Result", "Commit of the tests", "Program", "Counted"], rows)]
@@ -35,7 +38,7 @@ def page(results, chart):
     return fill(PAGE, sections)
 
 
-def readme(results):
+def readme(results: Mapping[str, Result]) -> str:
     """The README's new text, with the table of clients and products."""
     result = results.get("clients")
     if result and not result.passed:
@@ -49,7 +52,7 @@ def readme(results):
     return fill(README, [table(header, rows), f"Passed on `{result.version}`{attempt}."])
 
 
-def client_row(name, totals):
+def client_row(name: str, totals: JsonObject | None) -> list[str]:
     title, suite, _ = ROWS[name]
     if not totals:
         return [title, "", suite, "**not run**", f"`{name}`"]
@@ -58,12 +61,12 @@ def client_row(name, totals):
     return [title, totals["version"], suite, f"{totals['passed']:,}{left_out}", f"`{name}`"]
 
 
-def fill(path, sections):
+def fill(path: Path, sections: Iterable[str]) -> str:
     before, _, rest = path.read_text().partition(START)
     return before + START + "\n\n".join(sections) + "\n" + rest[rest.index(END) :]
 
 
-def verdict(results):
+def verdict(results: Mapping[str, Result]) -> str:
     for result in results.values():
         if not missing_parts(results, result.sha256):
             hours = results["soak"].details["hours"]
@@ -73,7 +76,7 @@ def verdict(results):
     return "**These results qualify no program,** because not every part has passed on the same one."
 
 
-def row(part, result):
+def row(part: str, result: Result | None) -> list[str]:
     if not result:
         return [part, "**not run**", "", "", ""]
     outcome = "passed" if result.passed else "**failed or interrupted**"
@@ -87,14 +90,14 @@ def row(part, result):
     return [part, outcome, result.commit, program, ", ".join(counts)]
 
 
-def conditions(result):
+def conditions(result: Result) -> str:
     return (
-        f"`{result.sha256[:16]}` begins the SHA-256 of `{result.version}`, tested on {result.date} "
+        f"`{required(result.sha256)[:16]}` begins the SHA-256 of `{result.version}`, tested on {result.date} "
         f"with Rust {result.rustc} on {result.machine}."
     )
 
 
-def soak(result, chart):
+def soak(result: JsonObject, chart: str) -> str:
     faults = ", ".join(f"{name.replace('_', ' ')} {count}" for name, count in result["faults"].items())
     text = f"The soak ran for {result['hours']:.1f} hours, and checked {result['operations_checked']:,} operations."
     if "cores" in result:
@@ -113,10 +116,10 @@ def soak(result, chart):
     )
 
 
-def table(header, rows):
+def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     line = lambda cells: f"| {' | '.join(cells)} |"
     return "\n".join([line(header), "|---" * len(header) + "|", *map(line, rows)])
 
 
-def wrap(text):
+def wrap(text: str) -> str:
     return textwrap.fill(text, 120, break_on_hyphens=False)

@@ -21,11 +21,14 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Sequence
+from pathlib import Path
 
 from harness import needs
 from harness.plugin import TIERS
 from harness.project import ROOT, TARGET, TESTS
 from harness.rows import ROWS
+from harness.types import JsonObject, StrPath, required
 from packages.docker import running_engine
 from qualification import evidence
 from qualification.result import PARTS, RESULTS, SUITES, Result, missing_parts, read_results
@@ -45,22 +48,22 @@ class Refusal(Exception):
     pass
 
 
-def run(*command, **variables):
+def run(*command: StrPath, **variables: StrPath | None) -> None:
     environment = {key: value for key, value in (os.environ | variables).items() if value is not None}
     if subprocess.run(command, cwd=ROOT, env=environment).returncode != 0:
         raise Refusal(f"{' '.join(map(str, command))} has failed")
 
 
-def output(*command):
+def output(*command: StrPath) -> str:
     return subprocess.check_output(command, cwd=ROOT, text=True).strip()
 
 
-def install(*wanted):
+def install(*wanted: str) -> None:
     unmet = [requirement for need in wanted for requirement in needs.unmet(need)]
     run(ROOT / ".ci/apt-install", *(package for requirement in unmet for package in requirement.packages))
 
 
-def require_committed(*pathspecs):
+def require_committed(*pathspecs: str) -> None:
     if changes := output("git", "status", "--porcelain", "--untracked-files=no", "--", *pathspecs):
         raise Refusal(f"a result names its commit, so commit these changes first:\n{changes}")
 
@@ -68,11 +71,11 @@ def require_committed(*pathspecs):
 class Program:
     """The program from the candidate's archive, unpacked into a new directory."""
 
-    def __init__(self, candidate, directory):
+    def __init__(self, candidate: Path, directory: Path) -> None:
         if not (path := next(candidate.glob("*-linux-*.tar.gz"), None)):
             raise Refusal(f"{candidate} has no release: run `qualify build`, or copy a release there")
         with tarfile.open(path) as archive:
-            content = archive.extractfile(f"{path.name.removesuffix('.tar.gz')}/bin/ferrokeeper").read()
+            content = required(archive.extractfile(f"{path.name.removesuffix('.tar.gz')}/bin/ferrokeeper")).read()
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
         self.path = directory / "ferrokeeper"
@@ -80,18 +83,18 @@ class Program:
         self.path.chmod(0o755)
         self.sha256 = hashlib.sha256(content).hexdigest()
         self.version = output(self.path, "--version")
-        self.commit = re.search(r"\((\w+)", self.version)[1]
+        self.commit = required(re.search(r"\((\w+)", self.version))[1]
 
 
 class Qualification:
-    def __init__(self, target, results):
+    def __init__(self, target: Path, results: Path) -> None:
         self.directory = target / "qualification"
         self.candidate = self.directory / "candidate"
         self.qualified = target / "qualified"
         self.results = results
         self.chart = results / "soak.svg"
 
-    def build(self):
+    def build(self) -> None:
         require_committed()
         for directory in (self.directory, self.qualified):
             shutil.rmtree(directory, ignore_errors=True)
@@ -99,7 +102,7 @@ class Qualification:
         with running_engine() as engine:
             run(ROOT / "docker/release", self.candidate, **engine, IMAGE=None)
 
-    def run_part(self, part, hours):
+    def run_part(self, part: str, hours: float) -> None:
         if overrides := [name for name in os.environ if OVERRIDES.fullmatch(name)]:
             raise Refusal(f"unset {', '.join(overrides)}")
         require_committed(*(f":!{path}" for path in (RESULTS.relative_to(ROOT), *GENERATED)))
@@ -119,7 +122,7 @@ class Qualification:
         result.passed = True
         self.save(part, result)
 
-    def test(self, part, program, hours):
+    def test(self, part: str, program: Program, hours: float) -> JsonObject:
         """Returns what the part has counted or measured."""
         if part == "reproduce":
             self.reproduce(program)
@@ -133,13 +136,13 @@ class Qualification:
             details["rows"] = dict.fromkeys(ROWS) | details.get("rows", {})
         return details
 
-    def save(self, part, result):
+    def save(self, part: str, result: Result) -> None:
         result.write(self.results, part)
         # The part `workspace` checks that the README agrees with this result, and may run before the step `page`.
         if part == "clients":
             evidence.README.write_text(evidence.readme({part: result}))
 
-    def new_result(self, part, program):
+    def new_result(self, part: str, program: Program) -> Result:
         tests_other_sources = part == "workspace" and output(
             "git", "diff", "--name-only", program.commit, "--", *SOURCES
         )
@@ -158,7 +161,7 @@ class Qualification:
             result.failures = last.failures
         return result
 
-    def suite(self, program, arguments):
+    def suite(self, program: Program, arguments: Sequence[str]) -> JsonObject:
         totals = program.path.with_name("totals.json")
         options = [*(f"--tier={tier}" for tier in TIERS), "--no-skips", f"--totals={totals}"]
         try:
@@ -169,7 +172,7 @@ class Qualification:
             raise
         return json.loads(totals.read_text())
 
-    def reproduce(self, program):
+    def reproduce(self, program: Program) -> None:
         install("dist")
         options = [word for data in self.candidate.glob("*.profdata") for word in ("--profile-data", data)]
         second = program.path.with_name("reproduced")
@@ -180,7 +183,7 @@ class Qualification:
             run(f"{clone}/docker/compile", *options, second, **no_caches)
         run("cmp", program.path, second)
 
-    def soak(self, program, hours):
+    def soak(self, program: Program, hours: float) -> JsonObject:
         directory = program.path.parent
         report_file = directory / "soak.json"
         chart = directory / self.chart.name
@@ -198,7 +201,7 @@ class Qualification:
         keys = ("hours", "cores", "client_threads", "operations_checked", "faults", "measures")
         return {key: report[key] for key in keys}
 
-    def page(self):
+    def page(self) -> None:
         chart = f"pictures/{self.chart.name}"
         results = read_results(self.results)
         evidence.PAGE.write_text(evidence.page(results, chart))
@@ -206,7 +209,7 @@ class Qualification:
         if self.chart.exists():
             shutil.copy(self.chart, evidence.PAGE.parent / chart)
 
-    def publish(self):
+    def publish(self) -> None:
         shutil.rmtree(self.qualified, ignore_errors=True)
         program = Program(self.candidate, self.directory / "publish")
         results = read_results(self.results)
@@ -219,7 +222,7 @@ class Qualification:
         print(f"qualified: {self.qualified}")
 
 
-def main():
+def main() -> None:
     qualification = Qualification(TARGET, RESULTS)
     steps = {"build": qualification.build, "page": qualification.page, "publish": qualification.publish}
     description = __doc__.format(suites=f"\n{'':16}{', '.join(SUITES)}")

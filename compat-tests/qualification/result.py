@@ -2,8 +2,11 @@
 
 import dataclasses
 import json
+from collections.abc import Mapping
+from pathlib import Path
 
 from harness.project import TESTS
+from harness.types import JsonObject
 
 RESULTS = TESTS / "qualification/results"
 
@@ -38,20 +41,20 @@ class Result:
     # The runs of this part on this program that failed, or were interrupted, before this run.
     failed_attempts: int = 0
     # Why each of those runs has not passed, and this one, if it has not.
-    failures: list = dataclasses.field(default_factory=list)
+    failures: list[str] = dataclasses.field(default_factory=list)
     # What the part has counted or measured.
-    details: dict = dataclasses.field(default_factory=dict)
+    details: JsonObject = dataclasses.field(default_factory=dict)
 
-    def write(self, directory, part):
+    def write(self, directory: Path, part: str) -> None:
         (directory / f"{part}.json").write_text(json.dumps(dataclasses.asdict(self), indent=2) + "\n")
 
 
-def read_results(directory):
+def read_results(directory: Path) -> dict[str, Result]:
     paths = {part: directory / f"{part}.json" for part in PARTS}
     return {part: Result(**json.loads(path.read_text())) for part, path in paths.items() if path.exists()}
 
 
-def missing_parts(results, sha256):
+def missing_parts(results: Mapping[str, Result], sha256: str | None) -> list[str]:
     """The parts that have not passed on the program with this checksum."""
     passed = {part for part, result in results.items() if result.passed and result.sha256 == sha256}
     return [part for part in PARTS if part not in passed]

@@ -1,5 +1,6 @@
 """What the tests of the AdminServer's and of the dashboard's access control share."""
 
+from harness.server import HttpResponse, Server
 from security import calls
 from security.calls import ALICE, BOB, READ, acl, digest_of, superuser
 
@@ -26,15 +27,15 @@ IDENTITIES = [
 ]
 
 
-def authorized(authorization):
+def authorized(authorization: str | None) -> dict[str, str]:
     return {} if authorization is None else {"Authorization": authorization}
 
 
-def get(server, path, authorization=None):
+def get(server: Server, path: str, authorization: str | None = None) -> HttpResponse:
     return server.http("GET", path, None, authorized(authorization))
 
 
-def set_root_acl(server, root_acl):
+def set_root_acl(server: Server, root_acl: bytes) -> None:
     # A new session each time, because a restore drops the sessions that its snapshot does not have.
     root = superuser(server.port)
     root.do("setACL", calls.set_acl("/", root_acl))

@@ -2,18 +2,21 @@
 
 import hashlib
 import re
+import socket
 import struct
+
+from harness.types import required
 
 MAGIC = 0x5F2435013501EDCC
 IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
 MEMBER_URI, CLIENT_URI = "zookeeper-quorum/zk-quorum-sasl-md5", "zookeeper/zk-sasl-md5"
 
 
-def packet(status, token=b""):
+def packet(status: int, token: bytes = b"") -> bytes:
     return struct.pack(">qii", MAGIC, status, len(token)) + token
 
 
-def receive(sock):
+def receive(sock: socket.socket) -> tuple[int, bytes | None] | None:
     """(status, token), or None if the connection is closed."""
     head = read_exactly(sock, 16)
     if head is None:
@@ -23,7 +26,7 @@ def receive(sock):
     return status, read_exactly(sock, length) if length > 0 else b""
 
 
-def read_exactly(sock, count):
+def read_exactly(sock: socket.socket, count: int) -> bytes | None:
     data = b""
     while len(data) < count:
         try:
@@ -36,8 +39,10 @@ def read_exactly(sock, count):
     return data
 
 
-def response(challenge, user, password, authorization=None, uri=MEMBER_URI):
-    nonce = re.search(rb'nonce="([^"]*)"', challenge)[1].decode()
+def response(
+    challenge: bytes, user: str, password: str, authorization: str | None = None, uri: str = MEMBER_URI
+) -> bytes:
+    nonce = required(re.search(rb'nonce="([^"]*)"', challenge))[1].decode()
     md5 = lambda data: hashlib.md5(data).digest()
     realm, cnonce, count = uri.partition("/")[2], "0123456789abcdef", "00000001"
     secret = md5(f"{user}:{realm}:{password}".encode()) + f":{nonce}:{cnonce}".encode()
@@ -51,12 +56,12 @@ def response(challenge, user, password, authorization=None, uri=MEMBER_URI):
     return (text + (f',authzid="{authorization}"' if authorization is not None else "")).encode()
 
 
-def authenticate(sock, user, password, authorization=None):
+def authenticate(sock: socket.socket, user: str, password: str, authorization: str | None = None) -> bool:
     """Returns whether the server accepts the credentials."""
     sock.sendall(packet(IN_PROGRESS))
     reply = receive(sock)
     if reply is None or reply[0] != IN_PROGRESS:
         return False
-    sock.sendall(packet(IN_PROGRESS, response(reply[1], user, password, authorization)))
+    sock.sendall(packet(IN_PROGRESS, response(required(reply[1]), user, password, authorization)))
     reply = receive(sock)
     return reply is not None and reply[0] == SUCCESS

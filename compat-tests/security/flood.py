@@ -7,10 +7,13 @@ import socket
 import struct
 import threading
 import time
+from collections.abc import Callable, Iterable
+from typing import cast
 
 from harness import wire
-from harness.server import COMMON_SETTINGS
-from harness.wire import blob
+from harness.server import SELECTOR_THREADS, Server
+from harness.types import required
+from harness.wire import Address, blob
 from security import calls
 
 SHORT_TIMEOUT_MS = 3000
@@ -19,24 +22,32 @@ FLOOD_S = 4
 PING = blob(struct.pack(">ii", -2, wire.PING))
 
 
-def frame(name, body=b""):
+def frame(name: str, body: bytes = b"") -> bytes:
     return blob(struct.pack(">ii", 1, calls.OP[name]) + body)
 
 
-def handshake(timeout_ms=60_000):
+def handshake(timeout_ms: int = 60_000) -> bytes:
     return blob(struct.pack(">iqiq", 0, 0, timeout_ms, 0) + blob(bytes(16)) + b"\0")
 
 
 class Flood:
     """Connections that send as fast as the server reads. One thread drives all of them."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.selector = selectors.DefaultSelector()
-        self.sockets = []
+        self.sockets: list[socket.socket] = []
         self.scratch = bytearray(1 << 20)
         self.sent_bytes = 0
 
-    def add(self, port, count, chunks, *, reads=False, session=True):
+    def add(
+        self,
+        port: Address,
+        count: int,
+        chunks: Callable[[], Iterable[bytes]],
+        *,
+        reads: bool = False,
+        session: bool = True,
+    ) -> None:
         """Opens `count` connections, each of which sends `chunks()`. With `reads`, responses are read and discarded."""
         for _ in range(count):
             sock = socket.socket()
@@ -57,11 +68,11 @@ class Flood:
                 assert sock.recv(4096), "the server refused a session before the flood"
             sock.setblocking(False)
 
-    def run_until(self, condition):
+    def run_until(self, condition: Callable[[], object]) -> None:
         while not condition():
             for key, events in self.selector.select(0.05):
                 try:
-                    if events & selectors.EVENT_READ and not key.fileobj.recv_into(self.scratch):
+                    if events & selectors.EVENT_READ and not cast(socket.socket, key.fileobj).recv_into(self.scratch):
                         raise ConnectionResetError
                     if events & selectors.EVENT_WRITE:
                         self.send(key)
@@ -70,10 +81,10 @@ class Flood:
                 except OSError:
                     self.selector.unregister(key.fileobj)
 
-    def send(self, key):
+    def send(self, key: selectors.SelectorKey) -> None:
         chunks, rest = key.data
         if rest := rest or memoryview(next(chunks, b"")):
-            sent = key.fileobj.send(rest)
+            sent = cast(socket.socket, key.fileobj).send(rest)
             self.sent_bytes += sent
             key.data[1] = rest[sent:]
         elif key.events & selectors.EVENT_READ:
@@ -81,7 +92,7 @@ class Flood:
         else:
             self.selector.unregister(key.fileobj)
 
-    def close(self):
+    def close(self) -> None:
         self.selector.close()
         for sock in self.sockets:
             sock.close()
@@ -90,13 +101,14 @@ class Flood:
 class Repeater(threading.Thread):
     """Calls `step` again and again, until `stop` or the first exception."""
 
-    def __init__(self, step, pause_s):
+    def __init__(self, step: Callable[[], None], pause_s: float) -> None:
         super().__init__(daemon=True)
         self.step, self.pause_s = step, pause_s
-        self.count, self.error, self.stopping = 0, None, threading.Event()
+        self.count, self.stopping = 0, threading.Event()
+        self.error: Exception | None = None
         self.start()
 
-    def run(self):
+    def run(self) -> None:
         try:
             while not self.stopping.wait(self.pause_s):
                 self.step()
@@ -104,11 +116,11 @@ class Repeater(threading.Thread):
         except Exception as error:
             self.error = error
 
-    def check(self):
+    def check(self) -> None:
         if self.error:
             raise self.error
 
-    def stop(self):
+    def stop(self) -> None:
         self.stopping.set()
         self.join()
         self.check()
@@ -120,36 +132,36 @@ class Bystanders:
     Lock holders have a short timeout and only send pings, one holder for each I/O thread. A worker writes and reads.
     """
 
-    def __init__(self, server):
-        self.holders = [server.connect(SHORT_TIMEOUT_MS) for _ in range(COMMON_SETTINGS["nio.numSelectorThreads"])]
+    def __init__(self, server: Server) -> None:
+        self.holders = [server.connect(SHORT_TIMEOUT_MS) for _ in range(SELECTOR_THREADS)]
         self.worker = server.connect(60_000)
         self.locks = [holder.create("/lock", flags=3) for holder in self.holders]
         self.path = self.worker.create("/worker", flags=3)
         self.values = (b"%d" % number for number in itertools.count())
         self.pings, self.rounds = Repeater(self.ping, 0.1), Repeater(self.write_and_read, 0.05)
 
-    def ping(self):
+    def ping(self) -> None:
         # Like a real client, a holder does not wait for the response to one ping before sending the next.
         for holder in self.holders:
             holder.send(wire.PING)
 
-    def write_and_read(self):
+    def write_and_read(self) -> None:
         value = next(self.values)
         assert self.worker.call(wire.SET, calls.set_data(self.path, value))[0] == 0
-        assert self.worker.read(self.path)[0] == value
+        assert required(self.worker.read(self.path))[0] == value
 
-    def progress(self):
+    def progress(self) -> Callable[[], bool]:
         """Returns a condition that holds once the worker has begun and completed another round."""
         wanted = self.rounds.count + 2
 
-        def condition():
+        def condition() -> bool:
             self.pings.check()
             self.rounds.check()
             return self.rounds.count >= wanted
 
         return condition
 
-    def check(self):
+    def check(self) -> None:
         self.rounds.stop()
         assert all(map(self.worker.exists, self.locks)), "the session of a bystander expired"
         self.pings.stop()
@@ -157,7 +169,7 @@ class Bystanders:
             for _ in range(self.pings.count):
                 assert holder.receive(-2)[0] == 0
 
-    def close(self):
+    def close(self) -> None:
         self.pings.stopping.set()
         self.rounds.stopping.set()
         for connection in (*self.holders, self.worker):
@@ -166,6 +178,6 @@ class Bystanders:
             connection.drop()
 
 
-def after(seconds):
+def after(seconds: float) -> Callable[[], bool]:
     deadline = time.monotonic() + seconds
     return lambda: time.monotonic() > deadline

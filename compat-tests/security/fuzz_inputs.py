@@ -1,5 +1,6 @@
 """Inputs for test_malformed.py. Each function `*_case` returns the mutated bytes of one connection."""
 
+import random
 import struct
 
 from harness.wire import blob, text
@@ -12,7 +13,7 @@ CONNECT = struct.pack(">iqiq", 0, 0, 1000, 0) + blob(bytes(16)) + b"\0"
 OLD_CONNECT = CONNECT[:-1]
 
 
-def request(name, body=b"", xid=1):
+def request(name: str, body: bytes = b"", xid: int = 1) -> bytes:
     return struct.pack(">ii", xid, OP[name]) + body
 
 
@@ -72,7 +73,7 @@ CLIENT_STREAMS = [
 FOUR_LETTER = b"conf cons crst dirs dump envi gtmk hash isro mntr ruok srst srvr stat stmk wchc wchp wchs".split()
 
 
-def client_case(rng):
+def client_case(rng: random.Random) -> bytes:
     if rng.random() < 0.05:
         return mutate.frame_bytes(rng, rng.choice(FOUR_LETTER) + rng.randbytes(rng.randrange(12)))
     return mutate.lengths(rng, mutate.frames(rng, rng.choice(CLIENT_STREAMS), CLIENT_STREAMS))
@@ -84,7 +85,7 @@ IDS = [0, 1, 2, 3, 4, 7, 255, -1, 2**63 - 1, -(2**63)]
 SERVER_LINE = b"server.4=127.0.0.1:1:2:participant;127.0.0.1:3\nversion=100000000"
 
 
-def election_streams(rng):
+def election_streams(rng: random.Random) -> tuple[bytes, list[bytes]]:
     sid = rng.choice(IDS)
     votes = [
         peers.notification(
@@ -108,14 +109,14 @@ def election_streams(rng):
     ), votes
 
 
-def election_case(rng):
+def election_case(rng: random.Random) -> bytes:
     header, votes = election_streams(rng)
     if rng.random() < 0.3:
         header = mutate.frame_bytes(rng, header)
     return header + mutate.lengths(rng, mutate.frames(rng, votes, [votes]))
 
 
-def quorum_case(rng):
+def quorum_case(rng: random.Random) -> bytes:
     sid, epoch = rng.choice(IDS), rng.choice([0, 1, 2, 5, 2**31 - 1])
     kind = rng.choice([peers.FOLLOWER_INFO, peers.OBSERVER_INFO])
     zxid = rng.choice(mutate.LONGS)
@@ -168,6 +169,6 @@ HTTP_WORDS = [
 ]
 
 
-def http_case(rng):
+def http_case(rng: random.Random) -> bytes:
     data = mutate.text(rng, rng.choice(HTTP_STREAMS), HTTP_WORDS)
     return data + (rng.choice(HTTP_STREAMS) if rng.random() < 0.2 else b"")

@@ -4,7 +4,9 @@ Frames are dropped, repeated and swapped; integers are replaced by boundary valu
 inserted.
 """
 
+import random
 import struct
+from collections.abc import Sequence
 
 NUMBERS = [
     0,
@@ -28,9 +30,9 @@ LONGS = [0, 1, -1, 2**63 - 1, -(2**63), 1 << 32, -(1 << 55), -(1 << 56), 1 << 40
 CHUNK_MAX = 24
 
 
-def frame_bytes(rng, data):
+def frame_bytes(rng: random.Random, frame: bytes) -> bytes:
     """Applies one to three mutations to the bytes of a frame."""
-    data = bytearray(data)
+    data = bytearray(frame)
     for _ in range(rng.randint(1, 3)):
         at = rng.randrange(len(data) + 1)
         match rng.randrange(8):
@@ -55,7 +57,7 @@ def frame_bytes(rng, data):
     return bytes(data)
 
 
-def frames(rng, stream, others):
+def frames(rng: random.Random, stream: Sequence[bytes], others: Sequence[Sequence[bytes]]) -> list[bytes]:
     """Corrupts or reorders some frames of the stream, or splices in frames of one of the `others`."""
     stream = list(stream)
     for _ in range(rng.randint(1, 3)):
@@ -76,7 +78,7 @@ def frames(rng, stream, others):
     return stream
 
 
-def lengths(rng, stream):
+def lengths(rng: random.Random, stream: Sequence[bytes]) -> bytes:
     """Joins the frames with their length prefixes, one of which may be wrong."""
     wrong = rng.randrange(len(stream)) if stream and rng.random() < 0.15 else -1
     out = bytearray()
@@ -88,9 +90,9 @@ def lengths(rng, stream):
     return bytes(out)
 
 
-def text(rng, data, words):
+def text(rng: random.Random, valid: bytes, words: Sequence[bytes]) -> bytes:
     """Like frame_bytes(), and also inserts some of the `words`."""
-    data = bytearray(frame_bytes(rng, data) if rng.random() < 0.5 else data)
+    data = bytearray(frame_bytes(rng, valid) if rng.random() < 0.5 else valid)
     for _ in range(rng.randrange(4)):
         at = rng.randrange(len(data) + 1)
         data[at:at] = rng.choice(words)

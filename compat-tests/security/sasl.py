@@ -1,5 +1,7 @@
 """Accounts and settings for SASL with DIGEST-MD5, and an ensemble whose members have those accounts."""
 
+from typing import Self
+
 from harness import jaas
 from harness.ensemble import Ensemble, Member
 
@@ -14,7 +16,7 @@ LEARNERS_REQUIRE = ENABLED | {"quorum.auth.learnerRequireSasl": "true"}
 REQUIRED = LEARNERS_REQUIRE | {"quorum.auth.serverRequireSasl": "true"}
 
 
-def quorum_sections(password=MEMBER_PASSWORD):
+def quorum_sections(password: str = MEMBER_PASSWORD) -> dict[str, str]:
     return {
         "QuorumServer": jaas.digest(user_member=MEMBER_PASSWORD),
         "QuorumLearner": jaas.digest(username="member", password=password),
@@ -26,12 +28,12 @@ class SaslMember(Member):
 
     password = MEMBER_PASSWORD
 
-    def spawn(self):
+    def spawn(self) -> Self:
         self.flags = [jaas.flag(self.directory, **quorum_sections(self.password), Server=CLIENT_ACCOUNTS)]
         if self.kind != "ferrokeeper":
             self.flags.append(NO_FIPS)
         return super().spawn()
 
 
-class SaslEnsemble(Ensemble):
+class SaslEnsemble(Ensemble[SaslMember]):
     member = SaslMember

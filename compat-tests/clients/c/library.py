@@ -1,7 +1,11 @@
 """Builds the C client with TLS from Debian's source package. Debian's own build has no TLS."""
 
+from pathlib import Path
+
 from harness import java
 from harness.project import cached
+from harness.sandbox import Sandbox
+from harness.types import Word
 
 UNITS = ["zookeeper", "mt_adaptor", "recordio", "zk_log", "zk_hashtable", "addrvec"]
 UNITS += ["hashtable/hashtable", "hashtable/hashtable_itr"]
@@ -11,10 +15,10 @@ FEATURES = ["ARPA_INET_H", "NETDB_H", "NETINET_IN_H", "POLL", "SYS_SOCKET_H", "S
 CONFIG_H = '#define PACKAGE_STRING "zookeeper C client"\n#define FIPS_mode() 0\n'
 
 
-def with_tls(sandbox):
+def with_tls(sandbox: Sandbox) -> list[Word]:
     """The options with which a program is compiled against that client."""
 
-    def build(directory):
+    def build(directory: Path) -> None:
         source = download_source(sandbox)
         client = source / "zookeeper-client/zookeeper-client-c"
         schema = source / "zookeeper-jute/src/main/resources/zookeeper.jute"
@@ -29,7 +33,7 @@ def with_tls(sandbox):
     return ["-DHAVE_OPENSSL_H", *objects, "-lssl", "-lcrypto", "-lm"]
 
 
-def download_source(sandbox):
+def download_source(sandbox: Sandbox) -> Path:
     """Uses the machine's mirrors with lists of its own, because few machines have `deb-src` entries."""
     directory = sandbox.directory("source")
     template = "deb-src $(REPO_URI) $(RELEASE) $(COMPONENT)"

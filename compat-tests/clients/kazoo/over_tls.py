@@ -1,6 +1,8 @@
 """A pytest plugin for Kazoo's suite, with which all clients connect to the secure port."""
 
 import os
+from pathlib import Path
+from typing import Any
 
 import pytest
 from kazoo.client import KazooClient
@@ -12,10 +14,10 @@ FILES = {"keyfile": "client_key", "certfile": "client_cert", "ca": "ca_cert"}
 
 
 @pytest.fixture(autouse=True)
-def over_tls(monkeypatch, tmp_path):
+def over_tls(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     real_init = KazooClient.__init__
 
-    def init(client, *arguments, **options):
+    def init(client: KazooClient, *arguments: Any, **options: Any) -> None:
         contents = get_global_cluster().get_ssl_client_configuration()
         for option, name in FILES.items():
             (tmp_path / name).write_bytes(contents[name])

@@ -6,6 +6,6 @@ import pytest
 
 
 @pytest.hookimpl(trylast=True)  # after the deselection
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     number, count = map(int, os.environ["SHARD"].split("/"))
     items[:] = items[number - 1 :: count]

@@ -11,14 +11,17 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import zipfile
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any, cast
 
 from clients.clickhouse.engines import Engine
 from clients.clickhouse.servers import ClickHouseServer
 from harness import jaas
 from harness.java import TEST_JVM, maven_classpath
 from harness.ports import free_port, free_ports
-from harness.sandbox import kill_group
+from harness.sandbox import Sandbox, kill_group
+from harness.types import Json, Process, Word, required
 from harness.waiting import eventually
 
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "3.9.2")
@@ -31,7 +34,7 @@ OVERSIZED = 2 << 20  # twice jute.maxbuffer
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 
 
-def http(url, body=None):
+def http(url: str, body: bytes | None = None) -> str:
     """The body of the response. Raises AssertionError with an error response, and OSError without a response."""
     request = urllib.request.Request(url, data=body, headers={"Content-Type": "application/octet-stream"})
     try:
@@ -41,38 +44,38 @@ def http(url, body=None):
         raise AssertionError(f"{url}: {error.code} {error.read().decode(errors='replace')}") from None
 
 
-def exchange(process, line):
+def exchange(process: Process, line: str) -> str:
     print(line, file=process.stdin, flush=True)
-    return process.stdout.readline()
+    return required(process.stdout).readline()
 
 
-def keep_in(process, value):
+def keep_in(process: Process, value: str) -> set[str]:
     words = exchange(process, f"keep {value}").split()
     assert words[:1] == ["kept"], " ".join(words)
     return set(words[1:])
 
 
 class Product:
-    def __init__(self, sandbox):
+    def __init__(self, sandbox: Sandbox) -> None:
         self.sandbox = sandbox
         self.directory = sandbox.directory(type(self).__name__.lower())
         self.name = self.directory.name
         self.jobs_done = 0
-        self.processes = []
+        self.processes: list[Process] = []
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Raises AssertionError or OSError on failure. May be called again with the same name."""
         raise NotImplementedError
 
-    def finish_job(self):
+    def finish_job(self) -> None:
         self.retry(self.job, f"work{self.jobs_done}")
         self.jobs_done += 1
 
-    def retry(self, call, *arguments):
+    def retry[*Ts, T](self, call: Callable[[*Ts], T], *arguments: *Ts) -> T:
         """Repeats a call until it succeeds, as an application does after a connection loss, and returns its result."""
-        outcome = None
+        outcome: T | Exception | None = None
 
-        def succeeds():
+        def succeeds() -> bool:
             nonlocal outcome
             assert all(process.poll() is None for process in self.processes), f"{self.name} exited"
             try:
@@ -83,22 +86,22 @@ class Product:
             return True
 
         eventually(lambda: f"a job of {self.name}: {outcome}", succeeds, JOB_PATIENCE)
-        return outcome
+        return cast(T, outcome)
 
-    def kill(self):
+    def kill(self) -> None:
         while self.processes:
             kill_group(self.processes.pop())
 
-    def spawn(self, *command, **options):
+    def spawn(self, *command: Word, **options: Any) -> Process:
         self.processes.append(self.sandbox.spawn(command, log=self.name, cwd=self.directory, **options))
         return self.processes[-1]
 
-    def write(self, name, text):
+    def write(self, name: str, text: str) -> Path:
         path = self.directory / name
         path.write_text(text)
         return path
 
-    def log(self):
+    def log(self) -> str:
         return (self.sandbox.path / f"{self.name}.log").read_text(errors="replace")
 
 
@@ -107,7 +110,7 @@ class Kafka(Product):
 
     USER, PASSWORD = "kafka", "kafka-secret"
 
-    def __init__(self, sandbox, connect_string):
+    def __init__(self, sandbox: Sandbox, connect_string: str) -> None:
         super().__init__(sandbox)
         address = f"127.0.0.1:{free_port()}"
         settings = {
@@ -134,15 +137,15 @@ class Kafka(Product):
         ]
         self.start()
 
-    def start(self):
+    def start(self) -> None:
         self.spawn(*self.broker_command)
         self.client = self.spawn(*self.client_command, **PIPES)
 
-    def keep(self, value):
+    def keep(self, value: str) -> set[str]:
         """Adds a record to a topic that stays, and returns all records."""
         return keep_in(self.client, value)
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Creates a topic, and consumes what was produced."""
         words = exchange(self.client, f"work {name}").split()
         # A set, because a record that is sent again after a lost response may be there twice.
@@ -158,7 +161,7 @@ log4j.appender.err.layout=org.apache.log4j.PatternLayout
 log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
 """
 
-    def __init__(self, sandbox, connect_string):
+    def __init__(self, sandbox: Sandbox, connect_string: str) -> None:
         super().__init__(sandbox)
         settings = {
             "hbase.zookeeper.quorum": connect_string,
@@ -191,14 +194,14 @@ log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
         ]
         self.start()
 
-    def start(self):
+    def start(self) -> None:
         self.server = self.spawn(*self.command, **PIPES)
 
-    def keep(self, value):
+    def keep(self, value: str) -> set[str]:
         """Adds a row to a table that stays, and returns all rows."""
         return keep_in(self.server, value)
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Creates a table, writes and reads a row, and deletes the table."""
         response = exchange(self.server, f"work {name}")
         assert response.split() == ["found", name], response
@@ -214,7 +217,14 @@ class Solr(Product):
 <field name="id" type="string"/><field name="_version_" type="long"/></schema>""",
     }
 
-    def __init__(self, sandbox, connect_string, session_ms=60000, flags=(), settings=None):
+    def __init__(
+        self,
+        sandbox: Sandbox,
+        connect_string: str,
+        session_ms: int = 60000,
+        flags: Sequence[str] = (),
+        settings: Mapping[str, str] | None = None,
+    ) -> None:
         super().__init__(sandbox)
         self.port = free_port()
         self.has_config = False
@@ -235,13 +245,13 @@ class Solr(Product):
         self.command = ["java", *TEST_JVM, *flags, *properties, "-cp", classpath, HERE / "SolrNode.java", self.port]
         self.start()
 
-    def start(self):
+    def start(self) -> None:
         self.spawn(*self.command)
 
-    def request(self, path, body=None, **parameters):
+    def request(self, path: str, body: bytes | None = None, **parameters: str | int) -> Json:
         return json.loads(http(f"http://127.0.0.1:{self.port}/solr/{path}?{urllib.parse.urlencode(parameters)}", body))
 
-    def upload_config(self):
+    def upload_config(self) -> None:
         packed = io.BytesIO()
         with zipfile.ZipFile(packed, "w") as archive:
             for file, text in self.CONFIG.items():
@@ -249,16 +259,16 @@ class Solr(Product):
         self.request("admin/configs", packed.getvalue(), action="UPLOAD", name="plain", overwrite="true")
         self.has_config = True
 
-    def create_collection(self, name, **options):
+    def create_collection(self, name: str, **options: str | int) -> None:
         options |= {"numShards": 1, "collection.configName": "plain", "waitForFinalState": "true"}
-        self.request("admin/collections", action="CREATE", name=name, **options)
+        self.request("admin/collections", None, action="CREATE", name=name, **options)
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Creates a collection, indexes and finds a document, and deletes the collection."""
         assert self.keep(name, collection=name) == {name}
         self.request("admin/collections", action="DELETE", name=name)
 
-    def keep(self, value, collection="kept"):
+    def keep(self, value: str, collection: str = "kept") -> set[str]:
         """Adds a document to a collection that stays, and returns all documents."""
         if not self.has_config:
             self.upload_config()
@@ -271,12 +281,12 @@ class Solr(Product):
 class ClickHouse(Product):
     """A server with two replicas of a table."""
 
-    def __init__(self, sandbox, connect_string):
+    def __init__(self, sandbox: Sandbox, connect_string: str) -> None:
         super().__init__(sandbox)
         self.server = ClickHouseServer(sandbox, connect_string).spawn()
         self.processes.append(self.server.process)
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Inserts a row into one replica, and reads all rows from the other."""
         query = self.server.query
         for replica in ("one", "other"):
@@ -292,12 +302,12 @@ class ClickHouse(Product):
 class KeeperMap(Product):
     """The engine of a current ClickHouse, with a table whose rows are znodes."""
 
-    def __init__(self, sandbox, connect_string):
+    def __init__(self, sandbox: Sandbox, connect_string: str) -> None:
         super().__init__(sandbox)
         self.engine = Engine(sandbox, *(address.split(":")[1] for address in connect_string.split(",")))
         self.processes.append(self.engine.process)
 
-    def job(self, name):
+    def job(self, name: str) -> None:
         """Inserts, updates, selects and deletes a row."""
         query = self.engine.query
         self.engine.create_table("t")
@@ -307,7 +317,7 @@ class KeeperMap(Product):
         assert query(f"select k, v from d.t where k in ('{name}', 'none')") == [[name, 2]]
         query(f"delete from d.t where k = '{name}'")
 
-    def send_oversized(self):
+    def send_oversized(self) -> str:
         query = self.engine.query
         query("create table if not exists d.long (k String, v String) engine=KeeperMap('/long') primary key k")
         return error_of(
@@ -315,7 +325,7 @@ class KeeperMap(Product):
         )
 
 
-def error_of(call):
+def error_of(call: Callable[[], object]) -> str:
     try:
         call()
     except AssertionError as error:

@@ -2,16 +2,18 @@
 
 import time
 import zlib
+from collections.abc import Iterable
 
+from harness.ensemble import Member
 from harness.waiting import eventually
 
 
-def wait_stored(member, line):
+def wait_stored(member: Member, line: str) -> None:
     record = member.data / "version-2/ferrokeeper.identity"
     eventually(f"{line} in {record}", lambda: record.exists() and line in record.read_text().splitlines())
 
 
-def start_in_order(*members):
+def start_in_order(*members: Member) -> None:
     """Gives each member time to meet those that run. Nothing shows that an election has had no result."""
     for member in members:
         member.spawn()
@@ -19,7 +21,7 @@ def start_in_order(*members):
         time.sleep(1.5)
 
 
-def assert_all_have(ensemble, path):
+def assert_all_have(ensemble: Iterable[Member], path: str) -> None:
     for member in ensemble:
         session = member.session()
         session.sync()
@@ -27,7 +29,7 @@ def assert_all_have(ensemble, path):
         session.close()
 
 
-def remove_timeline(member):
+def remove_timeline(member: Member) -> None:
     """Leaves the member record as 0.3.0 writes it."""
     record = member.data / "version-2/ferrokeeper.identity"
     lines = record.read_text().splitlines(keepends=True)[1:]

@@ -1,52 +1,57 @@
 """Loses members for good, and runs `ferrokeeper ensemble recover` on a survivor."""
 
+from collections.abc import Iterable
+
+from harness.ensemble import Ensemble, Member
 from harness.project import FERROKEEPER
+from harness.sandbox import Sandbox
 from harness.server import ferrokeeper
+from harness.types import Settings, Word
 from harness.waiting import eventually
 
 RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
 
 
-def start(sandbox, voters=3, observers=0, settings=None):
+def start(sandbox: Sandbox, voters: int = 3, observers: int = 0, settings: Settings | None = None) -> Ensemble:
     """An ensemble in which every member has /kept."""
     ensemble = sandbox.ensemble(["ferrokeeper"] * voters, ["ferrokeeper"] * observers, settings)
     create(ensemble, "/kept")
     return ensemble
 
 
-def create(ensemble, path):
+def create(ensemble: Ensemble, path: str) -> None:
     ensemble.leader().connect().create(path)
     ensemble.wait_equal_zxid()
 
 
-def lose(*members):
+def lose(*members: Member) -> None:
     for member in members:
         member.kill()
     for member in members:
         member.wipe()
 
 
-def recover(member, *options):
+def recover(member: Member, *options: Word) -> str:
     output = ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
     assert "--dry-run" in options or "help recovery lost-quorum" in output
     return output
 
 
-def refusal(sandbox, member, *options, answer="yes\n"):
+def refusal(sandbox: Sandbox, member: Member, *options: Word, answer: str = "yes\n") -> str:
     done = sandbox.run([FERROKEEPER, "ensemble", "recover", member.config, *options], check=False, input=answer)
     assert done.returncode == 1, done
     return done.stderr
 
 
-def wait_looking(member):
+def wait_looking(member: Member) -> None:
     eventually(f"{member} to run without a leader", lambda: "not currently" in (member.four_letter("srvr") or ""))
 
 
-def wait_znodes(members, *names):
+def wait_znodes(members: Iterable[Member], *names: str) -> None:
     """Waits until these are the children of the root at each member."""
     for member in members:
 
-        def children():
+        def children() -> set[str] | None:
             member.must_run()
             if not member.mode():
                 return None

@@ -3,6 +3,9 @@
 import collections
 import dataclasses
 import itertools
+from collections.abc import Iterable, Sequence
+
+from harness.ensemble import Member
 
 
 @dataclasses.dataclass
@@ -12,9 +15,9 @@ class Writes:
     path: str
     sent: int = 0
     acknowledged: int = 0
-    failed: list = dataclasses.field(default_factory=list)
+    failed: list[int] = dataclasses.field(default_factory=list)
     # The failed writes that the writer did not find after a sync, and how often the writer has looked.
-    absent: list = dataclasses.field(default_factory=list)
+    absent: list[int] = dataclasses.field(default_factory=list)
     recoveries: int = 0
     disconnects: int = 0
     has_expired: bool = False
@@ -24,7 +27,7 @@ class Writes:
     longest_request_ms: int = 0
 
 
-def applied(member, path):
+def applied(member: Member, path: str) -> list[int]:
     """The numbers of a writer's znodes, in the order of their transactions."""
     session = member.session()
     session.sync()
@@ -33,7 +36,7 @@ def applied(member, path):
     return [int(number) for number, _ in sorted(pairs, key=lambda pair: pair[1])]
 
 
-def write_violations(writes, numbers):
+def write_violations(writes: Writes, numbers: Sequence[int]) -> dict[str, list[int]]:
     """{kind of violation: numbers of the writes}. `numbers` come from `applied`, after the writer has stopped."""
     found = {
         "duplicated": [number for number, count in collections.Counter(numbers).items() if count > 1],
@@ -44,7 +47,7 @@ def write_violations(writes, numbers):
     return {kind: which for kind, which in found.items() if which}
 
 
-def holders(leadership, path):
+def holders(leadership: Iterable[tuple[str, str, bool]], path: str) -> list[frozenset[str]]:
     """Who holds a latch, after each of the changes (path, name, is_leader)."""
     current, history = frozenset(), []
     for latch, name, is_leader in leadership:

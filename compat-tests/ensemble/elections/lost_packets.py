@@ -1,13 +1,15 @@
 """The part of test_outages.py that runs in a network namespace."""
 
 from harness import firewall
+from harness.ensemble import Member
 from harness.sandbox import Sandbox
 from harness.session import EPHEMERAL
+from harness.types import Settings
 from harness.waiting import eventually
 
 HOUR_MS = 3_600_000
 # ZooKeeper's timeouts would replace neither an election connection nor an attempt to connect.
-SETTINGS = {
+SETTINGS: Settings = {
     "election.failureTimeoutMs": 500,
     "quorumCnxnTimeoutMs": HOUR_MS,
     "cnxTimeout": HOUR_MS,
@@ -16,11 +18,11 @@ SETTINGS = {
 ATTEMPTS = 10
 
 
-def wait_fresh_attempts(member):
+def wait_fresh_attempts(member: Member) -> None:
     """A new socket has no backoff, and so notices the network's return at once."""
     sources = set()
 
-    def count():
+    def count() -> int:
         sockets = firewall.run("ss", "-Htn", "state", "syn-sent", f"dport = {member.election_port}")
         sources.update(line.split()[2] for line in sockets.splitlines())
         return len(sources)
@@ -28,7 +30,7 @@ def wait_fresh_attempts(member):
     eventually(f"the others to dial {member} again and again", lambda: count() >= ATTEMPTS)
 
 
-def main(sandbox):
+def main(sandbox: Sandbox) -> None:
     firewall.run("ip", "link", "set", "lo", "up")
     ensemble = sandbox.ensemble(["ferrokeeper"] * 3, settings=SETTINGS, start=False)
     for member in ensemble:

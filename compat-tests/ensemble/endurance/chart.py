@@ -1,16 +1,18 @@
 """Draws a soak's result as SVG: a panel for each measure, over time."""
 
 from bisect import bisect
+from collections.abc import Iterable
 from math import ceil, floor, log10
 
 from ensemble.endurance.drift import MEASURES, windows
 from ensemble.endurance.members import RESTARTED
+from harness.types import JsonObject
 
 COLOURS = {1: "#2f6f9f", 2: "#c9704c", 3: "#aaaaaa"}
 WIDTH, HEIGHT, LEFT, TOP, GAP = 690, 80, 50, 60, 38
 
 
-def draw(result):
+def draw(result: JsonObject) -> str:
     minutes = result["samples"]["minutes"]
     x = lambda minute: LEFT + WIDTH * minute / minutes[-1]
     width, height = LEFT + WIDTH + 30, TOP + len(MEASURES) * (HEIGHT + GAP)
@@ -44,17 +46,17 @@ def draw(result):
     return "\n".join([*parts, "</svg>\n"])
 
 
-def ticks(highest, steps_max):
+def ticks(highest: float, steps_max: int) -> list[float]:
     """Round numbers from 0 to at least `highest`."""
     power = 10 ** floor(log10(highest / steps_max))
     step = next(power * factor for factor in (1, 2, 5, 10) if power * factor * steps_max >= highest)
     return [step * index for index in range(ceil(highest / step) + 1)]
 
 
-def text(x, y, words, anchor="start", size=11, colour="#222222"):
+def text(x: float, y: float, words: str, anchor: str = "start", size: int = 11, colour: str = "#222222") -> str:
     return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" font-size="{size}" fill="{colour}">{words}</text>'
 
 
-def line(path, colour, dashes="none"):
+def line(path: Iterable[tuple[float, float]], colour: str, dashes: str = "none") -> str:
     points = " ".join(f"{x:.0f},{y:.1f}" for x, y in path)
     return f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.3" stroke-dasharray="{dashes}"/>'

@@ -1,5 +1,6 @@
 """Decides whether a series of samples drifts, by the medians of an early and a late window."""
 
+from collections.abc import Sequence
 from statistics import median
 from typing import NamedTuple
 
@@ -33,14 +34,14 @@ class Drift(NamedTuple):
     drifts: bool
 
 
-def windows(count):
+def windows(count: int) -> tuple[slice, slice]:
     """The slices of the early and the late window. Each has a sixth of the samples, as has the warm-up before them."""
     assert count >= SAMPLES_MIN, f"{count} samples are too few for a verdict"
     warm_up, width = max(WARM_UP_MIN, count // 6), max(WINDOW_MIN, count // 6)
     return slice(warm_up, warm_up + width), slice(count - width, count)
 
 
-def judge(measure, series):
+def judge(measure: str, series: Sequence[float]) -> Drift:
     first, last = (series[window] for window in windows(len(series)))
     early, late = round(median(first), 2), round(median(last), 2)
     allowed = round(early + MEASURES[measure].tolerance * (1 if len(last) >= STEADY_WINDOW_MIN else 2), 2)

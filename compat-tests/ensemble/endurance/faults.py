@@ -4,8 +4,18 @@ import json
 import signal
 import subprocess
 import time
+from pathlib import Path
+from random import Random
 
-from ensemble.endurance.members import CLOCK_OFFSET_MAX_S, EPOCH_TXNS, RESTARTED, SNAPSHOT_TXNS, send_all
+from ensemble.endurance.members import (
+    CLOCK_OFFSET_MAX_S,
+    EPOCH_TXNS,
+    RESTARTED,
+    SNAPSHOT_TXNS,
+    SoakEnsemble,
+    SoakMember,
+    send_all,
+)
 from harness.crashes import is_fatal
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
@@ -21,7 +31,7 @@ class NoEffect(Exception):
     """The ensemble has declined the fault, which therefore does not count."""
 
 
-def kill(ensemble, random):
+def kill(ensemble: SoakEnsemble, random: Random) -> None:
     """Kills the one member that may restart. The others commit writes, which that member then has to fetch."""
     member = ensemble[RESTARTED]
     assert member.kill() == -signal.SIGKILL, f"{member} had exited by itself"
@@ -30,7 +40,7 @@ def kill(ensemble, random):
     member.start()
 
 
-def freeze(ensemble, random):
+def freeze(ensemble: SoakEnsemble, random: Random) -> None:
     """Stops a member's process until the others have dropped that member."""
     member = victim(ensemble, random)
     member.pause()
@@ -39,7 +49,7 @@ def freeze(ensemble, random):
     member.resume()
 
 
-def short_freeze(ensemble, random):
+def short_freeze(ensemble: SoakEnsemble, random: Random) -> None:
     """Stops a follower's process while the others commit a write, which is usually too short for them to drop it."""
     member = random.choice(ensemble.followers())
     member.pause()
@@ -47,7 +57,7 @@ def short_freeze(ensemble, random):
     member.resume()
 
 
-def hand_over(ensemble, _random):
+def hand_over(ensemble: SoakEnsemble, _random: Random) -> None:
     """Moves the leadership. The leader refuses if the followers lag, or if their disks have stalled in the last minute."""
     command = [FERROKEEPER, "ensemble", "move-leader", "--server", ensemble.connect_string]
     command += ["--auth", f"digest:{SUPER_PASSWORD}"]
@@ -57,7 +67,7 @@ def hand_over(ensemble, _random):
         raise NoEffect
 
 
-def stalled_disk(ensemble, random):
+def stalled_disk(ensemble: SoakEnsemble, random: Random) -> None:
     """Blocks a member's fsyncs until it reports the stall, and half of the time until it has left the ensemble."""
     member = victim(ensemble, random)
     member.set_disk_faults(slow_ms=3_600_000)
@@ -70,7 +80,7 @@ def stalled_disk(ensemble, random):
     member.set_disk_faults()
 
 
-def new_certificates(ensemble, _random):
+def new_certificates(ensemble: SoakEnsemble, _random: Random) -> None:
     """Gives each member a new key, which its ports for clients and for members must then use."""
     for member, certificate in [(member, member.renew_certificate()) for member in ensemble]:
         for port in (member.secure_port, member.election_port):
@@ -78,12 +88,12 @@ def new_certificates(ensemble, _random):
             eventually(f"the new certificate at port {port} of {member}", is_served, interval=0.2)
 
 
-def clock_step(ensemble, random):
+def clock_step(ensemble: SoakEnsemble, random: Random) -> None:
     """Steps each member's wall clock to an offset of its own. The mtime of a write must show that of the leader."""
     for member in ensemble:
         member.clock.set(random.choice([offset for offset in CLOCK_OFFSETS_S if offset != member.clock.offset_s]))
 
-    def is_visible():
+    def is_visible() -> bool:
         offset_s = send_all(session, [WRITE])[0].stat().mtime / 1000 - time.time()
         return abs(offset_s - ensemble.leader().clock.offset_s) < 10
 
@@ -91,16 +101,16 @@ def clock_step(ensemble, random):
         eventually("a write with the leader's new time", is_visible, interval=0.2)
 
 
-def exhausted_counter(ensemble, _random):
+def exhausted_counter(ensemble: SoakEnsemble, _random: Random) -> None:
     """Writes until a leader reports the end of its epoch's counter, and a later epoch has begun."""
     epoch, logs = ensemble.epoch(), {member.log_path: member.log_path.stat().st_size for member in ensemble}
 
-    def is_reported(path, offset):
+    def is_reported(path: Path, offset: int) -> bool:
         with open(path, "rb") as log:
             log.seek(offset)
             return b"the epoch's zxid counter is" in log.read()
 
-    def has_ended():
+    def has_ended() -> bool:
         send_all(session, [WRITE] * (EPOCH_TXNS // 20))
         return any(is_reported(*log) for log in logs.items()) and ensemble.epoch() > epoch
 
@@ -108,14 +118,14 @@ def exhausted_counter(ensemble, _random):
         eventually("the end of an epoch's counter", has_ended)
 
 
-def purge(ensemble, _random):
+def purge(ensemble: SoakEnsemble, _random: Random) -> None:
     """Writes until the members have purged all their present snapshots and logs."""
     files = lambda member, kind: set(member.data.glob(f"version-2/{kind}.*"))
     old = [files(member, kind) for member in ensemble for kind in ("snapshot", "log")]
     assert all(old), old
     remaining = lambda: [str(path) for paths in old for path in paths if path.exists()]
 
-    def is_purged():
+    def is_purged() -> bool:
         snapshots = {member: files(member, "snapshot") for member in ensemble}
         with ensemble.session() as session:
             send_all(session, [WRITE] * SNAPSHOT_TXNS)
@@ -127,18 +137,18 @@ def purge(ensemble, _random):
     eventually(lambda: f"the purge of {remaining()}", is_purged, 5 * PATIENCE)
 
 
-def victim(ensemble, random):
-    return random.choice([ensemble.leader()] * 2 + ensemble.followers())
+def victim(ensemble: SoakEnsemble, random: Random) -> SoakMember:
+    return random.choice([*[ensemble.leader()] * 2, *ensemble.followers()])
 
 
-def is_dropped(ensemble, member):
+def is_dropped(ensemble: SoakEnsemble, member: SoakMember) -> bool:
     return any(other.mntr().get("synced_followers") == "1" for other in ensemble if other is not member)
 
 
-def wait_dropped(ensemble, member):
+def wait_dropped(ensemble: SoakEnsemble, member: SoakMember) -> None:
     eventually(f"a quorum without {member}", lambda: is_dropped(ensemble, member), interval=0.2)
 
 
-def write_without(ensemble, member):
+def write_without(ensemble: SoakEnsemble, member: SoakMember) -> None:
     with ensemble.session(without=member) as session:
         send_all(session, [WRITE])

@@ -10,9 +10,11 @@ import os
 import re
 import struct
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from harness.types import required
 from harness.waiting import eventually
 
 # mimalloc's page map has two levels, and the address of a page header for each slice of 64 KiB.
@@ -25,6 +27,9 @@ PAGE = struct.Struct("32xQH16xH")
 CHUNK = struct.Struct("8xQ")
 PREVIOUS_IN_USE, FLAGS = 1, 7
 
+# Returns the server's memory at an address, in this length.
+type ReadMemory = Callable[[int, int], bytes]
+
 
 class Inconsistent(Exception):
     """The server has changed a structure while it was read."""
@@ -35,8 +40,8 @@ class Heaps(NamedTuple):
     largest_block: int  # of mimalloc
 
 
-def of(pid):
-    def attempt():
+def of(pid: int) -> Heaps:
+    def attempt() -> Heaps | None:
         with contextlib.suppress(Inconsistent), open(f"/proc/{pid}/mem", "rb", buffering=0) as file:
             read = lambda address, size: os.pread(file.fileno(), size, address)
             pages = mimalloc_pages(pid, read)
@@ -46,7 +51,7 @@ def of(pid):
     return eventually("heaps with the known layout", attempt, interval=0.2)
 
 
-def mimalloc_pages(pid, read):
+def mimalloc_pages(pid: int, read: ReadMemory) -> list[tuple[int, int]]:
     """The number of blocks in use and their size, for each page that has any."""
     words = lambda address, count=1: struct.unpack(f"{count}Q", read(address, 8 * count))
     program = os.readlink(f"/proc/{pid}/exe")
@@ -63,7 +68,7 @@ def mimalloc_pages(pid, read):
     return [(used, size) for size, used, _ in pages if used]
 
 
-def glibc_bytes(pid, read):
+def glibc_bytes(pid: int, read: ReadMemory) -> int:
     """The server has only the main arena. Its last chunk is free, and ends where the heap does."""
     parts = mappings(pid, "[heap]")
     heap = read(parts[0][0], parts[-1][1] - parts[0][0])
@@ -80,13 +85,15 @@ def glibc_bytes(pid, read):
     return total
 
 
-def mappings(pid, name):
+def mappings(pid: int, name: str) -> list[tuple[int, int]]:
     """The start and the end of each mapping with this name. Anonymous memory has an empty name."""
     found = re.findall(r"^(\w+)-(\w+) \S+ \S+ \S+ \S+ *(.*)$", Path(f"/proc/{pid}/maps").read_text(), re.M)
     return [(int(start, 16), int(end, 16)) for start, end, path in found if path == name]
 
 
 @functools.cache
-def symbol(program, name):
+def symbol(program: str, name: str) -> int:
     """The symbol's offset from the start of the program."""
-    return int(re.search(rf"^(\w+) \w {name}$", subprocess.check_output(["nm", program], text=True), re.M)[1], 16)
+    return int(
+        required(re.search(rf"^(\w+) \w {name}$", subprocess.check_output(["nm", program], text=True), re.M))[1], 16
+    )

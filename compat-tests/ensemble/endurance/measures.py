@@ -10,6 +10,7 @@ from pathlib import Path
 from ensemble.endurance import heaps
 from ensemble.endurance.faults import WRITE
 from ensemble.endurance.members import send_all
+from harness.ensemble import Ensemble, Member
 from harness.wire import GET, text
 
 MIB = 1 << 20
@@ -18,14 +19,14 @@ ROTATED_MIB = {"clients*": 12, "events-*": 1, "LOG*": 1, "MANIFEST-*": 4}
 PROBES = 200
 
 
-def resources(member):
-    process = Path(f"/proc/{member.process.pid}")
+def resources(member: Member) -> dict[str, float]:
+    process = Path(f"/proc/{member.pid}")
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
     assert status["THP_enabled"].strip() == "0", f"{member} may use huge pages"
     # Without the pages of files, which the kernel evicts as it likes.
     memory_kib = sum(int(status[key].split()[0]) for key in ("RssAnon", "RssShmem", "VmSwap"))
     return {
-        "allocated memory": round(heaps.of(member.process.pid).allocated_bytes / MIB, 2),
+        "allocated memory": round(heaps.of(member.pid).allocated_bytes / MIB, 2),
         "memory": round(memory_kib / 1024, 2),
         "descriptors": descriptors(process),
         "threads": int(status["Threads"]),
@@ -33,7 +34,7 @@ def resources(member):
     }
 
 
-def descriptors(process):
+def descriptors(process: Path) -> int:
     """Counts the open descriptors, minus one for each RocksDB table file, since those accumulate until a compaction."""
     targets = []
     for link in (process / "fd").iterdir():
@@ -42,7 +43,7 @@ def descriptors(process):
     return len(targets) - len({target for target in targets if target.endswith(".sst")})
 
 
-def disk_bytes(directory):
+def disk_bytes(directory: Path) -> int:
     total = 0
     for path in directory.rglob("*"):
         exempt = sum(mib * MIB for pattern, mib in ROTATED_MIB.items() if path.match(pattern))
@@ -51,7 +52,7 @@ def disk_bytes(directory):
     return total
 
 
-def latencies(ensemble, control):
+def latencies(ensemble: Ensemble, control: Ensemble) -> dict[int, dict[str, float]]:
     """Times a write with a read at each member, relative to a member with the same role in the ensemble `control`.
 
     The probes alternate in random order, so the machine's other load slows both ensembles alike. The 5th percentile

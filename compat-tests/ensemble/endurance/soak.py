@@ -16,7 +16,9 @@ import sys
 import time
 import traceback
 from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Protocol
 
 from ensemble.endurance import chart, drift, faults, heaps, loads, measures, members
 from ensemble.histories.checkers import linearizability
@@ -26,8 +28,21 @@ from harness import trees
 from harness.project import CACHE, SEED
 from harness.sandbox import Sandbox
 from harness.server import ferrokeeper
+from harness.types import JsonObject, StrPath
 from harness.waiting import PATIENCE, eventually
 from harness.wire import DELETE, NO_NODE, text
+
+
+class Fault(Protocol):
+    """A function of faults.py."""
+
+    __name__: str
+
+    def __call__(self, ensemble: members.SoakEnsemble, random: random.Random, /) -> None: ...
+
+
+# A fault, and the name of the load beside which it is injected.
+type Step = tuple[Fault, str]
 
 FAULTS = (
     faults.kill,
@@ -55,21 +70,22 @@ CLIENT_THREADS_MAX = 16
 
 
 class Soak:
-    def __init__(self):
+    def __init__(self) -> None:
         self.random = random.Random(SEED)
         self.steps = schedule(self.random)
         self.fault_counts = {fault.__name__: 0 for fault in (*FAULTS, *QUICK_FAULTS, faults.purge)}
         self.operations = 0
-        self.client_threads = None
-        self.minutes = []  # at the end of each round
-        self.faults_so_far = []  # likewise
-        self.samples = defaultdict(lambda: defaultdict(list))  # by measure and server id
+        self.client_threads: int | None = None
+        self.minutes: list[float] = []  # at the end of each round
+        self.faults_so_far: list[int] = []  # likewise
+        # By measure and server id.
+        self.samples: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
         self.begun = time.monotonic()
 
-    def hours(self):
+    def hours(self) -> float:
         return (time.monotonic() - self.begun) / 3600
 
-    def start(self, sandbox):
+    def start(self, sandbox: Sandbox) -> None:
         self.authority = members.BackdatingAuthority(sandbox)
         self.ensemble = members.start(sandbox, self.authority)
         self.client_threads = min(member.client_threads() for member in self.ensemble)
@@ -77,7 +93,7 @@ class Soak:
             expected = min(math.ceil(members.CORES / 2), CLIENT_THREADS_MAX)
             assert self.client_threads == expected, f"{self.client_threads} client threads instead of {expected}"
 
-    def run(self, sandbox, hours):
+    def run(self, sandbox: Sandbox, hours: float) -> None:
         self.start(sandbox)
         self.round(FIRST_ROUND)
         while self.hours() < hours or len(self.minutes) < drift.SAMPLES_MIN:
@@ -89,7 +105,7 @@ class Soak:
         # Each step has one short freeze, and tries two hand-overs.
         assert self.fault_counts["hand_over"] >= self.fault_counts["short_freeze"], "most hand-overs have failed"
 
-    def round(self, steps):
+    def round(self, steps: Sequence[Step]) -> None:
         plan = ", ".join(f"{fault.__name__} under {load}" for fault, load in steps)
         with Sandbox("soak-round") as sandbox:
             try:
@@ -109,7 +125,7 @@ class Soak:
         values = ", ".join(f"{name} {latest(name)}" for name in drift.MEASURES)
         print(f"round {len(self.minutes)}, {self.minutes[-1]:.1f} min, {self.faults_so_far[-1]} faults: {values}")
 
-    def run_clients(self, sandbox, steps):
+    def run_clients(self, sandbox: Sandbox, steps: Sequence[Step]) -> None:
         addresses = [member.address for member in self.ensemble]
         workload = Workload(PROFILE, sandbox.path, self.random.getrandbits(32), lambda: addresses, lambda _: False)
         with contextlib.closing(workload):
@@ -122,7 +138,9 @@ class Soak:
         if not registers["undecided"]:
             self.operations += len(select(workload.history.records, "set", "read"))
 
-    def run_steps(self, sandbox, steps, after_fault=lambda: None):
+    def run_steps(
+        self, sandbox: Sandbox, steps: Sequence[Step], after_fault: Callable[[], None] = lambda: None
+    ) -> None:
         """Injects the faults one after the other. Each step starts a new load, while earlier loads may still run."""
         running = loads.Loads(sandbox, self.ensemble, self.authority)
         for fault, load in steps:
@@ -133,13 +151,13 @@ class Soak:
             after_fault()
         running.finish()
 
-    def inject(self, fault):
+    def inject(self, fault: Fault) -> None:
         with contextlib.suppress(faults.NoEffect):
             fault(self.ensemble, self.random)
             self.fault_counts[fault.__name__] += 1
         self.ensemble.wait_serving()
 
-    def check_no_false_alarm(self):
+    def check_no_false_alarm(self) -> None:
         """None of the faults outlasts its step, so every member may stop, and no alarm has said otherwise."""
         output = ferrokeeper("ensemble", "--server", self.ensemble.connect_string, "--wait", f"{PATIENCE}s")
         assert "MAY STOP  server 1, server 2, server 3\n" in output, output
@@ -147,7 +165,7 @@ class Soak:
             alarms = re.findall("alarm restart_unsafe: .*", log.read_text(errors="replace"))
             assert not alarms, f"a false alarm in {log}: {alarms}"
 
-    def empty_tree(self):
+    def empty_tree(self) -> None:
         """Deletes the clients' znodes, which are at most two levels deep."""
         with self.ensemble.session() as session:
             session.sync()
@@ -156,7 +174,7 @@ class Soak:
             any_version = (-1).to_bytes(4, signed=True)
             members.send_all(session, [(DELETE, text(path) + any_version) for path in leaves + roots], NO_NODE)
 
-    def sample(self, sandbox):
+    def sample(self, sandbox: Sandbox) -> None:
         control = members.start(sandbox, self.authority)
         # The next self-check, which borrows some threads, is a minute after this one, and so after the measurement.
         self.check_no_false_alarm()
@@ -169,7 +187,7 @@ class Soak:
         self.minutes.append(round(self.hours() * 60, 2))
         self.faults_so_far.append(sum(self.fault_counts.values()))
 
-    def rest(self):
+    def rest(self) -> None:
         """Lets the members release their free memory, which they do in a checkpoint at rest.
 
         That needs a write which the purge's snapshot has not covered. The checkpoint that is due once a minute can cover
@@ -177,20 +195,20 @@ class Soak:
         So the rest is repeated, and longer each time, until the checkpoint's buffer is gone.
         """
 
-        def write_and_sleep(seconds):
+        def write_and_sleep(seconds: float) -> None:
             with self.ensemble.session() as session:
                 members.send_all(session, [faults.WRITE])
             time.sleep(seconds)
 
-        def has_released():
+        def has_released() -> bool:
             write_and_sleep(next(lengths))
-            return all(heaps.of(member.process.pid).largest_block < CHECKPOINT_BUFFER_BYTES for member in self.ensemble)
+            return all(heaps.of(member.pid).largest_block < CHECKPOINT_BUFFER_BYTES for member in self.ensemble)
 
         lengths = itertools.count(REST_S, REST_S)
         write_and_sleep(REST_S)
         eventually("the members to release their memory", has_released, 5 * PATIENCE)
 
-    def result(self, errors):
+    def result(self, errors: Iterable[str]) -> JsonObject:
         """The contents of soak.json. `measures` is empty if an error ended the soak before a verdict was possible."""
         failures, judged = list(errors), {}
         for name, measure in drift.MEASURES.items() if len(self.minutes) >= drift.SAMPLES_MIN else ():
@@ -215,7 +233,7 @@ class Soak:
         }
 
 
-def schedule(random):
+def schedule(random: random.Random) -> Iterator[Step]:
     """Yields each fault with each load, again and again, at nearly equal intervals.
 
     The early and the late window should see similar work. After a freeze under large values, the server keeps large spare
@@ -227,7 +245,7 @@ def schedule(random):
         names.rotate()
 
 
-def main(hours, directory=CACHE):
+def main(hours: str, directory: StrPath = CACHE) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     result_file, chart_file = Path(directory, "soak.json"), Path(directory, "soak.svg")
     Path(directory).mkdir(parents=True, exist_ok=True)

@@ -4,10 +4,14 @@ import errno
 import os
 import re
 import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Self
 
-from ensemble.faults.network import run
+from ensemble.faults.network import Network, run
 from harness.ensemble import Ensemble, Member
 from harness.server import four_letter
+from harness.types import Settings, StrPath
 
 CLIENT_PORT, QUORUM_PORT, ELECTION_PORT = 2181, 2888, 3888
 DISK_MIB = 320
@@ -16,7 +20,7 @@ FREE_BYTES_WHEN_FULL = 64 << 10
 EPOCH_BEHIND_LOG = re.compile(r"The current epoch, \w+, is older than the last zxid, (\d+)")
 
 
-def repair_current_epoch(directory, log):
+def repair_current_epoch(directory: Path, log: str) -> bool:
     """Advances a Java server's currentEpoch to the epoch of its log, if the server's output complains about that.
 
     Java logs the transactions of a sync before it writes currentEpoch, and never starts again if it is killed in
@@ -27,7 +31,7 @@ def repair_current_epoch(directory, log):
     return bool(behind)
 
 
-def repair_accepted_epoch(directory):
+def repair_accepted_epoch(directory: Path) -> bool:
     """Advances a Java server's acceptedEpoch to its currentEpoch.
 
     Java does not retry a failed write of acceptedEpoch, and never starts again once currentEpoch is ahead ("The
@@ -43,7 +47,9 @@ def repair_accepted_epoch(directory):
 
 
 class IsolatedMember(Member):
-    def __init__(self, ensemble, sid, kind, role):
+    ensemble: IsolatedEnsemble
+
+    def __init__(self, ensemble: IsolatedEnsemble, sid: int, kind: str, role: str) -> None:
         super().__init__(ensemble, sid, kind, role, port=CLIENT_PORT)
         self.host = ensemble.network.address(sid)
         self.disk = self.directory / "disk"
@@ -52,37 +58,37 @@ class IsolatedMember(Member):
         run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "none", self.disk)
         self.set_disk_faults()
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"server {self.sid} ({self.kind})"
 
     @property
-    def line(self):
+    def line(self) -> str:
         return f"server.{self.sid}={self.host}:{QUORUM_PORT}:{ELECTION_PORT}:{self.role};{self.host}:{self.port}"
 
     @property
-    def address(self):
+    def address(self) -> tuple[str, int]:
         return self.host, self.port
 
-    def four_letter(self, word):
+    def four_letter(self, word: str) -> str | None:
         return four_letter(self.address, word, patience=1)
 
-    def command(self):
+    def command(self) -> list[StrPath]:
         return [*self.ensemble.network.enter(self.sid), *super().command()]
 
-    def spawn(self):
+    def spawn(self) -> Self:
         if self.kind != "ferrokeeper":
             directory = self.data / "version-2"
             self.ensemble.repaired_epochs += repair_current_epoch(directory, self.log())
             self.ensemble.repaired_epochs += repair_accepted_epoch(directory)
         return super().spawn()
 
-    def must_run(self):
+    def must_run(self) -> None:
         if self.kind != "ferrokeeper" and not self.running() and EPOCH_BEHIND_LOG.search(self.log()):
             self.spawn()
         else:
             super().must_run()
 
-    def fill_disk(self):
+    def fill_disk(self) -> None:
         with open(self.disk / "filler", "wb") as file:
             try:
                 # In steps, because the server allocates at the same time.
@@ -93,24 +99,24 @@ class IsolatedMember(Member):
                 if error.errno != errno.ENOSPC:
                     raise
 
-    def free_disk(self):
+    def free_disk(self) -> None:
         (self.disk / "filler").unlink(missing_ok=True)
 
-    def save_data(self):
+    def save_data(self) -> None:
         """Copies the data directory out of the tmpfs, which vanishes with the mount namespace."""
         if self.data.exists():
             run("cp", "--archive", "--sparse=always", self.data, self.directory / "data")
 
 
-class IsolatedEnsemble(Ensemble):
+class IsolatedEnsemble(Ensemble[IsolatedMember]):
     member = IsolatedMember
 
-    def __init__(self, directory, kinds, network, settings):
+    def __init__(self, directory: Path, kinds: Sequence[str], network: Network, settings: Settings) -> None:
         self.network = network
         self.repaired_epochs = 0
         super().__init__(directory, kinds, settings=settings)
 
-    def start(self):
+    def start(self) -> Self:
         """Starts all members at once. Any of them may lead."""
         for server in self:
             server.spawn()

@@ -4,25 +4,32 @@ The faults are data (`blocked`, `loss`, `delay`), and `apply` translates them in
 """
 
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 
 from harness.project import cached
+from harness.types import Process, StrPath, required
 
 BRIDGE = "10.77.0.254"  # the address of the clients
 CLIENTS = 0  # stands for the clients where a server id is expected
 
+# The server ids of the source and of the destination.
+type Link = tuple[int, int]
+# The delay and the jitter, in ms.
+type Delay = tuple[int, int]
 
-def run(*command, input=None):
+
+def run(*command: StrPath, input: str | None = None) -> None:
     subprocess.run(command, input=input, text=True, check=True)
 
 
-def delay_program():
+def delay_program() -> Path:
     source = Path(__file__).with_name("delays.c")
     return cached("delays", source.read_text(), lambda to: run("cc", "-O2", "-o", to / "delays", source)) / "delays"
 
 
 class Network:
-    def __init__(self, sids, link_delay=None):
+    def __init__(self, sids: Iterable[int], link_delay: Delay | None = None) -> None:
         """`link_delay` is the (delay, jitter) in ms that the packets between servers have without a fault."""
         self.sids, self.link_delay = list(sids), link_delay
         # A private /run, where `ip` registers the namespaces and iptables takes its lock.
@@ -37,25 +44,25 @@ class Network:
             run("ip", "link", "set", f"veth{sid}", "master", "br0", "up")
             for command in ("ip link set lo up", f"ip addr add {self.address(sid)}/24 dev eth0", "ip link set eth0 up"):
                 run(*self.enter(sid), *command.split())
-        self.delayers = {}  # server id: (delay, process)
+        self.delayers: dict[int, tuple[Delay, Process]] = {}  # by server id
         self.heal()
 
     @staticmethod
-    def address(sid):
+    def address(sid: int) -> str:
         return BRIDGE if sid == CLIENTS else f"10.77.0.{sid}"
 
     @staticmethod
-    def enter(sid):
+    def enter(sid: int) -> list[str]:
         """The prefix that runs a command in the server's namespace."""
         return ["nsenter", f"--net=/run/netns/s{sid}", "--"]
 
-    def heal(self):
-        self.blocked = set()  # (source, destination)
-        self.loss = {}  # server id: fraction of its incoming packets that is dropped
-        self.delay = {}  # server id: (delay, jitter) of its outgoing packets, in ms
+    def heal(self) -> None:
+        self.blocked: set[Link] = set()
+        self.loss: dict[int, float] = {}  # server id: fraction of its incoming packets that is dropped
+        self.delay: dict[int, Delay] = {}  # server id: delay of its outgoing packets
         self.apply()
 
-    def apply(self):
+    def apply(self) -> None:
         for sid in self.sids:
             rules = ["*filter", ":INPUT ACCEPT", ":FORWARD ACCEPT", ":OUTPUT ACCEPT"]
             for source, destination in sorted(self.blocked):
@@ -72,7 +79,7 @@ class Network:
             self._update_delayer(sid, self.delay.get(sid, self.link_delay))
             run(*self.enter(sid), "iptables-restore", input="\n".join([*rules, "COMMIT", ""]))
 
-    def _update_delayer(self, sid, wanted):
+    def _update_delayer(self, sid: int, wanted: Delay | None) -> None:
         current, process = self.delayers.get(sid, (None, None))
         if current == wanted:
             return
@@ -83,5 +90,5 @@ class Network:
         if wanted:
             command = [*self.enter(sid), delay_program(), *map(str, wanted)]
             process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-            assert process.stdout.readline() == "ready\n", "cannot delay packets: the kernel has no NFQUEUE"
+            assert required(process.stdout).readline() == "ready\n", "cannot delay packets: the kernel has no NFQUEUE"
             self.delayers[sid] = wanted, process

@@ -5,6 +5,7 @@ Usage: run_round DIR PROFILE EARLY_COMMITS SEED SECONDS KIND...
 
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 from ensemble.faults.members import IsolatedEnsemble
@@ -12,10 +13,12 @@ from ensemble.faults.nemesis import WEIGHTS, Nemesis, hand_over, kill_one, kill_
 from ensemble.faults.network import Network
 from ensemble.workload import NEMESIS, Workload
 from harness import trees
+from harness.types import Settings
 from harness.waiting import eventually
 
-SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5, "election.failureTimeoutMs": 500}
-SYNC_LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
+TICK_MS, SYNC_LIMIT = 300, 5
+SETTINGS: Settings = {"tickTime": TICK_MS, "initLimit": 20, "syncLimit": SYNC_LIMIT, "election.failureTimeoutMs": 500}
+SYNC_LIMIT_S = TICK_MS * SYNC_LIMIT / 1000
 # All clients must progress within this time after the last fault. Election notifications back off to 60 s.
 RECOVERY_S = 90
 # The (delay, jitter) in ms of the links between members, and the weights of the faults. Clients are much faster than the
@@ -27,7 +30,7 @@ PROFILES = {
 
 
 class Round:
-    def __init__(self, directory, profile, early_commits, seed, kinds):
+    def __init__(self, directory: Path, profile: str, early_commits: str, seed: int, kinds: Sequence[str]) -> None:
         link_delay, self.weights = PROFILES[profile]
         settings = SETTINGS | {"earlyCommits": early_commits}
         self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1), link_delay), settings)
@@ -37,7 +40,7 @@ class Round:
         weak_sync = {server.address for server in self.ensemble if server.kind != "ferrokeeper"}
         self.workload = Workload(NEMESIS, directory, seed, lambda: addresses, weak_sync.__contains__)
 
-    def run(self, seconds):
+    def run(self, seconds: float) -> None:
         try:
             self.ensemble.start()
             self.workload.start()
@@ -57,11 +60,11 @@ class Round:
         finally:
             self.workload.close()
 
-    def wait_recovered(self):
+    def wait_recovered(self) -> None:
         """Waits until every client has made progress since the last fault, and stops the workload."""
         healed_at = time.monotonic()
 
-        def stalled():
+        def stalled() -> list[str]:
             self.nemesis.reap()
             self.workload.raise_failures()
             return self.workload.stalled_since(healed_at + 1)

@@ -7,7 +7,7 @@ import struct
 from collections import defaultdict
 
 from ensemble.histories.recorders import Client
-from harness.session import Unknown, Violation, multi_body, set_body
+from harness.session import Session, Unknown, Violation, multi_body, set_body
 from harness.wire import BAD_VERSION, CHECK, CREATE, MULTI, SET, Stat, create_body, text
 
 
@@ -16,14 +16,14 @@ class Incrementer(Client):
 
     COUNTERS = 3
 
-    def begin(self):
+    def begin(self) -> None:
         self.seen = [0] * self.COUNTERS
         self.count = self.unknown = 0
 
-    def step(self):
+    def step(self) -> None:
         counter = self.random.randrange(self.COUNTERS)
         path = f"/counters/c{counter}"
-        data, stat = self.session.get(path)
+        data, stat = self.session.get_existing(path)
         if int(data.split()[0]) != stat.version:
             raise Violation(f"{path} has version {stat.version} and {data}")
         if stat.version < self.seen[counter]:
@@ -48,13 +48,13 @@ class Incrementer(Client):
             self.workload.acknowledged[path, wanted].append(author)
             self.workload.highest[path] = max(self.workload.highest[path], wanted)
 
-    def finish(self, session):
+    def finish(self, session: Session) -> None:
         if self.number:
             return
         with self.workload.lock:
             for counter in range(self.COUNTERS):
                 path = f"/counters/c{counter}"
-                data, stat = session.get(path)
+                data, stat = session.get_existing(path)
                 for version in range(1, stat.version + 1):
                     acknowledged = self.workload.acknowledged[path, version]
                     if len(acknowledged) > 1:
@@ -69,23 +69,23 @@ class Incrementer(Client):
                 if stat.version and data.decode() not in authors:
                     raise Violation(f"{path} has {data}, written by {authors}")
 
-    def counts(self):
+    def counts(self) -> str:
         return f"{self.count} increments, {self.unknown} unknown"
 
 
 class Reader(Client):
     """A read after a sync sees every write that was acknowledged before the sync."""
 
-    def begin(self):
-        self.seen = defaultdict(int)
+    def begin(self) -> None:
+        self.seen = defaultdict[str, int](int)
 
-    def step(self):
+    def step(self) -> None:
         path = f"/counters/c{self.random.randrange(Incrementer.COUNTERS)}"
         with self.workload.lock:
             before = self.workload.highest[path]
         reconnects = self.session.reconnects
         self.session.sync(path)
-        _, stat = self.session.get(path)
+        _, stat = self.session.get_existing(path)
         # A sync only covers reads from the same server.
         port = self.session.port
         if reconnects == self.session.reconnects and stat.version < before and not self.workload.has_weak_sync(port):
@@ -102,14 +102,15 @@ class Banker(Client):
 
     ACCOUNTS, START = 6, 1000
 
-    def begin(self):
-        self.acknowledged, self.unknown = {}, set()
+    def begin(self) -> None:
+        self.acknowledged: dict[str, int] = {}  # receipt: zxid
+        self.unknown: set[str] = set()
 
-    def step(self):
+    def step(self) -> None:
         source, target = self.random.sample(range(self.ACCOUNTS), 2)
         amount = self.random.randrange(1, 10)
-        have, have_stat = self.session.get(f"/accounts/a{source}")
-        other, other_stat = self.session.get(f"/accounts/a{target}")
+        have, have_stat = self.session.get_existing(f"/accounts/a{source}")
+        other, other_stat = self.session.get_existing(f"/accounts/a{target}")
         receipt = f"/transfers/{self.name}-{self.steps}"
         parts = [
             (SET, set_body(f"/accounts/a{source}", str(int(have) - amount).encode(), have_stat.version)),
@@ -134,11 +135,13 @@ class Banker(Client):
                 raise Violation("a multi with a failing check was applied")
             self.acknowledged[receipt] = self.session.last_zxid
 
-    def finish(self, session):
+    def finish(self, session: Session) -> None:
         if self.number:
             return
         peers = [client for client in self.workload.clients if isinstance(client, Banker)]
-        receipts = {f"/transfers/{name}": session.get(f"/transfers/{name}") for name in session.children("/transfers")}
+        receipts = {
+            f"/transfers/{name}": session.get_existing(f"/transfers/{name}") for name in session.children("/transfers")
+        }
         for client in peers:
             for receipt, zxid in client.acknowledged.items():
                 if receipt not in receipts or receipts[receipt][1].czxid != zxid:
@@ -156,12 +159,12 @@ class Banker(Client):
             versions[source] += 1
             versions[target] += 1
         for account in range(self.ACCOUNTS):
-            data, stat = session.get(f"/accounts/a{account}")
+            data, stat = session.get_existing(f"/accounts/a{account}")
             if (int(data), stat.version) != (balances[account], versions[account]):
                 raise Violation(
                     f"account {account}: {data} at version {stat.version}, but the transfers give "
                     f"{balances[account]} at {versions[account]}"
                 )
 
-    def counts(self):
+    def counts(self) -> str:
         return f"{len(self.acknowledged)} multis, {len(self.unknown)} unknown"

@@ -2,11 +2,16 @@
 
 import re
 from collections import defaultdict
+from collections.abc import Sequence
 
+from ensemble.upgrade.promises import Interface
+from harness.ensemble import Ensemble
+from harness.sandbox import Sandbox
+from harness.types import required
 from operations.admin import prometheus
 
 
-def commands(sandbox, binary):
+def commands(sandbox: Sandbox, binary: str) -> Interface:
     """Every command, with its options and the words that it accepts, from the completions for Bash."""
     script = sandbox.run([binary, "completions", "bash"]).stdout
     words = {"ferrokeeper": "command"}
@@ -24,11 +29,11 @@ def commands(sandbox, binary):
     return found | {f"command cli {option}": set() for option in re.findall(r"(?:^  |, )(--?[\w.-]+)", usage, re.M)}
 
 
-def settings_page(sandbox, binary):
+def settings_page(sandbox: Sandbox, binary: str) -> str:
     return sandbox.run([binary, "help", "settings"]).stdout
 
 
-def settings(sandbox, binary, names):
+def settings(sandbox: Sandbox, binary: str, names: Sequence[str]) -> Interface:
     """The documented defaults, which of these names `config check` knows and uses, and the values that `conf` shows."""
     rows = re.findall(r"^  \* `(.+?)`.*\n(?: +Default: (.*)\n)?", settings_page(sandbox, binary), re.M)
     found = {f"default of {name}": {default} for name, default in rows}
@@ -44,14 +49,14 @@ def settings(sandbox, binary, names):
 
     server = sandbox.server({"tickTime": None, "maxClientCnxns": None}, "ferrokeeper", start=False)
     server.binary = binary
-    for line in server.start().four_letter("conf").splitlines():
+    for line in required(server.start().four_letter("conf")).splitlines():
         name, _, value = line.partition("=")
         is_own = name in ("clientPort", "dataDir", "dataDirSize", "dataLogDir", "dataLogSize")
         found[f"conf {name}"] = set() if is_own else {value}
     return found
 
 
-def metrics(ensemble):
+def metrics(ensemble: Ensemble) -> Interface:
     """The metrics of Prometheus and of `mntr` by the member's role, and the alarms, which have a series each."""
     found = defaultdict(set)
     for member in ensemble:

@@ -3,11 +3,15 @@
 import json
 import subprocess
 import time
+from collections.abc import Callable, Sequence
+from typing import Any, Unpack
 
-from ensemble.upgrade.promises import json_fields
-from harness.sandbox import kill_group
+from ensemble.upgrade.promises import Interface, json_fields
+from harness.ensemble import Ensemble
+from harness.sandbox import RunOptions, Sandbox, kill_group
 from harness.server import SUPER_PASSWORD
 from harness.session import EPHEMERAL, SEQUENTIAL
+from harness.types import Command, Completed, Json, JsonObject, Process, Word, required
 from harness.waiting import eventually
 from security import calls
 
@@ -29,16 +33,17 @@ SHELL = (
 class JsonTour:
     """Needs three members with `reconfigEnabled` and disk faults. `interface` gets the result: see promises.py."""
 
-    def __init__(self, sandbox, binary, ensemble):
+    def __init__(self, sandbox: Sandbox, binary: str, ensemble: Ensemble) -> None:
         self.sandbox, self.binary, self.ensemble = sandbox, binary, ensemble
         self.env = {
             "FERROKEEPER_SERVER": ensemble[1].connect_string,
             "FERROKEEPER_AUTH": f"digest:{SUPER_PASSWORD}",
             "TMPDIR": sandbox.directory("tmp"),
         }
-        self.interface, self.commands = {}, set()
+        self.interface: Interface = {}
+        self.commands: set[str] = set()
 
-    def visit_all(self):
+    def visit_all(self) -> None:
         self.znodes()
         self.shell()
         self.files()
@@ -49,7 +54,7 @@ class JsonTour:
         self.ensemble.leader().wait_alarm("no_spare_voter")
         self.diagnoses()
 
-    def znodes(self):
+    def znodes(self) -> None:
         self.ask("create", "/a/b", "value", "--parents")
         self.ask("set", "/a/b", "other")
         for command in ("get", "stat", "ls", "tree du", "tree find"):
@@ -68,7 +73,7 @@ class JsonTour:
         eventually("a watch event", lambda: change() and watch.poll() is not None, interval=0.2)
         self.record_line("watch", watch)
 
-    def shell(self):
+    def shell(self) -> None:
         self.run("cli", "setquota", "-n", 9, "/a")
         for line in SHELL:
             word, *arguments = line.split()
@@ -76,7 +81,7 @@ class JsonTour:
         self.ask("cli getEphemerals", unfilled=[".ephemerals[]"])
         self.record("cli", [json.loads(self.run("cli", "get", "/missing", check=False).stderr)])
 
-    def files(self):
+    def files(self) -> None:
         member, directory = self.ensemble[1], self.sandbox.directory("files")
         self.ask("backup", directory / "backup")
         self.ask("history", member.config)
@@ -91,8 +96,8 @@ class JsonTour:
             unfilled=[*objects, ".differences[]", ".blockers[]"],
         )
 
-    def maintenance(self):
-        def lead_undrained():
+    def maintenance(self) -> None:
+        def lead_undrained() -> None:
             self.ask("ensemble drain", 1, "--undo")
             self.ask("ensemble move-leader", "--to", 1)
 
@@ -104,7 +109,7 @@ class JsonTour:
         self.ask("log-level set", "debug")
         self.ask("log-level reset")
 
-    def dev(self):
+    def dev(self) -> None:
         dev = self.spawn("dev", "--port", 0, "--members", 1)
         port = int(self.record_line("dev", dev)["connect"].partition(":")[2])
         clients = []
@@ -117,7 +122,7 @@ class JsonTour:
         self.ask("dev stop")
         assert dev.wait() == 0
 
-    def diagnoses(self):
+    def diagnoses(self) -> None:
         self.ask("ensemble", status=1, unfilled=[".members[].relayed_by", ".members[].sync_percent"])
         self.ask("status", unfilled=[".long_nodes"])
         self.ask("log-level", status=1)
@@ -130,7 +135,7 @@ class JsonTour:
         self.ask("top", "--once")
         kill_group(load)
 
-        def freeze_and_stall():
+        def freeze_and_stall() -> None:
             member = self.ensemble[2]
             member.pause()
             time.sleep(FAULT_MS / 1000)
@@ -139,7 +144,7 @@ class JsonTour:
             holder.do("setData", calls.set_data("/a"))
             member.set_disk_faults()
 
-        def by_event(response):
+        def by_event(response: JsonObject) -> JsonObject:
             events = {name: [each for each in response["events"] if each["event"] == name] for name in EVENTS}
             return response | {"events": events}
 
@@ -148,7 +153,16 @@ class JsonTour:
         self.ask("session kill", hex(holder.session.id))
         self.ask("session", hex(holder.session.id))
 
-    def ask(self, command, *arguments, status=0, before=None, select=None, unfilled=(), **options):
+    def ask(
+        self,
+        command: str,
+        *arguments: Word,
+        status: int = 0,
+        before: Callable[[], object] | None = None,
+        select: Callable[[Json], Json] | None = None,
+        unfilled: Sequence[str] = (),
+        **options: Any,
+    ) -> str:
         """Repeats a command until it exits with `status`, and has given every field a value. Returns the last output.
 
         `before()` runs before each attempt, and `select(document)` returns what to record. `unfilled` has the paths
@@ -159,7 +173,7 @@ class JsonTour:
             path for path, types in fields(documents, unfilled).items() if not types and path not in unfilled
         ]
 
-        def attempt():
+        def attempt() -> bool:
             nonlocal done
             if before:
                 before()
@@ -168,38 +182,38 @@ class JsonTour:
                 return False
             lines = [json.loads(line) for line in done.stdout.splitlines()]
             documents.extend(map(select, lines) if select else lines)
-            return documents and not lacking()
+            return bool(documents) and not lacking()
 
         eventually(lambda: f"exit code {status}, and values for {lacking()}: {done}", attempt, interval=0.5)
         self.record(command, documents, unfilled)
-        return done.stdout
+        return required(done).stdout
 
-    def record(self, command, documents, unfilled=()):
+    def record(self, command: str, documents: list[Json], unfilled: Sequence[str] = ()) -> None:
         self.commands.add(command)
         for path, types in fields(documents, unfilled).items():
             self.interface.setdefault(f"json {command}: {path}", set()).update(types)
 
-    def record_line(self, command, process):
-        document = json.loads(process.stdout.readline())
+    def record_line(self, command: str, process: Process) -> Json:
+        document = json.loads(required(process.stdout).readline())
         assert all(json_fields([document]).values()), f"a field has no value: {document}"
         self.record(command, [document])
         return document
 
-    def run(self, command, *arguments, **options):
+    def run(self, command: str, *arguments: Word, **options: Unpack[RunOptions]) -> Completed:
         return self.sandbox.run(self.command_line(command, arguments), env=self.env, **options)
 
-    def spawn(self, command, *arguments):
+    def spawn(self, command: str, *arguments: Word) -> Process:
         process = self.sandbox.spawn(self.command_line(command, arguments), env=self.env, stdout=subprocess.PIPE)
-        self.sandbox.on_close(process.stdout.close)
+        self.sandbox.on_close(required(process.stdout).close)
         return process
 
-    def command_line(self, command, arguments):
+    def command_line(self, command: str, arguments: Command) -> Command:
         # The shell takes options only before its own command.
         first, *rest = command.split()
         return [self.binary, first, "--output", "json", *rest, *arguments]
 
 
-def fields(documents, unfilled):
+def fields(documents: list[Json], unfilled: Sequence[str]) -> Interface:
     found = json_fields(documents)
     filled = {path: types for path, types in found.items() if not path.startswith(tuple(unfilled))}
     return filled | {path: set() for path in unfilled if path in found}

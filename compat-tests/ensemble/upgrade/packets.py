@@ -2,12 +2,18 @@
 
 import struct
 from collections import Counter
+from collections.abc import Callable, Iterator
 from enum import IntEnum
 
+from harness.ensemble import Member
 from harness.project import FERROKEEPER
+from harness.relay import Relay
 
 SNAPSHOT_END = b"BenWasHere"
 DATA_OFFSET = 16  # after the kind, the zxid and the length
+
+# Takes a packet, and returns it in another encoding.
+type Change = Callable[[bytes], bytes]
 
 
 class Kind(IntEnum):
@@ -28,16 +34,16 @@ class QuorumTap:
     whatever a new member sends or receives, so two new members understand each other.
     """
 
-    def __init__(self, relay, leader, follower, change):
+    def __init__(self, relay: Relay, leader: Member, follower: Member, change: Change | None) -> None:
         self.leader, self.follower, self.change = leader, follower, change
         self.changed_on_wire = self.changed_on_arrival = 0
         self.reset()
         relay.tap = self._tap
 
-    def reset(self):
-        self.sent = {self.leader: Counter(), self.follower: Counter()}  # by kind
+    def reset(self) -> None:
+        self.sent = {self.leader: Counter[int](), self.follower: Counter[int]()}  # by kind
 
-    def _tap(self, chunks, is_request):
+    def _tap(self, chunks: Iterator[bytes], is_request: bool) -> Iterator[bytes]:
         sender, receiver = (self.follower, self.leader) if is_request else (self.leader, self.follower)
         for packet in packets(chunks):
             on_wire = self._translate(sender, packet)
@@ -48,15 +54,15 @@ class QuorumTap:
             self.sent[sender][kind_of(packet)] += 1
             yield arrived
 
-    def _translate(self, member, packet):
+    def _translate(self, member: Member, packet: bytes) -> bytes:
         return self.change(packet) if self.change and member.binary == FERROKEEPER else packet
 
 
-def kind_of(packet):
+def kind_of(packet: bytes) -> int:
     return int.from_bytes(packet[:4])
 
 
-def packets(chunks):
+def packets(chunks: Iterator[bytes]) -> Iterator[bytes]:
     buffer = b""
     for chunk in chunks:
         buffer += chunk
@@ -65,7 +71,7 @@ def packets(chunks):
             buffer = buffer[length:]
 
 
-def packet_length(buffer):
+def packet_length(buffer: bytes) -> int | None:
     """The length of the first packet, or None if it is incomplete. A SNAP includes its snapshot."""
     count_at = lambda offset: max(0, *struct.unpack_from(">i", buffer, offset))
     try:

@@ -21,7 +21,7 @@ class Release(NamedTuple):
     commit: str | None  # unknown for a given binary
 
 
-def previous_release():
+def previous_release() -> Release:
     if given := os.environ.get("FERROKEEPER_PREVIOUS"):
         return Release(str((ROOT / given).resolve(strict=True)), None)
     commit = previous_commit()
@@ -29,7 +29,7 @@ def previous_release():
     return Release(str(directory / "ferrokeeper"), commit)
 
 
-def previous_commit():
+def previous_commit() -> str:
     if git("rev-parse", "--is-shallow-repository") == "true":
         raise RuntimeError(f"the clone is shallow: run `git fetch --unshallow --tags`, {ALTERNATIVE}")
     # A release names its commit, which may be older than that of the tests.
@@ -40,7 +40,7 @@ def previous_commit():
     return git("rev-parse", "--verify", f"{tags[0] if tags else BASELINE}^{{commit}}")
 
 
-def build(commit, directory):
+def build(commit: str, directory: Path) -> None:
     """Builds with the quick profile, and keeps only the binary.
 
     The build has its own directory. Cargo compares file times, and would otherwise reuse crates compiled from HEAD.
@@ -50,14 +50,14 @@ def build(commit, directory):
         subprocess.run(["tar", "-xf", "source.tar"], cwd=source, check=True)
         target = Path(source) / "target"
         env = {name: value for name, value in os.environ.items() if not name.startswith(BUILD_VARIABLES)}
-        env |= {"CARGO_TARGET_DIR": target, "CARGO_BUILD_BUILD_DIR": target}
+        env |= {"CARGO_TARGET_DIR": str(target), "CARGO_BUILD_BUILD_DIR": str(target)}
         subprocess.run(
             ["cargo", "build", "--release", "--locked", "-p", "ferrokeeper"], cwd=source, env=env, check=True
         )
         (target / "release/ferrokeeper").rename(directory / "ferrokeeper")
 
 
-def git(*arguments):
+def git(*arguments: str) -> str:
     done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True)
     if done.returncode:
         raise RuntimeError(f"git {' '.join(arguments)}: {done.stderr}Use a clone with the whole history, {ALTERNATIVE}")

@@ -4,10 +4,16 @@ An interface is a dictionary from a name, such as `json stat: stat.version`, to 
 `{"number"}`. The set is empty if only the name is known.
 """
 
+from collections.abc import Iterable, Mapping
+
+from harness.types import Json
+
+type Interface = dict[str, set[str]]
+
 JSON_TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
 
 
-def breaks(old, new):
+def breaks(old: Interface, new: Interface) -> dict[str, str]:
     """Says, by name, what the new interface has lost or changed. Additions are allowed."""
     found = {}
     for name, properties in old.items():
@@ -18,7 +24,7 @@ def breaks(old, new):
     return found
 
 
-def objections(old, new, exceptions, changelog):
+def objections(old: Interface, new: Interface, exceptions: Mapping[str, str], changelog: str) -> list[str]:
     """Lists the breaks without an exception, and the exceptions that are stale or not announced.
 
     `exceptions` maps a name to the words with which the changelog announces the break. An exception for a command also
@@ -35,14 +41,14 @@ def objections(old, new, exceptions, changelog):
     return found
 
 
-def json_fields(documents):
+def json_fields(documents: Iterable[Json]) -> Interface:
     """Returns the types of every field of these documents, by a path such as `.members[].id`.
 
     A field that is always null has no type, and neither have the elements of an array that is always empty.
     """
     fields = {}
 
-    def visit(path, value):
+    def visit(path: str, value: Json) -> None:
         types = fields.setdefault(path, set())
         if value is not None:
             types.add(JSON_TYPES[type(value)])

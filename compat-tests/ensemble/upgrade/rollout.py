@@ -5,16 +5,21 @@ import json
 import os
 import signal
 from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 
 from ensemble.elections.applications import JavaApplications
 from ensemble.histories.checkers import linearizability
 from ensemble.histories.history import select
 from ensemble.histories.recorders import MovingRegister, Pair, Register
+from ensemble.java_client import Endpoint
 from ensemble.scenario import Scenario, connected
-from ensemble.upgrade.packets import Kind, QuorumTap
+from ensemble.upgrade.packets import Change, Kind, QuorumTap
 from ensemble.workload import SCENARIO
+from harness.ensemble import Member
 from harness.relay import MemberRelays
+from harness.sandbox import Sandbox
 from harness.server import SUPER_PASSWORD
+from harness.types import Json, JsonObject, Settings, Word, required
 from harness.waiting import PATIENCE, eventually
 from harness.wire import PING, Lost
 from operations.members.tool import hand_over
@@ -43,13 +48,13 @@ class Rollout:
     Those two use early commits. `middle` sends snapshots whenever it leads. All links of `first` pass through relays.
     """
 
-    OBSERVERS = ()
+    OBSERVERS: Sequence[str] = ()
     # The default failure timeout, and frequent snapshots, so that each version starts from the other's checkpoints.
-    SETTINGS = {"election.failureTimeoutMs": None, "syncLimit": 20, "snapCount": 1000}
+    SETTINGS: Settings = {"election.failureTimeoutMs": None, "syncLimit": 20, "snapCount": 1000}
     start_scenario = Scenario
 
-    def __init__(self, sandbox, binary, change=None):
-        self.sandbox, self.change, self.counts = sandbox, change, Counter()
+    def __init__(self, sandbox: Sandbox, binary: str, change: Change | None = None) -> None:
+        self.sandbox, self.change, self.counts = sandbox, change, Counter[str]()
         self.ensemble = ensemble = sandbox.ensemble(
             ["ferrokeeper"] * 3, observers=self.OBSERVERS, settings=self.SETTINGS, admin=True, start=False
         )
@@ -67,7 +72,7 @@ class Rollout:
             self.curator.add_mutex(name, MUTEX, servers, SESSION_MS)
         self.scenario = self.start_scenario(sandbox, ensemble, PROFILE)
 
-    def prepare_links(self):
+    def prepare_links(self) -> None:
         self.taps = {
             (leader, follower): QuorumTap(relay, leader, follower, self.change)
             for (follower, port), relay in self.relays.routes.items()
@@ -75,11 +80,11 @@ class Rollout:
             if port == leader.quorum_port
         }
 
-    def start_curator(self):
+    def start_curator(self) -> tuple[JavaApplications, Iterable[Endpoint]]:
         """Returns the program, and the servers to which its clients should connect."""
         return JavaApplications(self.sandbox, self.ensemble), self.ensemble
 
-    def roll(self, binary):
+    def roll(self, binary: str) -> None:
         """Switches a follower and the observers after a stop, a follower after a crash, and then the leader."""
         self.switch(self.first, binary, signal.SIGTERM, leader=self.last)
         self.exercise_mixed()
@@ -92,7 +97,7 @@ class Rollout:
         self.exercise_mixed()
         self.switch(self.last, binary, signal.SIGTERM, leader=self.last)
 
-    def switch(self, member, binary, how, leader):
+    def switch(self, member: Member, binary: str, how: signal.Signals, leader: Member) -> None:
         self.lead(leader)
         self.progress()
         assert member.stop(how) == (0 if how == signal.SIGTERM else -how)
@@ -106,7 +111,7 @@ class Rollout:
             self.scenario.compare_trees()
         self.counts["switches"] += 1
 
-    def exercise_mixed(self):
+    def exercise_mixed(self) -> None:
         assert not os.path.samefile(executable(self.first), executable(self.last))
         self.check_additions()
         for leader, follower in self.both_directions():
@@ -115,7 +120,7 @@ class Rollout:
             self.fault("freezes", leader, leader, leader.pause, leader.resume)
             self.fault("partitions", leader, self.first, self.relays.cut, self.relays.heal)
 
-    def finish(self):
+    def finish(self) -> dict[str, int]:
         """Runs the checkers, and returns the counts of the whole run."""
         self.progress()
         with self.curator.mutexes_paused():
@@ -133,7 +138,9 @@ class Rollout:
 
     # -- faults --
 
-    def fault(self, name, leader, victim, begin, end):
+    def fault(
+        self, name: str, leader: Member, victim: Member, begin: Callable[[], object], end: Callable[[], object]
+    ) -> None:
         """The other two members must serve during the fault. A mutex may stay with a client of the victim until the end."""
         self.lead(leader)
         begin()
@@ -144,11 +151,11 @@ class Rollout:
         self.progress()
         self.counts[name] += 1
 
-    def sync(self, leader, follower, kind):
+    def sync(self, leader: Member, follower: Member, kind: Kind) -> None:
         """Has the follower crash and catch up. Repeats that if a needless election has changed the leader."""
         assert leader.binary != follower.binary
 
-        def attempt():
+        def attempt() -> int:
             self.lead(leader)
             follower.kill()
             self.counts["kills"] += 1
@@ -157,13 +164,13 @@ class Rollout:
         eventually(f"{leader} to send {kind.name} to {follower}", attempt)
         self.counts[f"{kind.name.lower()}_syncs"] += 1
 
-    def rejoin(self, leader, member):
+    def rejoin(self, leader: Member, member: Member) -> Counter[int]:
         """Starts a member after it has missed some writes, and returns the packets that this leader has sent it."""
         self.lead(leader)
         self.progress()
         return self.restart_and_count(leader, member)
 
-    def restart_and_count(self, leader, member):
+    def restart_and_count(self, leader: Member, member: Member) -> Counter[int]:
         """Restarts the member, and counts the packets of its synchronisation by kind."""
         tap = self.taps[leader, member]
         tap.reset()
@@ -172,7 +179,7 @@ class Rollout:
 
     # -- additions to the protocol --
 
-    def check_additions(self):
+    def check_additions(self) -> None:
         """Members skip what they do not understand, so an ensemble that serves may still have lost a protection."""
         for leader, follower in self.both_directions():
             self.taps[leader, follower].reset()
@@ -181,26 +188,26 @@ class Rollout:
         for member in (self.first, self.last):
             self.check_queries(member)
 
-    def check_hold(self, leader, follower):
+    def check_hold(self, leader: Member, follower: Member) -> None:
         """A follower keeps its connections through a hand-over only if it has understood the leader's leases."""
         for _ in range(HAND_OVER_ATTEMPTS):
             self.lead(leader)
             with contextlib.closing(connected(follower, SESSION_MS)) as session, contextlib.suppress(Lost):
                 self.progress()
                 self.lead(follower)
-                assert session.connection.call(PING)[0] == 0
+                assert required(session.connection).call(PING)[0] == 0
                 return
         raise Fallback(f"{follower} closes its connections when {leader} hands over")
 
-    def check_packets(self, leader, follower):
+    def check_packets(self, leader: Member, follower: Member) -> None:
         sent = self.taps[leader, follower].sent
         limit = sent[follower][Kind.PING] + PINGS_MAX
 
-        def missing():
+        def missing() -> list[str]:
             expected = {leader: FROM_LEADER, follower: FROM_FOLLOWER}
             return [f"{each} sent no {kind.name}" for each in sent for kind in expected[each] if not sent[each][kind]]
 
-        def is_decided():
+        def is_decided() -> bool:
             self.lead(leader)
             return not missing() or sent[follower][Kind.PING] > limit
 
@@ -208,17 +215,17 @@ class Rollout:
         if absent := missing():
             raise Fallback(", ".join(absent))
 
-    def check_queries(self, member):
+    def check_queries(self, member: Member) -> None:
         """The member's tools ask all members on their client ports, and its dashboard asks on their election ports."""
 
-        def tool(*arguments):
+        def tool(*arguments: Word) -> Json:
             options = ["--server", member.connect_string, "--auth", f"digest:{SUPER_PASSWORD}", "--output", "json"]
             return json.loads(self.sandbox.run([member.binary, *arguments, *options]).stdout)
 
-        def dashboard(view):
+        def dashboard(view: str) -> Json:
             return member.http("GET", f"/dashboard/api/{view}").json()
 
-        def wait_all(what, ask, key, field):
+        def wait_all(what: str, ask: Callable[[], list[JsonObject]], key: str, field: str) -> None:
             """Every member must have an entry with a field that ZooKeeper's `srvr` does not give."""
             responders = lambda: {entry.get(key) for entry in ask() if entry.get(field)}
             eventually(
@@ -234,27 +241,27 @@ class Rollout:
 
     # -- load and roles --
 
-    def both_directions(self):
+    def both_directions(self) -> tuple[tuple[Member, Member], ...]:
         return (self.first, self.last), (self.last, self.first)
 
-    def lead(self, member):
+    def lead(self, member: Member) -> None:
         self.ensemble.wait_serving()
         hand_over(self.sandbox, member)
         self.ensemble.wait_serving()
 
-    def progress(self):
+    def progress(self) -> None:
         """Waits until the workload has advanced, and each contender has had the mutex again."""
         before = len(self.acquisitions())
         self.scenario.progress(3)
         waiting = lambda: CONTENDERS - set(self.acquisitions()[before:])
         eventually(lambda: f"{waiting()} to get the mutex", lambda: not waiting(), interval=0.2)
 
-    def acquisitions(self):
+    def acquisitions(self) -> list[str]:
         holders = self.curator.holders(MUTEX)
         shared = [names for names in holders if len(names) > 1]
         assert not shared, f"the mutex had several holders at once: {shared}"
         return [name for names in holders for name in names]
 
 
-def executable(member):
-    return f"/proc/{member.process.pid}/exe"
+def executable(member: Member) -> str:
+    return f"/proc/{member.pid}/exe"

@@ -12,6 +12,9 @@ import socket
 import struct
 import subprocess
 import threading
+from pathlib import Path
+
+from harness.types import required
 
 SECTOR_BYTES, BLOCK_BYTES, DISK_BYTES = 512, 4096, 4 << 30
 MKFS_OPTIONS = {"ext4": ["-E", "lazy_itable_init=0,lazy_journal_init=0"], "xfs": []}
@@ -37,30 +40,30 @@ class Flushes(enum.Enum):
 class Disk:
     """A freshly formatted disk. Writes go straight to the image, and a power cut takes the unflushed ones back."""
 
-    def __init__(self, image, file_system):
+    def __init__(self, image: Path, file_system: str) -> None:
         self.image, self.file_system = image, file_system
         self.flushes = Flushes.WORK
-        self.rejected = None  # A write that contains these bytes fails with EIO.
+        self.rejected: bytes | None = None  # A write that contains these bytes fails with EIO.
         self.has_hung_flush = False
-        self._unflushed = {}  # offset of a block: its durable content
-        self._thread = None
+        self._unflushed: dict[int, bytes] = {}  # offset of a block: its durable content
+        self._thread: threading.Thread | None = None
         image.touch()
         os.truncate(image, DISK_BYTES)
         subprocess.run([f"mkfs.{file_system}", "-q", *MKFS_OPTIONS[file_system], image], check=True)
 
-    def connect(self):
+    def connect(self) -> socket.socket:
         """Returns a socket for QEMU, and serves it until it is closed."""
         ours, theirs = socket.socketpair()
         self._thread = threading.Thread(target=self._serve, args=[ours], daemon=True)
         self._thread.start()
         return theirs
 
-    def cut_power(self):
+    def cut_power(self) -> int:
         """Drops or tears some of the unflushed blocks, and returns how many. QEMU must have ended.
 
         A disk that lies drops all of them, because its file system would not survive anything else.
         """
-        self._thread.join()
+        required(self._thread).join()
         lost = list(self._unflushed.items())
         if lost and self.flushes != Flushes.LIE:
             lost = [maybe_torn(*block) for block in random.sample(lost, random.randint(1, len(lost)))]
@@ -70,7 +73,7 @@ class Disk:
         self.flushes, self.has_hung_flush, self._unflushed = Flushes.WORK, False, {}
         return len(lost)
 
-    def _serve(self, connection):
+    def _serve(self, connection: socket.socket) -> None:
         with connection, open(self.image, "r+b") as image, contextlib.suppress(ConnectionError):
             connection.sendall(OLD_STYLE_GREETING)
             while True:
@@ -90,7 +93,7 @@ class Disk:
                         return
                 connection.sendall(REPLY.pack(REPLY_MAGIC, error, cookie) + data)
 
-    def _write(self, image, offset, data):
+    def _write(self, image: int, offset: int, data: bytes | bytearray) -> int:
         if (rejected := self.rejected) and rejected in data:
             return errno.EIO
         for block in range(offset - offset % BLOCK_BYTES, offset + len(data), BLOCK_BYTES):
@@ -99,13 +102,13 @@ class Disk:
         return 0
 
 
-def maybe_torn(offset, durable):
+def maybe_torn(offset: int, durable: bytes) -> tuple[int, bytes]:
     """The part of a block that keeps its old content: all of it, or only its last sectors."""
     written = random.choice([0, random.randrange(0, BLOCK_BYTES, SECTOR_BYTES)])
     return offset + written, durable[written:]
 
 
-def receive(connection, length):
+def receive(connection: socket.socket, length: int) -> bytearray:
     data = bytearray()
     while len(data) < length:
         if not (part := connection.recv(length - len(data))):

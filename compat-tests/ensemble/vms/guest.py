@@ -4,12 +4,15 @@ import contextlib
 import ctypes
 import json
 import socket
+from collections.abc import Generator
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TextIO
 
 from ensemble.vms import images
 from ensemble.vms.disk import Disk
 from harness.firewall import run
+from harness.sandbox import Sandbox
+from harness.types import Json, Process, Word, required
 from harness.waiting import PATIENCE, eventually
 
 CLONE_NEWNET = 0x40000000
@@ -24,7 +27,7 @@ KERNEL_OPTIONS = f"console=ttyS0 panic=-1 net.ifnames=0 {CLOCK_OPTIONS} {SPEED_O
 
 
 @contextlib.contextmanager
-def private_network():
+def private_network() -> Generator[None]:
     """Moves this thread into a new network namespace with a bridge. New threads and processes inherit that."""
     libc = ctypes.CDLL(None)
     with open("/proc/thread-self/ns/net") as original:
@@ -46,7 +49,9 @@ class Snapshot(NamedTuple):
 class Guest:
     """A machine in the `private_network`, which is off at first. Its second serial port writes to the file `output`."""
 
-    def __init__(self, sandbox, number, initramfs, file_system, root_image=None):
+    def __init__(
+        self, sandbox: Sandbox, number: int, initramfs: Path, file_system: str, root_image: Path | None = None
+    ) -> None:
         self.sandbox, self.number, self.initramfs = sandbox, number, initramfs
         self.directory = sandbox.directory(f"guest{number}")
         self.root_image = root_image and images.copy(root_image, self.directory / "root.img")
@@ -54,20 +59,21 @@ class Guest:
         self.output = self.directory / "server.log"
         self.output.touch()
         self.host, self.tap = f"{SUBNET}.{number}", f"tap{number}"
-        self.qemu = self._monitor = None
+        self.qemu: Process | None = None
+        self._monitor: TextIO | None = None
         run("ip", "tuntap", "add", self.tap, "mode", "tap")
         run("ip", "link", "set", self.tap, "master", "br0", "up")
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"guest {self.number} ({self.disk.file_system})"
 
     # -- power --
 
-    def power_on(self, *options, has_disk=True):
+    def power_on(self, *options: Word, has_disk: bool = True) -> None:
         """Starts QEMU with these additional options, and does not wait for the boot."""
         ours, monitor = socket.socketpair()
         with ours, monitor, self.disk.connect() as disk:
-            command = f"""
+            fixed = f"""
                 qemu-system-x86_64 -accel tcg,tb-size=256 -cpu Nehalem,+rdrand -m 512
                 -nodefaults -no-reboot -display none
                 -chardev socket,id=monitor,fd={monitor.fileno()} -mon monitor,mode=control
@@ -76,7 +82,8 @@ class Guest:
                 -netdev tap,id=net,ifname={self.tap},script=no,downscript=no
                 -device virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:{self.number:02x}
                 -blockdev nbd,node-name=data,server.type=fd,server.str={disk.fileno()}
-            """.split()
+            """
+            command: list[Word] = [*fixed.split()]
             if self.root_image:
                 command += ["-blockdev", f"file,node-name=root,filename={self.root_image.name},cache.no-flush=on"]
                 command += ["-device", "virtio-blk-pci,drive=root"]
@@ -90,38 +97,38 @@ class Guest:
             self.sandbox.on_close(self._monitor.close)
         self._control("qmp_capabilities")
 
-    def wait_booted(self):
-        def has_shell():
+    def wait_booted(self) -> None:
+        def has_shell() -> bool | None:
             self.must_run()
             with contextlib.suppress(OSError), socket.create_connection((self.host, SHELL_PORT), 5):
                 return True
 
         eventually(f"{self} to boot", has_shell, EMULATION_PATIENCE, interval=0.2)
 
-    def must_run(self):
-        assert self.qemu.poll() is None, f"{self} has crashed"
+    def must_run(self) -> None:
+        assert required(self.qemu).poll() is None, f"{self} has crashed"
 
-    def cut_power(self):
+    def cut_power(self) -> int:
         """Returns the number of unflushed blocks that the disk has lost."""
         self.must_run()
-        self.qemu.kill()
-        self.qemu.wait()
+        required(self.qemu).kill()
+        required(self.qemu).wait()
         self.qemu = None
         return self.disk.cut_power()
 
     # -- the hypervisor --
 
-    def attach_disk(self):
+    def attach_disk(self) -> None:
         self._control("device_add", driver="virtio-blk-pci", drive="data")
 
-    def pause(self):
+    def pause(self) -> None:
         """Stops the processor and the clocks, and flushes the disk."""
         self._control("stop")
 
-    def resume(self):
+    def resume(self) -> None:
         self._control("cont")
 
-    def snapshot(self):
+    def snapshot(self) -> Snapshot:
         """Saves the memory and the disk of the paused guest."""
         memory = self.directory / "snapshot.memory"
         self._control("migrate-set-parameters", **{"max-bandwidth": 1 << 32})
@@ -129,26 +136,26 @@ class Guest:
         self._wait_status("postmigrate")
         return Snapshot(memory, images.copy(self.disk.image, self.directory / "snapshot.img"))
 
-    def revert(self, snapshot):
+    def revert(self, snapshot: Snapshot) -> None:
         """Lets a guest that is off continue from the snapshot."""
         images.copy(snapshot.disk, self.disk.image)
         self.power_on("-incoming", f"exec:cat {snapshot.memory.name}")
         self._wait_status("paused")
         self.resume()
 
-    def _wait_status(self, status):
+    def _wait_status(self, status: str) -> None:
         eventually(f"the status {status} of {self}", lambda: self._control("query-status")["status"] == status)
 
-    def _control(self, command, **arguments):
+    def _control(self, command: str, **arguments: Json) -> Json:
         """Runs a command of the QEMU Machine Protocol."""
         print(json.dumps({"execute": command, "arguments": arguments, "id": command}), file=self._monitor, flush=True)
-        response = next((message for message in map(json.loads, self._monitor) if "id" in message), {})
+        response = next((message for message in map(json.loads, required(self._monitor)) if "id" in message), {})
         assert "return" in response, f"{self}: {command}: {response or 'QEMU has ended'}"
         return response["return"]
 
     # -- inside the guest --
 
-    def run(self, script):
+    def run(self, script: str) -> str:
         """Runs a shell script, in which every command must succeed, and returns its output."""
         with socket.create_connection((self.host, SHELL_PORT), EMULATION_PATIENCE) as shell:
             shell.sendall(f"(set -e\n{script}\n) < /dev/null 2>&1; printf '\\n%s' $?; exit\n".encode())
@@ -156,8 +163,8 @@ class Guest:
         assert status == "0", f"{self}: $ {script}\n{output}\n[exit status {status}]"
         return output.strip()
 
-    def write(self, path, text):
+    def write(self, path: str, text: str) -> None:
         self.run(f"mkdir -p {Path(path).parent}; cat > {path} << 'END'\n{text}\nEND")
 
-    def uptime_s(self):
+    def uptime_s(self) -> float:
         return float(self.run("cat /proc/uptime").split()[0])

@@ -4,25 +4,29 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 from harness.project import FERROKEEPER, ROOT, cached
+from harness.types import StrPath, required
 
 KERNEL_PACKAGE = "linux-image-cloud-amd64"
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "xfs")
 DEBIAN_PACKAGES = ("systemd-sysv", "udev", "adduser")
 
 
-def run(*command, **options):
+def run(*command: StrPath, **options: Any) -> str:
     return subprocess.check_output(command, text=True, **options)
 
 
-def kernel_files():
+def kernel_files() -> Path:
     """A directory with `vmlinuz`, and with the kernel's modules and BusyBox below `root`."""
 
-    def download(directory):
+    def download(directory: Path) -> None:
         packages, root = directory / "packages", directory / "root"
         run(ROOT / ".ci/apt-install", "kmod")  # This also updates the package lists.
-        kernel = re.search(r"Depends: (\S+)", run("env", "LC_ALL=C", "apt-cache", "depends", KERNEL_PACKAGE))[1]
+        kernel = required(re.search(r"Depends: (\S+)", run("env", "LC_ALL=C", "apt-cache", "depends", KERNEL_PACKAGE)))[
+            1
+        ]
         run("apt-get", "download", kernel, "busybox-static", cwd=directory)
         for package in directory.glob("*.deb"):
             run("dpkg-deb", "--extract", package, packages)
@@ -39,7 +43,7 @@ def kernel_files():
     return cached("guest-kernel", (KERNEL_PACKAGE, MODULES), download)
 
 
-def initramfs(directory, package=None):
+def initramfs(directory: Path, package: Path | None = None) -> Path:
     """Builds an initramfs with this Debian package, or else with the program under test and its libraries."""
     root, archive = directory / "root", directory / "initramfs"
     shutil.copytree(kernel_files() / "root", root)
@@ -54,10 +58,10 @@ def initramfs(directory, package=None):
     return archive
 
 
-def debian():
+def debian() -> Path:
     """A disk image of Debian 12 with systemd."""
 
-    def install(directory):
+    def install(directory: Path) -> None:
         root = directory / "root"
         options = ["--variant=minbase", f"--include={','.join(DEBIAN_PACKAGES)}"]
         run("unshare", "--mount", "debootstrap", *options, "bookworm", root)
@@ -67,6 +71,6 @@ def debian():
     return cached("guest-debian", DEBIAN_PACKAGES, install) / "debian.img"
 
 
-def copy(image, to):
+def copy(image: Path, to: Path) -> Path:
     run("cp", "--sparse=always", image, to)
     return to

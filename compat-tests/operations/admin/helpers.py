@@ -3,12 +3,18 @@
 import base64
 import contextlib
 import hashlib
+import ssl
 import struct
 import threading
+from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
+from harness.server import HttpResponse, Server
+from harness.session import Session
+from harness.types import Json
 from harness.waiting import PATIENCE, eventually
 from harness.wire import text
 
@@ -25,21 +31,23 @@ JAVA = pytest.param("java", marks=pytest.mark.java)
 on_both_servers = pytest.mark.parametrize("kind", [JAVA, "ferrokeeper"])
 
 
-def get(server, path, headers=None, tls=None):
+def get(
+    server: Server, path: str, headers: dict[str, str] | None = None, tls: ssl.SSLContext | None = None
+) -> HttpResponse:
     return server.http("GET", path, None, headers, tls)
 
 
-def command(server, name):
+def command(server: Server, name: str) -> Json:
     """The JSON response to a command, which must have the status 200."""
     response = get(server, f"/commands/{name}")
     assert response.status == 200, (name, response.status, response.body)
     return response.json()
 
 
-def wait_for_command(server, path, tls=None):
+def wait_for_command(server: Server, path: str, tls: ssl.SSLContext | None = None) -> None:
     """Waits until a command succeeds, where `Server.start` does not know its URL."""
 
-    def succeeds():
+    def succeeds() -> bool | None:
         server.must_run()
         with contextlib.suppress(OSError):
             response = get(server, path, tls=tls)
@@ -48,14 +56,14 @@ def wait_for_command(server, path, tls=None):
     eventually(f"{server} to serve {path}", succeeds)
 
 
-def open_session(server, **options):
+def open_session(server: Server, **options: Any) -> Session:
     """A session that keeps its connection, and so its watches, however slow the machine is."""
     session = server.session(HOUR_MS, **options)
     session.read_timeout_s = PATIENCE
     return session
 
 
-def populate(server):
+def populate(server: Server) -> Session:
     """Creates znodes, an ephemeral and watches, the same on every server. Returns the session that owns them."""
     session = open_session(server)
     session.ensure("/app")
@@ -67,7 +75,9 @@ def populate(server):
     return session
 
 
-def restrict(session, path, user="root", password="secret", world_readable=False):
+def restrict(
+    session: Session, path: str, user: str = "root", password: str = "secret", world_readable: bool = False
+) -> None:
     """Sets an ACL that gives all permissions to one digest user."""
     digest = base64.b64encode(hashlib.sha1(f"{user}:{password}".encode()).digest()).decode()
     entries = [(READ, "world", "anyone")] if world_readable else []
@@ -78,11 +88,11 @@ def restrict(session, path, user="root", password="secret", world_readable=False
 
 
 @contextlib.contextmanager
-def under_load(server):
+def under_load(server: Server) -> Generator[None]:
     """Alternates writes and reads of /app/config in the background."""
     stop = threading.Event()
 
-    def load():
+    def load() -> None:
         session, count = open_session(server), 0
         while not stop.is_set():
             session.set("/app/config", b"retries=%d\ncolour=blue\n" % count)

@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.ports import free_port
-from harness.server import HttpResponse
+from harness.server import HttpResponse, Server
+from harness.types import Settings
 from harness.waiting import PATIENCE
 
 SAMPLE = re.compile(
@@ -16,14 +17,14 @@ SAMPLE = re.compile(
 
 
 class Scrape(NamedTuple):
-    types: dict  # by metric family
-    samples: dict  # by name with labels
+    types: dict[str, str]  # by metric family
+    samples: dict[str, float]  # by name with labels
 
-    def names(self):
+    def names(self) -> set[str]:
         return {key.partition("{")[0] for key in self.samples}
 
 
-def settings():
+def settings() -> Settings:
     """The keys of zoo.cfg for an endpoint on a free port."""
     return {
         "metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
@@ -32,15 +33,15 @@ def settings():
     }
 
 
-def request(server, method, path):
-    port = server.settings["metricsProvider.httpPort"]
+def request(server: Server, method: str, path: str) -> HttpResponse:
+    port = server.port_setting("metricsProvider.httpPort")
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as connection:
         connection.request(method, path)
         response = connection.getresponse()
         return HttpResponse(response.status, response.headers, response.read())
 
 
-def scrape(server, query=""):
+def scrape(server: Server, query: str = "") -> Scrape:
     """Reads the metrics, and checks that every line is in Prometheus's text format."""
     response = request(server, "GET", f"/metrics{query}")
     assert response.status == 200
@@ -56,14 +57,14 @@ def scrape(server, query=""):
             types[name] = metric_type
         else:
             match = SAMPLE.fullmatch(line)
-            assert match and match[1].startswith(family), line
+            assert match and family and match[1].startswith(family), line
             key = match[1] + (match[2] or "")
             assert key not in samples, line
             samples[key] = float(match[3])
     return Scrape(types, samples)
 
 
-def required_names(leader=False):
+def required_names(leader: bool = False) -> set[str]:
     """The metrics that published dashboards and alert rules use."""
     text = Path(__file__).with_name("metric-names.txt").read_text()
     rows = [line.split() for line in text.splitlines() if line.strip() and not line.startswith("#")]

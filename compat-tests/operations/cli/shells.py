@@ -1,13 +1,17 @@
 """The two command-line clients: `ferrokeeper cli`, and Java's zkCli."""
 
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from harness import java
 from harness.project import FERROKEEPER, cached
+from harness.sandbox import Sandbox
+from harness.types import Completed, Variables, Word
 
 
-def shell_command(kind, *flags):
+def shell_command(kind: str, *flags: str) -> list[str]:
     """The command that starts the shell of this kind with -D options."""
     if kind == "ferrokeeper":
         return [FERROKEEPER, "cli", *flags]
@@ -20,16 +24,18 @@ def shell_command(kind, *flags):
 class Shell:
     """Runs a shell against one connect string."""
 
-    def __init__(self, sandbox, connect_string, kind="ferrokeeper", flags=()):
+    def __init__(
+        self, sandbox: Sandbox, connect_string: str, kind: str = "ferrokeeper", flags: Sequence[str] = ()
+    ) -> None:
         self.sandbox = sandbox
         self.command = [*shell_command(kind, *flags), "-server", connect_string]
 
-    def run(self, *arguments, env=None, **options):
+    def run(self, *arguments: Word, env: Variables | None = None, **options: Any) -> Completed:
         """Returns the CompletedProcess, whatever its exit status."""
-        env = {"TZ": "Europe/Berlin", "LC_ALL": "C"} | (env or {})
+        env = {"TZ": "Europe/Berlin", "LC_ALL": "C", **(env or {})}
         return self.sandbox.run([*self.command, *arguments], check=False, env=env, **options)
 
-    def __call__(self, *arguments, **options):
+    def __call__(self, *arguments: Word, **options: Any) -> tuple[str, int]:
         """Returns stdout and stderr, interleaved as on a terminal, and the exit status."""
         done = self.run(*arguments, stderr=subprocess.STDOUT, **options)
         return done.stdout, done.returncode

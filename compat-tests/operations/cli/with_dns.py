@@ -11,10 +11,13 @@ import struct
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
+from typing import NoReturn
 
 from harness.project import FERROKEEPER
 from harness.server import Server
+from harness.types import StrPath
 
 PORT = 2999
 SRV = 33
@@ -23,11 +26,11 @@ NO_ERROR, NXDOMAIN = 0x8180, 0x8183
 
 
 class ServerWithoutConfig(Server):
-    def command(self):
+    def command(self) -> list[StrPath]:
         return [FERROKEEPER, "server", str(self.port), self.data]
 
 
-def serve_dns(listener, ports):
+def serve_dns(listener: socket.socket, ports: Iterator[int]) -> NoReturn:
     while True:
         query, sender = listener.recvfrom(512)
         question = query[12 : query.index(0, 12) + 5]
@@ -39,7 +42,7 @@ def serve_dns(listener, ports):
         listener.sendto(header + question + b"".join(records), sender)
 
 
-def main(command):
+def main(command: list[str]) -> None:
     assert os.getpid() == 1, "needs namespaces of its own"
     ports = itertools.repeat(PORT)
     if command[0] == "--stale":

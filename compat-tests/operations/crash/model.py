@@ -5,8 +5,11 @@ prefix of the writes that were sent, and that prefix includes every acknowledged
 """
 
 import copy
+import random
 import struct
+from typing import Any
 
+from harness.types import required
 from harness.wire import (
     BAD_VERSION,
     CHECK,
@@ -17,26 +20,38 @@ from harness.wire import (
     NO_NODE,
     NODE_EXISTS,
     SET,
+    Connection,
+    Reader,
+    Request,
+    Stat,
     blob,
     create_body,
     text,
 )
 
+# A write below the parent: ("create", name, data, flags), ("set", name, data, version), ("delete", name, version),
+# ("check", name, version), or ("multi", operations).
+type Operation = tuple[str, *tuple[Any, ...]]
+# ("error", code), ("path", path), ("version", version), ("done",), or ("multi", outcomes).
+type Outcome = tuple[str] | tuple[str, int | str | list[Outcome]]
+# The acknowledged stats, by the number of the write and the name of the znode.
+type Stats = dict[tuple[int, str], Stat]
+
 
 class Node:
-    def __init__(self, data, owner, write):
+    def __init__(self, data: bytes, owner: int, write: int) -> None:
         self.data, self.version, self.owner = data, 0, owner
         self.created, self.changed = write, write  # numbers of the writes, to find the acknowledged stat
 
 
 class Directory:
-    def __init__(self, path):
+    def __init__(self, path: str) -> None:
         self.path = path
-        self.nodes = {}
+        self.nodes: dict[str, Node] = {}
         self.counter = 0  # children ever created
 
-    def apply(self, op, session, write):
-        """The result: ("error", code), or ("path", path), ("version", version), ("done",), ("multi", results)."""
+    def apply(self, op: Operation, session: int, write: int) -> Outcome:
+        """Changes the model as the server would, and returns the response that the server must give."""
         kind = op[0]
         if kind == "multi":
             saved = copy.deepcopy((self.nodes, self.counter))
@@ -71,17 +86,17 @@ class Directory:
             del self.nodes[name]
         return ("done",)
 
-    def differences(self, connection, stats):
-        """Describes how the server differs from the model. `stats` has the acknowledged stats by (write, name)."""
+    def differences(self, connection: Connection, stats: Stats) -> list[str]:
+        """Describes how the server differs from the model."""
         found = []
         names = connection.children(self.path)
         if names != sorted(self.nodes):
             return [f"{self.path} has {names}, not {sorted(self.nodes)}"]
-        stat = connection.exists(self.path)
+        stat = required(connection.exists(self.path))
         if (stat.cversion, stat.children) != (2 * self.counter - len(self.nodes), len(self.nodes)):
             found.append(f"{self.path}: {stat}, but {self.counter} were created and {len(self.nodes)} are left")
         for name, node in self.nodes.items():
-            data, stat = connection.read(f"{self.path}/{name}")
+            data, stat = required(connection.read(f"{self.path}/{name}"))
             seen, wanted = (data, stat.version, stat.owner), (node.data, node.version, node.owner)
             if seen != wanted:
                 found.append(f"{self.path}/{name}: {seen}, not {wanted}")
@@ -93,7 +108,7 @@ class Directory:
         return found
 
 
-def encode(op, directory):
+def encode(op: Operation, directory: str) -> Request:
     """(opcode, body) of a write."""
     kind = op[0]
     if kind == "multi":
@@ -110,7 +125,7 @@ def encode(op, directory):
     return (DELETE if kind == "delete" else CHECK), text(path) + struct.pack(">i", op[2])
 
 
-def decode(op, error, reply, stats, write):
+def decode(op: Operation, error: int, reply: Reader, stats: Stats, write: int) -> Outcome:
     """The response in the form of `Directory.apply`. Records its stats in `stats`."""
     kind = op[0]
     if error:
@@ -132,10 +147,10 @@ def decode(op, error, reply, stats, write):
     return ("done",)
 
 
-def random_write(rng, directory, write):
+def random_write(rng: random.Random, directory: Directory, write: int) -> Operation:
     """The next write. Some writes fail on purpose."""
 
-    def one():
+    def one() -> Operation:
         name = rng.choice(sorted(directory.nodes) if directory.nodes and rng.random() < 0.7 else "abcdefgh")
         node = directory.nodes.get(name)
         version = rng.choice([-1, node.version if node else 0, 1])

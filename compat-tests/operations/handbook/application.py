@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 import threading
+from typing import NoReturn
 
 from kazoo.client import KazooClient
 
@@ -14,31 +15,31 @@ hosts, user, job = sys.argv[1:]
 client = KazooClient(hosts, timeout=30, randomize_hosts=False, auth_data=[("digest", f"{user}:secret")])
 
 
-def watch():
+def watch() -> None:
     client.exists("/app/config", watch=lambda event: None)
 
 
-def poll():
+def poll() -> None:
     """Reads a znode as fast as it can."""
 
-    def read_forever():
+    def read_forever() -> NoReturn:
         while True:
             client.get("/app/config")
 
     threading.Thread(target=read_forever).start()
 
 
-def lock():
+def lock() -> None:
     """Takes the lock, or queues for it."""
     threading.Thread(target=client.Lock("/locks/orders", f"worker-{user}").acquire).start()
 
 
-def write():
+def write() -> None:
     """Writes a znode at each SIGUSR1."""
     signal.signal(signal.SIGUSR1, lambda *_: client.set_async("/app/config", b"new"))
 
 
-def leak():
+def leak() -> None:
     """Fills a queue that nobody consumes."""
     for _ in range(24):
         with client.transaction() as transaction:
@@ -46,7 +47,7 @@ def leak():
                 transaction.create("/app/queue/job-", bytes(200), sequence=True)
 
 
-def end(*_):
+def end(*_: object) -> NoReturn:
     client.stop()
     os._exit(0)
 

@@ -1,13 +1,16 @@
 import os
+from collections.abc import Iterator
 
 import pytest
 
 from harness.project import FERROKEEPER
+from harness.sandbox import Sandbox
+from harness.types import Word
 from operations.handbook.output import Recorder
 
 
 @pytest.fixture
-def recorder(request, sandbox):
+def recorder(request: pytest.FixtureRequest, sandbox: Sandbox) -> Iterator[Recorder]:
     """Compares output with the pages. A test that has output to compare is marked `output`."""
     recorder = Recorder(sandbox, renews=request.config.getoption("renew_output"))
     yield recorder
@@ -15,7 +18,7 @@ def recorder(request, sandbox):
 
 
 @pytest.fixture
-def operator_env(sandbox):
+def operator_env(sandbox: Sandbox) -> dict[str, Word]:
     """An environment with `ferrokeeper` on the PATH."""
     programs = sandbox.directory("bin")
     (programs / "ferrokeeper").symlink_to(FERROKEEPER)

@@ -14,11 +14,13 @@ import socket
 import ssl
 import struct
 import subprocess
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from harness import session
+from harness.types import required
 from harness.waiting import PATIENCE
-from harness.wire import BAD_VERSION, CLOSE, Lost, Refused, blob, text
+from harness.wire import BAD_VERSION, CLOSE, Lost, Refused, Transport, blob, text
 from security import calls, digest_md5, peers
 from security.session_keys import guessed
 
@@ -31,7 +33,7 @@ WRONG_VERSION = struct.pack(">i", 1_000_000)
 REQUESTS = {"getData": b"\0", "setData": blob(b"") + WRONG_VERSION, "delete": WRONG_VERSION}
 
 
-def tls(certificate, address, patience):
+def tls(certificate: str | None, address: tuple[str, int], patience: float) -> ssl.SSLSocket:
     context = ssl.create_default_context(cafile="member-ca.pem")
     if certificate:
         context.load_cert_chain(certificate)
@@ -41,16 +43,18 @@ def tls(certificate, address, patience):
 TRANSPORTS = [socket.create_connection, *(functools.partial(tls, own) for own in (None, "forged.pem", "orders.pem"))]
 
 
-def log_in(connection, scheme, credentials):
+def log_in(connection: session.Connection, scheme: str | None, credentials: str | None) -> None:
+    if credentials is None:
+        return
     if scheme == "digest":
         connection.special(-4, calls.OP["auth"], bytes(4) + text(scheme) + text(credentials))
     elif scheme == "sasl":
         _, challenge = connection.call(calls.OP["sasl"], blob(b""))
-        proof = digest_md5.response(challenge.blob(), *credentials.split(":"), uri=digest_md5.CLIENT_URI)
+        proof = digest_md5.response(required(challenge.blob()), *credentials.split(":"), uri=digest_md5.CLIENT_URI)
         connection.call(calls.OP["sasl"], blob(proof))
 
 
-def as_client(port, transport):
+def as_client(port: int, transport: Transport) -> bool:
     for login, (name, rest) in itertools.product(LOGINS, REQUESTS.items()):
         with contextlib.suppress(Lost):
             connection = session.Connection((HOST, port), PATIENCE, timeout_ms=30_000, transport=transport)
@@ -62,7 +66,7 @@ def as_client(port, transport):
     return False
 
 
-def as_session_thief(port, transport):
+def as_session_thief(port: int, transport: Transport) -> bool:
     """Whether a computed password resumes a session. The intruder tries its own, so as not to disturb the applications."""
     connect = functools.partial(session.Connection, (HOST, port), PATIENCE, transport=transport)
     try:
@@ -76,7 +80,7 @@ def as_session_thief(port, transport):
     return True
 
 
-def as_member(greeting, port, transport):
+def as_member(greeting: bytes, port: int, transport: Transport) -> bool:
     """Whether the port responds in the members' protocol. Its messages begin with a zero byte, unlike a TLS alert."""
     try:
         with transport((HOST, port), PATIENCE) as connection:
@@ -86,24 +90,24 @@ def as_member(greeting, port, transport):
         return False
 
 
-def http_responses(port, urls):
+def http_responses(port: int, urls: Iterable[str]) -> Iterator[http.client.HTTPResponse]:
     for url, login in itertools.product(urls, (None, "digest made:up", "digest super:up", "ip 127.0.0.1")):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, PATIENCE)) as connection:
             connection.request("GET", url, headers={"Authorization": login} if login else {})
             yield connection.getresponse()
 
 
-def as_viewer(url, field, port):
+def as_viewer(url: str, field: str, port: int) -> bool:
     urls = [f"{url}?path={path}" for path in ZNODES]
     return any(field in json.load(response) for response in http_responses(port, urls))
 
 
-def as_administrator(port):
+def as_administrator(port: int) -> bool:
     responses = http_responses(port, ["/commands/snapshot", "/commands/restore"])
     return any(response.status not in (401, 403) for response in responses)
 
 
-def by_any_transport(attack, *arguments):
+def by_any_transport(attack: Callable[..., bool], *arguments: bytes) -> Callable[[int], bool]:
     return lambda port: any(attack(*arguments, port, transport) for transport in TRANSPORTS)
 
 

@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from connect import client
+from connect import client  # ty: ignore[import-not-found]  # The scenario saves this program from the handbook.
 from kazoo.exceptions import QuotaExceededError
 
 value = bytes(int(sys.argv[1]))

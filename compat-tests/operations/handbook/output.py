@@ -8,11 +8,15 @@ import difflib
 import re
 import shlex
 import textwrap
+from collections.abc import Iterable, Mapping
+from pathlib import Path
 
 import pytest
 
 from harness.project import lock
-from operations.handbook.pages import OUTPUT_BLOCK
+from harness.sandbox import Sandbox
+from harness.types import required
+from operations.handbook.pages import OUTPUT_BLOCK, Block
 
 # Lines that tell of the test's machine or its timing, and not of the commands. They never reach a page.
 NOISE = [
@@ -40,7 +44,7 @@ LOGIN = re.compile(r"digest:\w+")
 HISTORY_WITH_LOGIN = r"until \g<0> 2>&1 | grep {} > /dev/null; do sleep 0.1; done\n\g<0>"
 
 
-def sorted_members(found):
+def sorted_members(found: re.Match[str]) -> str:
     return found[1] + ", ".join(sorted(re.sub(r"server \d", "server ID", found[2]).split(", ")))
 
 
@@ -100,7 +104,7 @@ MASKS = [
 ]
 
 
-def as_in_a_terminal(printed, directory):
+def as_in_a_terminal(printed: str, directory: Path) -> str:
     """What a reader would see who runs the commands in a home directory, on an idle machine."""
     text = re.sub(rf"{re.escape(str(directory))}(/tmpfs)?", "/home/alice", printed)
     text = text.replace("Type yes to go on: ", "Type yes to go on: yes\n")
@@ -109,13 +113,13 @@ def as_in_a_terminal(printed, directory):
     return "".join(f"{line}\n" for line in lines if not any(re.fullmatch(noise, line) for noise in NOISE))
 
 
-def masked(text):
+def masked(text: str) -> list[str]:
     for pattern, replacement in MASKS:
         text = re.sub(pattern, replacement, text, flags=re.M)
     return text.splitlines()
 
 
-def rewrite(page, texts):
+def rewrite(page: Path, texts: Mapping[int, str]) -> None:
     """Replaces the output blocks that have these numbers. Other tests read and rewrite the page meanwhile."""
     with lock("pages"):
         markdown = page.read_text()
@@ -131,12 +135,12 @@ def rewrite(page, texts):
 class Recorder:
     """Builds a test's script from the blocks of the pages, and afterwards compares what the script has printed."""
 
-    def __init__(self, sandbox, renews):
+    def __init__(self, sandbox: Sandbox, renews: bool) -> None:
         self.sandbox, self.renews = sandbox, renews
         self.directory = sandbox.directory("output")
-        self.records = []
+        self.records: list[tuple[Path, Block, Path]] = []  # the page, the block, and the file with its output
 
-    def script(self, page, block, copies=()):
+    def script(self, page: Path, block: Block, copies: Iterable[Path] = ()) -> str:
         """The block's commands. If the page shows their output, that goes to a file too.
 
         `copies` are other pages with the same output blocks. The last word `fails` on the fence inverts the status.
@@ -154,14 +158,15 @@ class Recorder:
         self.records += [(each, block, file) for each in (page, *copies)]
         return f"{{\n{code}}} > {shlex.quote(str(file))} 2>&1\ncat {shlex.quote(str(file))}\n"
 
-    def compare(self):
+    def compare(self) -> None:
         __tracebackhide__ = True
         texts, differences = {}, []
         for page, block, file in self.records:
             text = as_in_a_terminal(file.read_text(), self.sandbox.path)
             assert text, f"{page.name}:{block.line}: the commands print nothing"
-            texts.setdefault(page, {})[block.output.number] = text
-            sides = masked(block.output.text), masked(text)
+            shown = required(block.output)
+            texts.setdefault(page, {})[shown.number] = text
+            sides = masked(shown.text), masked(text)
             differences += difflib.unified_diff(*sides, f"{page.name}:{block.line}", "the program", lineterm="")
 
         if differences and self.renews:

@@ -2,6 +2,7 @@
 
 import re
 import textwrap
+from pathlib import Path
 from typing import NamedTuple
 
 from harness.project import ROOT
@@ -22,25 +23,25 @@ class Output(NamedTuple):
 
 
 class Block(NamedTuple):
-    section: str  # the anchor of the heading above
-    info: list  # the words after the opening fence
+    section: str  # the anchor of the heading above; empty before the first heading
+    info: list[str]  # the words after the opening fence
     code: str
     line: int
     output: Output | None = None
 
 
-def anchor(heading):
+def anchor(heading: str) -> str:
     """As GitHub derives it."""
     return re.sub(r"[^\w-]", "", heading.strip().lower().replace(" ", "-"))
 
 
-def anchors(page):
+def anchors(page: Path) -> list[str]:
     return [anchor(found["heading"]) for found in HEADING_OR_BLOCK.finditer(page.read_text()) if found["heading"]]
 
 
-def blocks(page):
+def blocks(page: Path) -> list[Block]:
     """The page's code blocks. An output block is not listed, but attached to the block before it."""
-    text, section, parsed, outputs = page.read_text(), None, [], 0
+    text, section, parsed, outputs = page.read_text(), "", [], 0
     for found in HEADING_OR_BLOCK.finditer(text):
         if found["heading"]:
             section = anchor(found["heading"])
@@ -57,14 +58,14 @@ def blocks(page):
     return parsed
 
 
-def save_programs(page, language, directory):
+def save_programs(page: Path, language: str, directory: Path) -> None:
     """Saves each program of the page under the name in its first line."""
     for block in blocks(page):
         if block.info == [language]:
             (directory / block.code.split()[1]).write_text(block.code)
 
 
-def first_commands(page):
+def first_commands(page: Path) -> list[Block]:
     """The blocks with which a new user first writes, reads and restores a znode."""
     sections = ("write-and-read-a-znode", "delete-it-and-get-it-back")
     return [block for block in blocks(page) if block.section in sections]

@@ -4,12 +4,12 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from operations.handbook.pages import PAGES, blocks
+from operations.handbook.pages import PAGES, Block, blocks
 
 SCENARIOS = sorted(Path(__file__).parent.glob("scenarios/*.sh"))
 
 
-def procedures(kind="procedure"):
+def procedures(kind: str = "procedure") -> dict[str, list[tuple[Path, Block]]]:
     """The page and the block of each step, by the name that a scenario passes to `follow` or `record`."""
     found = defaultdict(list)
     for page in PAGES:
@@ -19,6 +19,6 @@ def procedures(kind="procedure"):
     return found
 
 
-def recorded_in(scenario):
+def recorded_in(scenario: Path) -> list[str]:
     """The names of the procedures whose output the scenario compares with the page."""
     return re.findall(r"^record (.*)", scenario.read_text(), re.M)

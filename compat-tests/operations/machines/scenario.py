@@ -1,22 +1,25 @@
 """scenario.py ENVIRONMENT: a crash of all members, an emptied member, a backup and a restart. Needs namespaces of its own."""
 
 import sys
+from collections.abc import Iterable
+from pathlib import Path
 
 from harness import trees
 from harness.sandbox import Sandbox
 from harness.server import SUPER_PASSWORD
+from harness.types import Command, StrPath
 from harness.waiting import eventually
-from operations.machines.environments import ENVIRONMENTS
+from operations.machines.environments import ENVIRONMENTS, Environment
 
 LIMITED = "the file system of dataDir or dataLogDir is limited"
 WITHOUT_STATE = "loading the tree from version-2"
 
 
-def main(sandbox, environment):
+def main(sandbox: Sandbox, environment: Environment) -> None:
     ensemble = environment.set_up(sandbox)
     written = {}
 
-    def start_write_and_check(step):
+    def start_write_and_check(step: str) -> None:
         for member in ensemble:
             if not member.running():
                 member.spawn()
@@ -24,7 +27,7 @@ def main(sandbox, environment):
         for member in ensemble:
             session = member.session()
             session.sync()
-            assert {path: session.get(path)[0] for path in written} == written
+            assert {path: session.get_existing(path)[0] for path in written} == written
             # Checksums use other instructions for long values.
             path = f"/{step}-{member.sid}"
             written[path] = path.encode() * 1000
@@ -56,7 +59,7 @@ def main(sandbox, environment):
         assert (WITHOUT_STATE not in member.log()) == environment.has_state, member.log()
 
 
-def back_up(sandbox, program, source, directory, paths):
+def back_up(sandbox: Sandbox, program: StrPath, source: Command, directory: Path, paths: Iterable[str]) -> bool:
     """Returns whether the backup has these znodes. The files show a commit a little later than the server does."""
     sandbox.run([program, "backup", *source, directory])
     dump = sandbox.run([program, "tree", "dump", "/", "--from", directory]).stdout

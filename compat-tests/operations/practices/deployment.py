@@ -5,49 +5,55 @@ import os
 import re
 import shutil
 import time
+from collections.abc import Generator, Sequence
+from pathlib import Path
+from typing import Any, cast
 
 from harness.ensemble import Ensemble, Member
 from harness.project import FERROKEEPER
+from harness.sandbox import Sandbox
 from harness.server import Server
+from harness.session import Session
+from harness.types import Settings, StrPath, required
 from harness.waiting import eventually
 from operations.java_files.files import has_snapshot_after, take_snapshot
 
 BATCH_ZNODES = 10
 DAY_S = 86_400
 # Java's default would make every log file, and every copy of one, 64 MiB long.
-SETTINGS = {"preAllocSize": 64}
+SETTINGS: Settings = {"preAllocSize": 64}
 NAMED_COMMAND = re.compile(r"`ferrokeeper ([^`]*zoo\.cfg[^`]*)`")
 
 
 class Machine(Member):
     host = "127.0.0.1"
-    wrapper = ()
+    wrapper: Sequence[StrPath] = ()
 
     @property
-    def line(self):
+    def line(self) -> str:
         return super().line.replace("127.0.0.1", self.host, 1)
 
     @property
-    def logs(self):
-        return self.settings["dataLogDir"]
+    def logs(self) -> Path:
+        return cast(Path, self.settings["dataLogDir"])
 
-    def command(self):
+    def command(self) -> list[StrPath]:
         return [*self.wrapper, *super().command()]
 
-    def configure_standalone(self):
+    def configure_standalone(self) -> None:
         Server.configure(self)
         with open(self.config, "a") as file:
             file.write(f"clientPort={self.port}\nclientPortAddress=127.0.0.1\n")
 
-    def add_log_volume(self, name="logs"):
+    def add_log_volume(self, name: str = "logs") -> None:
         self.settings["dataLogDir"] = self.directory / name
         self.logs.mkdir()
         self.configure()
 
-    def wait_for_advice(self):
+    def wait_for_advice(self) -> str | None:
         """The first command in the alarms, or in the last words of a server that exits. None if the server serves."""
 
-        def named_command():
+        def named_command() -> str | None:
             found = NAMED_COMMAND.search(" ".join(self.alarms().values()) if self.running() else self.log_tail(3))
             return found and found[1]
 
@@ -57,21 +63,24 @@ class Machine(Member):
         return None if self.mode() else named_command()
 
 
-class Machines(Ensemble):
+class Machines(Ensemble[Machine]):
     member = Machine
 
 
 class Deployment:
-    def __init__(self, sandbox, kind):
-        self.sandbox, self.kind, self.is_java = sandbox, kind, kind == "java"
-        self.ensemble = None
-        # For each call of `observe`, the names of the znodes that all members served.
-        self.observed = []
+    ensemble: Machines  # from `prepare` on
 
-    def machines(self, count, **options):
+    def __init__(self, sandbox: Sandbox, kind: str) -> None:
+        self.sandbox, self.kind, self.is_java = sandbox, kind, kind == "java"
+        # For each call of `observe`, the names of the znodes that all members served.
+        self.observed: list[set[str]] = []
+
+    def machines(self, count: int, **options: Any) -> Machines:
         return self.sandbox.ensemble([self.kind] * count, settings=SETTINGS, start=False, cls=Machines, **options)
 
-    def prepare(self, count=3, log_volumes=False, settings=None, **options):
+    def prepare(
+        self, count: int = 3, log_volumes: bool = False, settings: Settings | None = None, **options: Any
+    ) -> list[Machine]:
         """Configures the servers, and returns them. One server is standalone."""
         self.ensemble = self.machines(count, **options)
         self.ensemble.settings |= settings or {}
@@ -82,7 +91,7 @@ class Deployment:
                 member.configure_standalone()
         return list(self.ensemble)
 
-    def install(self, count=3, **options):
+    def install(self, count: int = 3, **options: Any) -> list[Machine]:
         """Prepares and starts the servers, writes the batch "before", and returns the servers."""
         members = self.prepare(count, **options)
         self.start()
@@ -91,16 +100,16 @@ class Deployment:
 
     # -- processes --
 
-    def spawn(self, *members):
+    def spawn(self, *members: Machine) -> None:
         for member in members or self.ensemble:
             if member.process is None:
                 member.spawn()
 
-    def start(self, *members):
+    def start(self, *members: Machine) -> None:
         self.spawn(*members)
         self.ensemble.wait_serving()
 
-    def start_as_advised(self, *members):
+    def start_as_advised(self, *members: Machine) -> None:
         """Starts the servers. Each that names a command instead of serving is stopped for that command, once."""
         self.spawn(*members)
         advice = {member: member.wait_for_advice() for member in members or self.ensemble if not self.is_java}
@@ -108,32 +117,32 @@ class Deployment:
         for member in advised:
             member.stop()
         for member in advised:
-            self.run(member, advice[member])
+            self.run(member, required(advice[member]))
         self.start(*members)
 
-    def run(self, member, command):
+    def run(self, member: Machine, command: str) -> str:
         arguments = command.split()
         if "recover" in arguments:
             arguments.append("--yes")
         return self.sandbox.run([FERROKEEPER, *arguments], cwd=member.directory).stdout
 
-    def stop(self, *members):
-        members = members or self.ensemble.running()
+    def stop(self, *members: Machine) -> None:
+        members = members or tuple(self.ensemble.running())
         for member in members:
-            member.process.terminate()
+            required(member.process).terminate()
         for member in members:
             member.wait_exit()
 
-    def restart(self):
+    def restart(self) -> None:
         self.stop()
         self.start()
 
     # -- volumes --
 
-    def copy(self, volume):
+    def copy(self, volume: Path) -> Path:
         return shutil.copytree(volume, self.sandbox.directory("copy"), dirs_exist_ok=True)
 
-    def disk_snapshot(self, member, volume=None):
+    def disk_snapshot(self, member: Machine, volume: Path | None = None) -> Path:
         """A crash-consistent copy of a running server's volume."""
         member.pause()
         copy = self.copy(volume or member.data)
@@ -143,57 +152,59 @@ class Deployment:
     # -- data --
 
     @contextlib.contextmanager
-    def client(self, member=None):
+    def client(self, member: Machine | None = None) -> Generator[Session]:
         session = (member or self.ensemble.running()[0]).session()
         yield session
         session.close()
 
-    def write(self, label):
+    def write(self, label: str) -> None:
         """Creates a batch of znodes, and waits until all running members have the batch."""
         with self.client() as client:
             for name in sorted(batch(label)):
                 client.ensure(f"/{name}", name.encode())
         self.ensemble.wait_equal_zxid()
 
-    def save_trees(self):
+    def save_trees(self) -> None:
         """Has all members write their trees to dataDir, at one zxid. Needs the AdminServer."""
         for member in self.ensemble:
             take_snapshot(member.wait_serving())
 
-    def write_until_snapshots(self):
+    def write_until_snapshots(self) -> None:
         """Writes until each member has a new snapshot. Needs a small snapCount."""
         zxid = self.ensemble.wait_equal_zxid()
         with self.client() as client:
             for member in self.ensemble:
                 eventually("a snapshot", lambda: client.set("/", b"") and has_snapshot_after(member, zxid))
 
-    def observe(self):
+    def observe(self) -> None:
         """Checks that every running member takes a write, and records the znodes that all of them have intact."""
         trees = []
         for member in self.ensemble.running():
             with self.client(member) as client:
                 client.ensure(f"/probe-{len(self.observed)}-{member.sid}")
-                trees.append({name for name in client.children("/") if client.get(f"/{name}")[0] == name.encode()})
+                trees.append(
+                    {name for name in client.children("/") if required(client.get(f"/{name}"))[0] == name.encode()}
+                )
         self.observed.append(set.intersection(*trees))
 
-    def assert_version_2_decides(self):
+    def assert_version_2_decides(self) -> None:
         """Restarts the running servers without their directories `ferrokeeper`. They must serve what they served last."""
         members = self.ensemble.running()
         self.ensemble.wait_equal_zxid()
         self.ensemble.kill()
         for member in members:
-            for volume in (member.data, member.settings.get("dataLogDir", member.data)):
+            for volume in (member.data, member.data_log):
                 shutil.rmtree(volume / "ferrokeeper", ignore_errors=True)
         self.start(*members)
         self.observe()
         assert self.observed.pop() == self.observed[-1]
 
 
-def batch(label):
+def batch(label: str) -> set[str]:
     return {f"{label}-{number}" for number in range(BATCH_ZNODES)}
 
 
-def age(volume):
+def age(volume: Path) -> None:
     """Makes all files ten days old."""
     then = time.time() - 10 * DAY_S
     for path in volume.rglob("*"):
@@ -201,7 +212,7 @@ def age(volume):
             os.utime(path, (then, then))
 
 
-def purge_by_age(volume, pattern):
+def purge_by_age(volume: Path, pattern: str) -> set[str]:
     """Like `find VOLUME -type f -name PATTERN ! -name myid -mtime +7 -delete`. Returns the names of the deleted files."""
     deleted = set()
     for path in volume.rglob(pattern):

@@ -9,58 +9,61 @@ import itertools
 import shutil
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 from harness.authority import Authority
+from harness.ensemble import Member
 from harness.sandbox import Sandbox
+from harness.types import Settings
 from harness.waiting import PATIENCE, eventually
 from operations.restarts import machines
-from operations.restarts.machines import ELECTION, QUORUM, may_stop, verdict
+from operations.restarts.machines import ELECTION, QUORUM, Machine, Machines, may_stop, verdict
 
 
 class Fault(NamedTuple):
-    plant: Callable  # gets the members by id
-    may_stop: set
+    plant: Callable[[Machines], object]
+    may_stop: set[int]
     reason: str
     fails_at: int | None = 1  # whose restart wakes the fault; None if the permitted restarts leave a healthy ensemble
     voters: int = 3
-    settings: dict = {}
+    settings: Settings = {}
     is_on_tmpfs: bool = False  # the data of server 1
 
 
-def edit(path, old, new):
+def edit(path: Path, old: str, new: str) -> None:
     assert old in path.read_text()
     path.write_text(path.read_text().replace(old, new))
 
 
-def other_authority(member):
+def other_authority(member: Machine) -> Authority:
     return Authority(member.authority.sandbox)
 
 
-def load_foreign_certificates(*members):
+def load_foreign_certificates(*members: Machine) -> None:
     authority = other_authority(members[0])
     for member in members:
         member.renew_certificate(authority)
-        member.reload()
+        member.reload_certificates()
 
 
-def repair_only_the_file(zk):
+def repair_only_the_file(zk: Machines) -> None:
     load_foreign_certificates(zk[2])
     zk[2].renew_certificate(zk[2].authority)
 
 
-def add_log_directory(zk):
+def add_log_directory(zk: Machines) -> None:
     write_at(zk[1])
     zk[1].wait_logged()
     edit(zk[1].config, "dataDir=", f"dataLogDir={zk[1].directory}/logs\ndataDir=")
 
 
-def forbid_writes(member):
+def forbid_writes(member: Machine) -> None:
     member.may_exit = True
     (member.data / "version-2").chmod(0o500)
 
 
-def use_up_inodes(member):
+def use_up_inodes(member: Machine) -> None:
     member.may_exit = True
     with contextlib.suppress(OSError):
         for number in itertools.count():
@@ -117,28 +120,28 @@ FAULTS = {
 }
 
 
-def write_at(member):
+def write_at(member: Member) -> None:
     with contextlib.closing(member.session()) as session:
         session.ensure(f"/after-{sum(each.runs for each in member.ensemble)}-at-{member.sid}")
 
 
-def restart(member):
+def restart(member: Member) -> None:
     member.stop()
     write_at(member.ensemble.leader())
     write_at(member.start())
 
 
-def is_out(member):
-    return not member.running() or member.alarms().keys() & {"no_quorum", "synchronising"}
+def is_out(member: Machine) -> bool:
+    return not member.running() or bool(member.alarms().keys() & {"no_quorum", "synchronising"})
 
 
-def carry_out(sandbox, fault):
+def carry_out(sandbox: Sandbox, fault: Fault) -> None:
     ensemble = machines.start(sandbox, fault.voters, fault.settings, fault.is_on_tmpfs)
     wait = lambda *options: verdict(sandbox, ensemble, "--wait", f"{PATIENCE}s", *options)
     assert may_stop(wait()[1]) == set(ensemble.servers)
     fault.plant(ensemble)
 
-    def is_as_expected():
+    def is_as_expected() -> bool:
         """On a starved machine a verdict may be too careful, but none may be too bold."""
         has_passed, output = verdict(sandbox, ensemble, "--wait", "0s")
         assert not has_passed and output["health"] == "degraded" and may_stop(output) <= fault.may_stop, output

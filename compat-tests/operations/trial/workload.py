@@ -3,10 +3,12 @@
 import contextlib
 import random
 import struct
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import wire
-from harness.wire import blob, create_body, text
+from harness.server import Server
+from harness.wire import Request, blob, create_body, text
 
 GET_ACL, SET_ACL, CHILDREN, SYNC, REMOVE_WATCHES, MULTI_READ = 6, 7, 8, 9, 18, 22
 AUTH, SET_WATCHES, EPHEMERALS, COUNT, ADD_WATCH = 100, 101, 103, 104, 106
@@ -15,28 +17,28 @@ OWNER_ACL = struct.pack(">ii", 1, 31) + text("auth") + text("")
 PASSWORD = "hunter2"
 
 
-def number(value):
+def number(value: int) -> bytes:
     return struct.pack(">i", value)
 
 
-def multi(*operations):
+def multi(*operations: Request) -> bytes:
     parts = (struct.pack(">i?i", op, False, -1) + body for op, body in operations)
     return b"".join(parts) + struct.pack(">i?i", -1, True, -1)
 
 
-def response(connection):
+def response(connection: wire.Connection) -> bytes:
     """The next frame that is not a watch event."""
     while (frame := connection.frame()).startswith(number(-1)):
         pass
     return frame
 
 
-def log_in(connection, user):
+def log_in(connection: wire.Connection, user: str) -> None:
     connection.send(AUTH, number(0) + text("digest") + text(f"{user}:{PASSWORD}"))
     response(connection)
 
 
-def random_write(rng):
+def random_write(rng: random.Random) -> Request:
     path = rng.choice(PATHS)
     data = rng.randbytes(100_000 if rng.random() < 0.01 else rng.randrange(40))
     version = number(rng.choice([-1, -1, 1]))
@@ -50,7 +52,7 @@ def random_write(rng):
     )
 
 
-def random_request(rng, is_basic):
+def random_request(rng: random.Random, is_basic: bool) -> Request:
     path = text(rng.choice(PATHS))
     watched = path + rng.choice([b"\0", b"\1"])
     requests = [
@@ -72,10 +74,10 @@ def random_request(rng, is_basic):
     return rng.choice(requests if is_basic else requests + since_3_6)
 
 
-def run(servers, batches, is_basic=False):
+def run(servers: Sequence[Server], batches: int, is_basic: bool = False) -> None:
     """Runs two clients at each server, which pipeline batches of five requests until they lose the connection."""
 
-    def client(server, seed):
+    def client(server: Server, seed: float) -> None:
         rng = random.Random(seed)
         with contextlib.suppress(wire.Lost):
             connection = server.connect()
@@ -88,5 +90,5 @@ def run(servers, batches, is_basic=False):
             response(connection)
 
     with ThreadPoolExecutor(2 * len(servers)) as pool:
-        for future in [pool.submit(client, server, random.random()) for server in servers * 2]:
+        for future in [pool.submit(client, server, random.random()) for server in [*servers] * 2]:
             future.result()

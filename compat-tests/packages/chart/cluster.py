@@ -9,12 +9,17 @@ import os
 import re
 import secrets
 import shutil
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Unpack
 
 from harness.needs import CGROUP_CONTROLLERS, UNSHARE
+from harness.sandbox import RunOptions
+from harness.types import Completed, Variables, Word, required
 from harness.waiting import eventually
 from packages.chart.helm import tool
+from packages.docker import Docker
 
 NODE_ADDRESS = "10.99.0.1"
 PAUSE_IMAGE = "test.invalid/pause:1"
@@ -70,7 +75,7 @@ NETWORK = {
 
 
 class Cluster:
-    def __init__(self, docker, chart):
+    def __init__(self, docker: Docker, chart: Path) -> None:
         self.chart = chart
         self.docker, self.sandbox, self.home = docker, docker.sandbox, docker.sandbox.path
         self.token = secrets.token_hex()
@@ -88,11 +93,11 @@ class Cluster:
         self.enter = ["nsenter", f"--target={self.process.pid}", "--net"]
         self.load_pause_image()
 
-    def is_ready(self):
+    def is_ready(self) -> bool:
         assert self.process.poll() is None, self.sandbox.log_tails()
         return (self.home / "ready").exists()
 
-    def environment(self, namespace):
+    def environment(self, namespace: str) -> Variables:
         """The variables with which `kubectl` and `helm` work in this namespace, and the handbook's CHART."""
         server = {"server": f"https://{NODE_ADDRESS}:6443", "certificate-authority": f"{self.home}/node.crt"}
         config = {
@@ -110,7 +115,7 @@ class Cluster:
         path = f"{tool('kubectl').parent}:{os.environ['PATH']}:/usr/sbin"
         return {"KUBECONFIG": file, "HOME": self.home, "PATH": path, "CHART": self.chart}
 
-    def write_configuration(self, kubeconfig):
+    def write_configuration(self, kubeconfig: Word) -> None:
         request = ["openssl", "req", "-x509", "-newkey=rsa:2048", "-nodes", "-keyout=node.key", "-out=node.crt"]
         self.sandbox.run([*request, "-subj=/CN=node", f"-addext=subjectAltName=IP:{NODE_ADDRESS}"])
         (self.home / "cni").mkdir()
@@ -124,7 +129,7 @@ class Cluster:
         for name, text in files.items():
             (self.home / name).write_text(text)
 
-    def create_cgroups(self):
+    def create_cgroups(self) -> Iterable[Path]:
         """Children of this process's cgroups, whose limits therefore apply to the node too."""
         own = dict(re.findall(r"(?m)^\d+:(?:name=)?(\w+):(.*)$", Path("/proc/self/cgroup").read_text()))
         groups = {name: Path(f"/sys/fs/cgroup/{name}{own[name]}", self.home.name) for name in CGROUP_CONTROLLERS}
@@ -137,15 +142,15 @@ class Cluster:
         (groups["cpu"] / "cpu.shares").write_text("4096")
         return groups.values()
 
-    def load_pause_image(self):
+    def load_pause_image(self) -> None:
         """The image of the container that holds a pod's namespaces."""
-        shutil.copy(shutil.which("busybox"), self.home / "sleep")
+        shutil.copy(required(shutil.which("busybox")), self.home / "sleep")
         self.sandbox.run(["tar", "--create", "--file=pause.tar", "sleep"])
         tag = self.docker.tag("pause")
         self.docker("import", '--change=ENTRYPOINT ["/sleep", "1000d"]', "pause.tar", tag)
         self.load(tag, PAUSE_IMAGE)
 
-    def load(self, tag, *names):
+    def load(self, tag: str, *names: str) -> None:
         """Copies an image from Docker to the node, where it gets other names."""
         self.docker("save", "--output=image.tar", tag)
         images = [*self.enter, "--mount", "ctr", "--namespace=k8s.io", "images"]
@@ -157,13 +162,13 @@ class Cluster:
             [*images, "tag", "--force", imported, *(name if "/" in name else prefix + name for name in names)]
         )
 
-    def kubectl(self, *arguments, **options):
+    def kubectl(self, *arguments: Word, **options: Unpack[RunOptions]) -> Completed:
         return self.sandbox.run([*self.enter, "kubectl", *arguments], env=self.environment("default"), **options)
 
-    def in_network(self, function):
+    def in_network[T](self, function: Callable[[], T]) -> T:
         """Calls the function on a thread that reaches the pods and services, as do the threads that it starts."""
 
-        def call():
+        def call() -> T:
             with open(f"/proc/{self.process.pid}/ns/net") as namespace:
                 assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
             return function()
@@ -172,7 +177,7 @@ class Cluster:
             return thread.submit(call).result()
 
 
-def remove_cgroup(group):
+def remove_cgroup(group: Path) -> bool:
     """Fails while the kernel is still ending its processes."""
     try:
         for directory, _, _ in os.walk(group, topdown=False):

@@ -3,8 +3,11 @@
 import functools
 import json
 import subprocess
+from pathlib import Path
 
 from harness.project import ROOT, cached
+from harness.sandbox import Sandbox
+from harness.types import JsonObject, Word
 
 CHART = ROOT / "docker/helm"
 # Debian has neither Helm nor Kubernetes. Later kubelets no longer support Debian 12's containerd.
@@ -12,26 +15,26 @@ CONDA_PACKAGES = ("kubernetes-helm", "kubernetes-server=1.34", "kubernetes-clien
 
 
 @functools.cache
-def tool(name):
-    def install(directory):
+def tool(name: str) -> Path:
+    def install(directory: Path) -> None:
         options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
         subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
 
     return cached("kubernetes", CONDA_PACKAGES, install) / "env/bin" / name
 
 
-def package(sandbox, repository):
+def package(sandbox: Sandbox, repository: str) -> Path:
     """Packages the chart as a release does, with the image in this repository as the default."""
     file = sandbox.path / "chart.tgz"
     sandbox.run([ROOT / "docker/chart", file], env={"IMAGE_REPOSITORY": repository})
     return file
 
 
-def render(sandbox, values, *options, chart=CHART):
+def render(sandbox: Sandbox, values: JsonObject, *options: Word, chart: Path = CHART) -> str:
     command = [tool("helm"), "template", "my", chart, "--values=-", *options]
     return sandbox.run(command, input=json.dumps(values)).stdout
 
 
-def documents(rendered, text):
+def documents(rendered: str, text: str) -> list[str]:
     """The objects in Helm's output that contain this text."""
     return [document for document in rendered.split("\n---\n") if text in document]

@@ -1,8 +1,12 @@
 """A Kerberos realm for tests: MIT's KDC on a loopback port."""
 
 import os
+from pathlib import Path
+from typing import Unpack
 
 from harness.ports import free_port
+from harness.sandbox import RunOptions, Sandbox
+from harness.types import Word
 from harness.waiting import eventually
 
 REALM = "EXAMPLE.ORG"
@@ -44,7 +48,7 @@ KDC_CONF = """\
 class Kdc:
     """Runs until the sandbox closes."""
 
-    def __init__(self, sandbox):
+    def __init__(self, sandbox: Sandbox) -> None:
         self.sandbox = sandbox
         self.directory = sandbox.directory("kdc")
         self.port = free_port()
@@ -60,25 +64,25 @@ class Kdc:
         self.process = sandbox.spawn(["krb5kdc", "-n", "-r", REALM], env=self.env)
         log = self.directory / "kdc.log"
 
-        def serves():
+        def serves() -> bool:
             assert self.process.poll() is None, "the KDC exited"
             return log.exists() and "commencing operation" in log.read_text()
 
         eventually("the KDC to serve", serves)
 
-    def write_krb5_conf(self, directory, more=""):
+    def write_krb5_conf(self, directory: Path, more: str = "") -> Path:
         """Writes a configuration for the realm's clients and services, and returns its path."""
         path = directory / "krb5.conf"
         path.write_text(KRB5_CONF.format(realm=REALM, port=self.port, more=more))
         return path
 
-    def run(self, *command, **options):
+    def run(self, *command: Word, **options: Unpack[RunOptions]) -> None:
         self.sandbox.run(command, env=self.env, **options)
 
-    def admin(self, *queries):
+    def admin(self, *queries: str) -> None:
         self.run("kadmin.local", "-r", REALM, input="".join(f"{query}\n" for query in queries))
 
-    def keytab(self, name, *principals, enctype=None):
+    def keytab(self, name: str, *principals: str, enctype: str | None = None) -> Path:
         """Adds new keys of these principals to a keytab, and returns its path. Creates what does not exist."""
         path = self.directory / f"{name}.keytab"
         option = f"-e {enctype}:normal" if enctype else ""

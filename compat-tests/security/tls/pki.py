@@ -5,8 +5,12 @@ import http.server
 import ssl
 import subprocess
 import threading
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
+
+from harness.sandbox import Sandbox
+from harness.types import StrPath
 
 INTEGER, BITS, OCTETS, OID, SEQUENCE, SET = 2, 3, 4, 6, 0x30, 0x31
 UTF8, PRINTABLE, T61, IA5, UTC_TIME, GENERALIZED_TIME, BMP = 12, 19, 20, 22, 23, 24, 30
@@ -19,7 +23,7 @@ ECDSA_WITH = {"sha256": "1.2.840.10045.4.3.2", "sha384": "1.2.840.10045.4.3.3", 
 # -- DER --
 
 
-def der(tag, *parts):
+def der(tag: int, *parts: bytes) -> bytes:
     body = b"".join(parts)
     length = len(body).to_bytes(max(1, (len(body).bit_length() + 7) // 8))
     return bytes([tag]) + (length if len(body) < 128 else bytes([128 + len(length)]) + length) + body
@@ -28,7 +32,7 @@ def der(tag, *parts):
 sequence = functools.partial(der, SEQUENCE)
 
 
-def bounds(element):
+def bounds(element: bytes) -> tuple[int, int]:
     """Where the contents of the first element begin and end."""
     if element[1] < 128:
         return 2, 2 + element[1]
@@ -36,11 +40,11 @@ def bounds(element):
     return start, start + int.from_bytes(element[2:start])
 
 
-def contents(element):
+def contents(element: bytes) -> bytes:
     return element[slice(*bounds(element))]
 
 
-def children(element):
+def children(element: bytes) -> list[bytes]:
     rest, found = contents(element), []
     while rest:
         _, end = bounds(rest)
@@ -49,7 +53,7 @@ def children(element):
     return found
 
 
-def oid(dotted):
+def oid(dotted: str) -> bytes:
     first, second, *rest = map(int, dotted.split("."))
     encoded = []
     for number in (40 * first + second, *rest):
@@ -60,43 +64,43 @@ def oid(dotted):
 # -- parts of certificates --
 
 
-def name(common_name, tag=UTF8):
+def name(common_name: str | bytes, tag: int = UTF8) -> bytes:
     value = common_name.encode() if isinstance(common_name, str) else common_name
     return sequence(der(SET, sequence(oid("2.5.4.3"), der(tag, value))))
 
 
-def new_year(year):
+def new_year(year: int) -> bytes:
     if year < 2050:
         return der(UTC_TIME, b"%02d0101000000Z" % (year % 100))
     return der(GENERALIZED_TIME, b"%d0101000000Z" % year)
 
 
-def extension(kind, value, critical=False):
+def extension(kind: str, value: bytes, critical: bool = False) -> bytes:
     return sequence(oid(kind), TRUE if critical else b"", der(OCTETS, value))
 
 
-def extended_key_usage(*purposes):
+def extended_key_usage(*purposes: str) -> bytes:
     return extension(EXTENDED_KEY_USAGE, sequence(*map(oid, purposes)))
 
 
-def uri(text):
+def uri(text: str) -> bytes:
     return der(0x86, text.encode())
 
 
-def dns(text):
+def dns(text: str) -> bytes:
     return der(0x82, text.encode())
 
 
-def name_constraints(permitted=(), excluded=()):
+def name_constraints(permitted: Sequence[bytes] = (), excluded: Sequence[bytes] = ()) -> bytes:
     fields = [der(tag, *map(sequence, names)) for tag, names in ((0xA0, permitted), (0xA1, excluded)) if names]
     return extension("2.5.29.30", sequence(*fields), critical=True)
 
 
-def distribution_point(names, *other_fields):
+def distribution_point(names: Iterable[bytes], *other_fields: bytes) -> bytes:
     return sequence(der(0xA0, der(0xA0, *names)), *other_fields)
 
 
-def crl_at(*urls):
+def crl_at(*urls: str) -> bytes:
     return extension(DISTRIBUTION_POINTS, sequence(*(distribution_point([uri(url)]) for url in urls)))
 
 
@@ -105,15 +109,15 @@ IS_CA = extension(BASIC_CONSTRAINTS, sequence(TRUE), critical=True)
 # -- signing --
 
 
-def openssl(*arguments, input=b""):
+def openssl(*arguments: StrPath, input: bytes = b"") -> bytes:
     return subprocess.run(["openssl", *arguments], input=input, stdout=subprocess.PIPE, check=True).stdout
 
 
-def signed(body, algorithm, key, digest="sha256"):
+def signed(body: bytes, algorithm: bytes, key: Path, digest: str = "sha256") -> bytes:
     return sequence(body, algorithm, der(BITS, b"\0", openssl("dgst", f"-{digest}", "-sign", key, input=body)))
 
 
-def pem(*certificates):
+def pem(*certificates: bytes) -> str:
     return "".join(map(ssl.DER_cert_to_PEM_cert, certificates))
 
 
@@ -123,22 +127,30 @@ class Holder(NamedTuple):
     subject: bytes
     key: Path
     certificate: bytes
-    chain: tuple
+    chain: tuple[bytes, ...]
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return f"<{self.key.stem}: {self.subject[13:]}>"
 
 
 class Pki:
     """Issues certificates for EC keys, and keeps the keys in a directory."""
 
-    def __init__(self, directory):
+    def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.issued = 0
 
     def issue(
-        self, subject, issuer=None, *extensions, version=3, serial=None, years=(2020, 2120), digest="sha256", key=None
-    ):
+        self,
+        subject: str | bytes,
+        issuer: Holder | None = None,
+        *extensions: bytes,
+        version: int = 3,
+        serial: bytes | None = None,
+        years: tuple[int, int] = (2020, 2120),
+        digest: str = "sha256",
+        key: Path | None = None,
+    ) -> Holder:
         """Without an issuer, the certificate is self-signed. `serial` is the contents of the INTEGER."""
         self.issued += 1
         subject = name(subject) if isinstance(subject, str) else subject
@@ -160,7 +172,12 @@ class Pki:
         return Holder(subject, key, certificate, (certificate, *issuer.chain) if issuer else ())
 
 
-def crl(issuer, serials=(), years=(2020, 2120), extensions=()):
+def crl(
+    issuer: Holder,
+    serials: Iterable[bytes] = (),
+    years: tuple[int, int] = (2020, 2120),
+    extensions: Sequence[bytes] = (),
+) -> bytes:
     algorithm = sequence(oid(ECDSA_WITH["sha256"]))
     entries = [sequence(der(INTEGER, serial), new_year(2020)) for serial in serials]
     body = sequence(
@@ -174,11 +191,11 @@ def crl(issuer, serials=(), years=(2020, 2120), extensions=()):
     return signed(body, algorithm, issuer.key)
 
 
-def serve(sandbox, directory):
+def serve(sandbox: Sandbox, directory: Path) -> str:
     """Serves the files of a directory over HTTP, and returns the URL."""
 
     class Handler(http.server.SimpleHTTPRequestHandler):
-        def log_message(self, *_):
+        def log_message(self, format: str, *args: object) -> None:
             pass
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Handler, directory=directory))

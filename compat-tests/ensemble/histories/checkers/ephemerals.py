@@ -3,11 +3,11 @@
 Unless it is closed, a session lives for at least its timeout after the last request that got a response.
 """
 
-from ensemble.histories.history import Epochs, answered, by_session, select
+from ensemble.histories.history import Epochs, Record, Statistics, answered, by_session, select
 from harness.session import Violation
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     sessions, epochs = by_session(history), Epochs(history)
     lists = [record for record in select(history, "list") if epochs.is_current(record)]
     lost = select(history, "lost")
@@ -45,5 +45,5 @@ def check(history):
     return {"ephemerals": len(ephemerals), "lists": len(lists), "sessions expired": len(lost)}
 
 
-def without_names(record):
+def without_names(record: Record) -> Record:
     return {key: value for key, value in record.items() if key != "names"}

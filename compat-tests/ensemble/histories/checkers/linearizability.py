@@ -6,15 +6,17 @@ time after its request, or never. Zxids only guide the order of the search.
 
 from collections import defaultdict
 
-from ensemble.histories.history import Epochs, select
+from ensemble.histories.history import Epochs, Record, Statistics, select
 from harness.session import Violation
 
 STEPS_MAX = 200_000
 NEVER = float("inf")
-INITIAL_STATE = ("", 0)
+# The value and the version of a key.
+type State = tuple[str, int]
+INITIAL_STATE: State = ("", 0)
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     epochs, keys = Epochs(history), defaultdict(list)
     for record in select(history, "set", "read"):
         if record["op"] == "set" or epochs.is_current(record):
@@ -29,7 +31,7 @@ def check(history):
     return {"keys": len(keys), "undecided": undecided, "stale reads excluded": epochs.stale}
 
 
-def apply(state, record):
+def apply(state: State, record: Record) -> tuple[State, bool]:
     """Returns the next (value, version), and whether the recorded response is consistent with it."""
     value, version = state
     if record["op"] == "read":
@@ -40,7 +42,7 @@ def apply(state, record):
     return done, record["t1"] is None or (not record["refused"] and record["version"] == version + 1)
 
 
-def is_linearizable(operations):
+def is_linearizable(operations: list[Record]) -> bool | None:
     """Returns None if the search exceeds STEPS_MAX."""
     seen_values = {record["value"] for record in operations if record["op"] == "read"}
     end = lambda record: NEVER if record["t1"] is None else record["t1"]
@@ -59,9 +61,10 @@ def is_linearizable(operations):
     wanted = sum(record["t1"] is not None for record in rest)
     # A frame: the bit set of linearized operations, the number of blind writes used, the state, the next candidate,
     # and the number of acknowledged operations that remain.
-    stack, seen, steps = [[0, 0, INITIAL_STATE, 0, wanted]], set(), 0
+    stack: list[tuple[int, int, State, int, int]] = [(0, 0, INITIAL_STATE, 0, wanted)]
+    seen, steps = set(), 0
     while stack:
-        done, used, state, next_, left = frame = stack[-1]
+        done, used, state, next_, left = stack[-1]
         if left == 0:
             return True
         steps += 1
@@ -85,9 +88,9 @@ def is_linearizable(operations):
                 candidate = done | 1 << at, used, after, 0, left - (record["t1"] is not None)
             if candidate[:3] not in seen:
                 seen.add(candidate[:3])
-                step = list(candidate)
+                step = candidate
                 break
-        frame[3] = next_
+        stack[-1] = done, used, state, next_, left
         if step:
             stack.append(step)
         else:

@@ -4,11 +4,11 @@ The token is the czxid of the holder's lock znode. Each holder writes its token,
 those writes.
 """
 
-from ensemble.histories.history import answered, select
+from ensemble.histories.history import Record, Statistics, answered, select
 from harness.session import Violation
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     holds = sorted(select(history, "hold"), key=lambda record: record["t0"])
     for one, other in zip(holds, holds[1:]):
         if other["t0"] < one["t1"]:

@@ -4,11 +4,11 @@ Two znodes are only written together. A client that reads the first and then the
 as new, and must find equal data at equal versions.
 """
 
-from ensemble.histories.history import select
+from ensemble.histories.history import Record, Statistics, select
 from harness.session import Violation
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     for record in select(history, "pair"):
         (a, a_zxid, a_version), (b, b_zxid, b_version) = record["a"], record["b"]
         if b_zxid < a_zxid or b_version < a_version:

@@ -5,11 +5,11 @@ At the end every acknowledged create exists, a create without a response exists 
 
 from collections import defaultdict
 
-from ensemble.histories.history import answered, select
+from ensemble.histories.history import Record, Statistics, answered, select
 from harness.session import Violation
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     records = select(history, "sequence")
     acknowledged = sorted(answered(records), key=lambda record: record["path"])
     for one, other in zip(acknowledged, acknowledged[1:]):

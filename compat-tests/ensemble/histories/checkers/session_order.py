@@ -1,10 +1,10 @@
 """Each session reads its own writes, and never sees a version or a zxid decrease."""
 
-from ensemble.histories.history import answered, by_session, select
+from ensemble.histories.history import Record, Statistics, answered, by_session, select
 from harness.session import Violation
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     count = 0
     for session, records in by_session(answered(select(history, "set", "read", "get"))).items():
         zxid, versions = 0, {}

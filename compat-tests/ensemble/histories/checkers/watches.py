@@ -3,11 +3,14 @@
 On one connection each change is reported once, in order, after it happened and before any response that reflects it.
 """
 
-from ensemble.histories.history import select
+from collections.abc import Sequence
+
+from ensemble.histories.history import Record, Statistics, select
 from harness.session import Violation
+from harness.types import Json
 
 
-def check(history):
+def check(history: list[Record]) -> Statistics:
     changes = sorted(
         (record["zxid"], record["kind"], record["path"])
         for record in select(history, "change")
@@ -24,7 +27,7 @@ def check(history):
     return {"events": events_seen, "one-time events": sum(bool(r["events"]) for r in select(history, "watched"))}
 
 
-def check_span(record, changes):
+def check_span(record: Record, changes: Sequence[tuple[int, int, str]]) -> int:
     stream = record["stream"]
     if len(stream) < 2:
         return 0
@@ -71,5 +74,5 @@ def check_span(record, changes):
     return count
 
 
-def excerpt(stream, at):
+def excerpt(stream: list[Json], at: int) -> list[Json]:
     return stream[max(0, at - 5) : at + 5]
