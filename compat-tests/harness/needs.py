@@ -20,29 +20,29 @@ from harness.project import BINARIES
 class Requirement(NamedTuple):
     what: str
     is_met: Callable[[], bool]
-    packages: tuple = ()
+    packages: tuple[str, ...] = ()
 
 
-def program(name, *packages):
+def program(name: str, *packages: str) -> Requirement:
     path = os.pathsep.join((os.environ["PATH"], "/usr/sbin", "/sbin"))
     return Requirement(name, lambda: shutil.which(name, path=path) is not None, packages)
 
 
-def file(pattern, *packages):
+def file(pattern: str, *packages: str) -> Requirement:
     return Requirement(pattern, lambda: bool(glob.glob(pattern)), packages)
 
 
-def succeeds(what, command, *packages):
+def succeeds(what: str, command: str, *packages: str) -> Requirement:
     return Requirement(what, lambda: subprocess.run(command, shell=True, capture_output=True).returncode == 0, packages)
 
 
-def version(name, oldest, command):
+def version(name: str, oldest: str, command: str) -> Requirement:
     """A program whose Debian package is too old. The command prints its version."""
 
-    def numbers(text):
+    def numbers(text: str) -> list[int]:
         return [int(number) for number in re.findall(r"\d+", text)]
 
-    def is_met():
+    def is_met() -> bool:
         return numbers(subprocess.run(command, shell=True, capture_output=True, text=True).stdout) >= numbers(oldest)
 
     return Requirement(f"{name} {oldest} or newer", is_met)
@@ -160,7 +160,7 @@ NEEDS = {
 
 
 @functools.cache
-def unmet(need):
+def unmet(need: str) -> list[Requirement]:
     return [requirement for requirement in NEEDS[need] if not requirement.is_met()]
 
 

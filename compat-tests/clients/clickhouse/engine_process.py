@@ -3,10 +3,10 @@
 import json
 import sys
 
-import chdb
+import chdb  # ty: ignore[import-not-found]  # `Engine` installs it when a test needs it.
 
 
-def main(directory):
+def main(directory: str) -> None:
     log = "log-level=trace&logger.console=1&logger.async=0"
     connection = chdb.connect(f"file:{directory}/data?config-file={directory}/config.xml&{log}")
     for line in sys.stdin:

@@ -7,6 +7,11 @@ import sys
 from pathlib import Path
 
 from harness.python import packages
+from harness.sandbox import Sandbox
+from harness.types import Json, required
+
+# The result of a query: a list of values for each row.
+type Rows = list[list[Json]]
 
 
 class QueryError(AssertionError):
@@ -19,11 +24,11 @@ class Engine:
     `settings` go into the section <zookeeper> of its configuration.
     """
 
-    def __init__(self, sandbox, *ports, **settings):
+    def __init__(self, sandbox: Sandbox, *ports: int | str, **settings: str | int) -> None:
         directory = sandbox.directory("engine")
         self.name = directory.name
         self.log_path = sandbox.path / f"{self.name}.log"
-        self.last_error = None
+        self.last_error: QueryError | None = None
         nodes = "".join(f"<node><host>127.0.0.1</host><port>{port}</port></node>" for port in ports)
         nodes += "".join(f"<{key}>{value}</{key}>" for key, value in settings.items())
         # Engines may all have the same UUID. With a shared sessions_path, each would end the sessions of the others.
@@ -43,17 +48,17 @@ class Engine:
         self.query("create database d engine=Atomic")
         self.query("set keeper_map_strict_mode=1")
 
-    def query(self, sql):
+    def query(self, sql: str) -> Rows:
         """The rows of the result. Raises QueryError."""
         print(json.dumps(sql), file=self.process.stdin, flush=True)
-        line = self.process.stdout.readline()
+        line = required(self.process.stdout).readline()
         assert line, f"{self.name} exited: {self.log()[-2000:]}"
         result = json.loads(line)
         if "error" in result:
             raise QueryError(result["error"])
         return result["rows"]
 
-    def succeeds(self, sql):
+    def succeeds(self, sql: str) -> bool:
         try:
             self.query(sql)
         except QueryError as error:
@@ -61,15 +66,15 @@ class Engine:
             return False
         return True
 
-    def create_table(self, name):
+    def create_table(self, name: str) -> None:
         """A KeeperMap table, whose rows are znodes."""
         self.query(
             f"create table if not exists d.{name} (k String, v UInt64) engine=KeeperMap('/{name}') primary key k"
         )
 
-    def log(self):
+    def log(self) -> str:
         return self.log_path.read_text(errors="replace")
 
-    def feature_flags(self):
+    def feature_flags(self) -> dict[str, str]:
         """{flag: "enabled" or "disabled"}, as the engine last read them from a server."""
         return dict(re.findall(r"Keeper feature flag (\w+): (\w+)", self.log()))

@@ -10,8 +10,10 @@ from pathlib import Path
 MAIN = "_Z25mainEntryClickHouseServeriPPc"
 
 
-def main(*arguments):
-    library = ctypes.CDLL(Path(importlib.util.find_spec("chdb").origin).with_name("_chdb.abi3.so"))
+def main(*arguments: str) -> None:
+    package = importlib.util.find_spec("chdb")
+    assert package and package.origin, "chdb is not on the PYTHONPATH"
+    library = ctypes.CDLL(Path(package.origin).with_name("_chdb.abi3.so"))
     argv = (ctypes.c_char_p * (len(arguments) + 1))(*map(os.fsencode, arguments))
     sys.exit(library[MAIN](len(arguments), argv))
 

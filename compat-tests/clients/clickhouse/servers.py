@@ -5,12 +5,16 @@ import http.client
 import json
 import sys
 import urllib.parse
+from collections.abc import Callable
 from pathlib import Path
+from typing import Self, cast
 
-from clients.clickhouse.engines import QueryError
+from clients.clickhouse.engines import QueryError, Rows
 from harness.ports import free_ports
 from harness.python import packages
-from harness.sandbox import kill_group
+from harness.sandbox import Sandbox, kill_group
+from harness.server import Server
+from harness.types import Json, JsonObject, Process, required
 from harness.waiting import PATIENCE, eventually
 
 # The library's defaults suit an embedded engine. These pools are enough for a few replicated tables.
@@ -26,7 +30,7 @@ POOLS = {
 PROFILE = {"mutations_sync": 0, "output_format_json_quote_64bit_integers": 0}
 
 
-def xml(content):
+def xml(content: Json) -> str:
     """The elements that a dictionary describes. A list repeats its element."""
     if not isinstance(content, dict):
         return str(content)
@@ -37,7 +41,7 @@ def xml(content):
     )
 
 
-def nodes(connect_string):
+def nodes(connect_string: str) -> list[dict[str, str]]:
     """The <node> elements for a ZooKeeper connect string."""
     return [dict(zip(("host", "port"), address.split(":"))) for address in connect_string.split(",")]
 
@@ -48,13 +52,13 @@ class ClickHouseServer:
     `settings` go into the section <zookeeper>. The macro {replica} is the server's `name`.
     """
 
-    def __init__(self, sandbox, connect_string, **settings):
+    def __init__(self, sandbox: Sandbox, connect_string: str, **settings: Json) -> None:
         self.sandbox = sandbox
         self.directory = sandbox.directory("replica")
         self.name = self.directory.name
         self.http_port, self.tcp_port, interserver_port = free_ports(3)
-        self.process = None
-        self.config = {
+        self.process: Process | None = None
+        self.config: JsonObject = {
             "logger": {"level": "information", "console": 1},
             "path": f"{self.directory}/data/",
             "listen_host": "127.0.0.1",
@@ -73,13 +77,13 @@ class ClickHouseServer:
             **POOLS,
         }
 
-    def configure(self):
+    def configure(self) -> Path:
         """Replaces config.xml at once, because a running server watches that file. Returns the path."""
         draft = self.directory / "config.new"
         draft.write_text(xml({"clickhouse": self.config}))
         return draft.replace(self.directory / "config.xml")
 
-    def spawn(self):
+    def spawn(self) -> Self:
         """Starts the process, and does not wait."""
         self.process = self.sandbox.spawn(
             [sys.executable, Path(__file__).with_name("server_process.py"), f"--config-file={self.configure()}"],
@@ -88,15 +92,15 @@ class ClickHouseServer:
         )
         return self
 
-    def start(self):
+    def start(self) -> Self:
         """Starts the process, and waits until the server serves."""
         self.spawn().retry("select 1")
         return self
 
-    def kill(self):
-        kill_group(self.process)
+    def kill(self) -> None:
+        kill_group(required(self.process))
 
-    def query(self, sql, **settings):
+    def query(self, sql: str, **settings: Json) -> Rows:
         """The rows of the result. Raises QueryError, or OSError without a response."""
         parameters = {"default_format": "JSONCompactEachRow", "wait_end_of_query": 1, **settings}
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http_port, PATIENCE)) as connection:
@@ -107,45 +111,45 @@ class ClickHouseServer:
             raise QueryError(f"{self.name}: {sql[:200]}: {body}")
         return [json.loads(row) for row in body.splitlines()]
 
-    def retry(self, sql, until=lambda rows: True, **settings):
+    def retry(self, sql: str, until: Callable[[Rows], object] = lambda rows: True, **settings: Json) -> Rows:
         """Repeats a query until it succeeds with rows that satisfy `until`, and returns those rows."""
-        outcome = None
+        outcome: Rows | Exception | None = None
 
-        def succeeds():
+        def succeeds() -> bool:
             nonlocal outcome
-            assert self.process.poll() is None, f"{self.name} exited: {self.log()[-2000:]}"
+            assert required(self.process).poll() is None, f"{self.name} exited: {self.log()[-2000:]}"
             try:
                 outcome = self.query(sql, **settings)
             except (QueryError, OSError) as error:
                 outcome = error
                 return False
-            return until(outcome)
+            return bool(until(outcome))
 
         eventually(lambda: f"{sql[:200]} at {self.name}, which gives {str(outcome)[:2000]}", succeeds, interval=0.1)
-        return outcome
+        return cast(Rows, outcome)
 
-    def release(self):
+    def release(self) -> str:
         """The year and the month of the running server's version, as in "25.8"."""
         [[version]] = self.query("select version()")
         return ".".join(version.split(".")[:2])
 
-    def session(self):
+    def session(self) -> list[int]:
         """The id of the server's ZooKeeper session, and the client port of the member that serves it."""
         return self.retry("select client_id, port from system.zookeeper_connection where not is_expired", bool)[0]
 
-    def is_read_only(self):
+    def is_read_only(self) -> bool:
         return bool(self.retry("select table from system.replicas where is_readonly or is_session_expired"))
 
-    def wait_writable(self):
+    def wait_writable(self) -> None:
         eventually(f"the tables of {self.name} to be writable", lambda: not self.is_read_only(), interval=0.1)
 
-    def reconnect(self, **settings):
+    def reconnect(self, **settings: Json) -> None:
         """Changes settings in the section <zookeeper>, upon which the server opens a new session."""
         self.config["zookeeper"] |= settings
         self.configure()
         self.query("system reload config")
 
-    def move_to(self, member):
+    def move_to(self, member: Server) -> None:
         """Has the server open its session at this member. The other members remain for failover."""
         if self.session()[1] != member.port:
             zookeeper = self.config["zookeeper"]
@@ -158,11 +162,13 @@ class ClickHouseServer:
             assert self.session()[1] == member.port
         self.wait_writable()
 
-    def log(self):
+    def log(self) -> str:
         return (self.sandbox.path / f"{self.name}.log").read_text(errors="replace")
 
 
-def start_replicas(sandbox, connect_string, config=None, **settings):
+def start_replicas(
+    sandbox: Sandbox, connect_string: str, config: JsonObject | None = None, **settings: Json
+) -> list[ClickHouseServer]:
     """Two servers that form the cluster c. `config` adds sections, and `settings` go into the section <zookeeper>."""
     servers = [ClickHouseServer(sandbox, connect_string, **settings) for _ in range(2)]
     shard = {"replica": [{"host": "127.0.0.1", "port": server.tcp_port} for server in servers]}

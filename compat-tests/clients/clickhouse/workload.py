@@ -2,8 +2,11 @@
 
 import functools
 import threading
+from collections.abc import Callable, Sequence
 
 from clients.clickhouse.bucket import Bucket
+from clients.clickhouse.servers import ClickHouseServer
+from harness.sandbox import Sandbox
 from harness.waiting import PATIENCE, eventually
 
 REPLICATED_DATABASE = "create database r engine = Replicated('/databases/r', '{shard}', '{replica}')"
@@ -16,15 +19,16 @@ VIEW = (
 class Activity(threading.Thread):
     """Calls `step(0)`, `step(1)` and so on in the background, with a pause after each. `done` counts them."""
 
-    def __init__(self, sandbox, step, pause_s):
+    def __init__(self, sandbox: Sandbox, step: Callable[[int], None], pause_s: float) -> None:
         super().__init__(daemon=True)
         self.step, self.pause_s = step, pause_s
-        self.done, self.failure = 0, None
+        self.done = 0
+        self.failure: Exception | None = None
         self.stopping = threading.Event()
         sandbox.on_close(self.stopping.set)
         self.start()
 
-    def run(self):
+    def run(self) -> None:
         try:
             while not self.stopping.is_set():
                 self.step(self.done)
@@ -33,12 +37,12 @@ class Activity(threading.Thread):
         except Exception as error:
             self.failure = error
 
-    def wait_done(self, count):
+    def wait_done(self, count: int) -> None:
         eventually(f"{count} calls of {self.step}", lambda: self.failure or self.done >= count, 3 * PATIENCE)
         if self.failure:
             raise self.failure
 
-    def stop(self):
+    def stop(self) -> None:
         self.stopping.set()
         self.join()
         if self.failure:
@@ -48,10 +52,10 @@ class Activity(threading.Thread):
 class Workload:
     """Each step is repeated until ClickHouse acknowledges it, as an application would do after an error."""
 
-    def __init__(self, sandbox, replicas):
+    def __init__(self, sandbox: Sandbox, replicas: Sequence[ClickHouseServer]) -> None:
         self.replicas = replicas
         self.bucket = Bucket(sandbox)
-        self.interrupted_files = set()
+        self.interrupted_files: set[int] = set()
         for replica in replicas:
             replica.query(REPLICATED_DATABASE)
         for statement in (
@@ -73,22 +77,22 @@ class Workload:
 
     # -- steps --
 
-    def insert(self, replica, n):
+    def insert(self, replica: ClickHouseServer, n: int) -> None:
         """ClickHouse recognises a repeated insert by a znode."""
         replica.retry(f"insert into events values ('{replica.name}', {n}, 0)")
 
-    def mutate(self, n):
+    def mutate(self, n: int) -> None:
         """If one mutation is lost, none of the later ones matches."""
         update = f"alter table events update mutations = {n + 1} where n = 0 and mutations = {n}"
         self.replicas[n % 2].retry(update, mutations_sync=2)
 
-    def alter_on_cluster(self, n):
+    def alter_on_cluster(self, n: int) -> None:
         self.replicas[n % 2].retry(f"alter table wide on cluster c add column if not exists c{n} UInt8")
 
-    def alter_in_database(self, n):
+    def alter_in_database(self, n: int) -> None:
         self.replicas[n % 2].retry(f"alter table r.wide add column if not exists c{n} UInt8")
 
-    def load_file(self, n):
+    def load_file(self, n: int) -> None:
         """S3Queue inserts a file's rows and then records the file. If its session ends in between, it loads the file again."""
         sessions = [replica.session() for replica in self.replicas]
         self.bucket.count = n + 1
@@ -98,18 +102,18 @@ class Workload:
 
     # -- checks --
 
-    def wait_progress(self):
+    def wait_progress(self) -> None:
         """Waits until each activity has completed a step that begins after now."""
         for activity, done in [(activity, activity.done) for activity in self.activities]:
             activity.wait_done(done + 2)
 
-    def wait_refresh(self):
+    def wait_refresh(self) -> None:
         """Waits until `VIEW` counts the rows that are acknowledged by now."""
         inserted = sum(writer.done for writer in self.writers.values())
         for replica in self.replicas:
             replica.retry(f"select n from r.total where n >= {inserted}", until=bool)
 
-    def stop_and_check(self):
+    def stop_and_check(self) -> None:
         """Both replicas must have the result of each step exactly once."""
         for activity in self.activities:
             activity.stop()
@@ -121,7 +125,7 @@ class Workload:
                 replica.query(f"system sync replica {table}")
             assert replica.query("select writer, n from events order by all") == sorted(events)
             assert replica.query("select distinct mutations from events where n = 0") == [[done[self.mutate]]]
-            copies = dict(replica.query("select n, count() from r.files group by n"))
+            copies = {n: count for n, count in replica.query("select n, count() from r.files group by n")}
             assert sorted(copies) == list(range(done[self.load_file]))
             assert {n for n in copies if copies[n] > 1} <= self.interrupted_files
             for table, step in (("wide", self.alter_on_cluster), ("r.wide", self.alter_in_database)):

@@ -284,7 +284,7 @@ class ClickHouse(Product):
     def __init__(self, sandbox: Sandbox, connect_string: str) -> None:
         super().__init__(sandbox)
         self.server = ClickHouseServer(sandbox, connect_string).spawn()
-        self.processes.append(self.server.process)
+        self.processes.append(required(self.server.process))
 
     def job(self, name: str) -> None:
         """Inserts a row into one replica, and reads all rows from the other."""

@@ -13,13 +13,18 @@ import hashlib
 import os
 import re
 import subprocess
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
+
+import pytest
 
 from harness import cases, java
 from harness.needs import UNSHARE
 from harness.project import FERROKEEPER, IS_JAVA, KIND, cached
+from harness.sandbox import Sandbox
 from harness.server import MAIN_CLASS, class_archive
+from harness.types import Command, StrPath, Word, required
 
 HERE = Path(__file__).parent
 EMBEDDED = HERE.parent / "embedded/src/main"
@@ -40,7 +45,7 @@ REASONS = ("needs no server", "uses the server's objects", "fails with Java too"
 LEFT_OUT_BY_OUTCOME = {"offline": "needs no server", "skipped": "disabled upstream"}
 
 # The suites mostly sleep.
-JVMS_AT_ONCE = 4 * os.cpu_count()
+JVMS_AT_ONCE = 4 * required(os.cpu_count())
 # A case that takes this long hangs.
 HANG = "10m"
 # The tests choose their own ports, and some connect to the machine's name.
@@ -58,11 +63,11 @@ class Method(NamedTuple):
     name: str
 
     @property
-    def entry(self):
+    def entry(self) -> str:
         """The class as a suite's file names it. ZooKeeper has classes of one name in two packages."""
         return re.sub(r"^org\.apache\.(zookeeper|curator(\.[a-z]+)*)\.", "", self.type)
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"{self.entry}#{self.name}"
 
 
@@ -92,7 +97,7 @@ def declared_failures(path: Path) -> dict[str, DeclaredFailure]:
     return {entry: DeclaredFailure(place, message) for entry, place, message in found}
 
 
-def sections(path):
+def sections(path: Path) -> dict[str, str]:
     """Maps each class or method in a suite's file to its section, in the file's order."""
     found, section = {}, None
     for line in path.read_text().splitlines():
@@ -106,7 +111,7 @@ def sections(path):
     return found
 
 
-def sort(methods, listed):
+def sort(methods: Sequence[Method], listed: Mapping[str, str]) -> dict[Method, str]:
     """Maps each method to its section. Fails unless the list and the jars name the same classes."""
     types = {method.entry for method in methods}
     assert len(types) == len({method.type for method in methods}), "two classes have one name"
@@ -116,7 +121,9 @@ def sort(methods, listed):
 
 
 class Suite:
-    def __init__(self, sandbox, name, jars, flags=(), sources=None):
+    def __init__(
+        self, sandbox: Sandbox, name: str, jars: Sequence[str], flags: Sequence[str] = (), sources: Path | None = None
+    ) -> None:
         """`name` is that of the text file, and of a directory with more stand-ins. The tests see `sources` as ./src."""
         self.sandbox = sandbox
         self.sources = sources
@@ -128,25 +135,25 @@ class Suite:
         self.order = list(listed)
         self.sections = sort(self.discover(jar for jar in jars if jar.endswith("-tests.jar")), listed)
 
-    def java(self, *arguments, flags=()):
+    def java(self, *arguments: Word, flags: Sequence[str] = ()) -> Command:
         opened = (f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in OPENED)
         options = ["-Xmx1g", *java.SHORT_JVM, "-ea", "-XX:-UsePerfData", *opened, *self.flags, *flags]
         return ["java", *options, "-cp", self.classpath, "Runner", *arguments]
 
-    def discover(self, jars):
+    def discover(self, jars: Iterable[str]) -> list[Method]:
         found = self.sandbox.path / "methods.tsv"
         self.sandbox.run(self.java("list", found, *jars))
         return sorted({Method(*line.split("\t")) for line in found.read_text().splitlines()})
 
-    def select(self, *wanted):
+    def select(self, *wanted: str) -> list[Method]:
         """The methods of these sections that SUITE_ARGS selects."""
         pattern = " ".join(cases.SUITE_ARGS)
         return [each for each, section in self.sections.items() if section in wanted and re.search(pattern, str(each))]
 
-    def run_standard(self):
+    def run_standard(self) -> list[cases.Case]:
         return counted(self.run(self.select("standard"), jvms_at_once=1, wrapper=[]).values())
 
-    def report_row(self, subtests, describe_row, version):
+    def report_row(self, subtests: pytest.Subtests, describe_row: Callable[..., None], version: str) -> None:
         """Runs all that can run, each class in its own network."""
         results = self.run(self.select(*RUN, *DIFFERENCES), JVMS_AT_ONCE, ISOLATED)
         if IS_JAVA:
@@ -164,7 +171,9 @@ class Suite:
         describe_row(version, left_out=left_out.total(), declared=len(declared))
         cases.report(subtests, counted(results.values()) + unexpected)
 
-    def run(self, methods, jvms_at_once, wrapper, suffix=""):
+    def run(
+        self, methods: Sequence[Method], jvms_at_once: int, wrapper: Command, suffix: str = ""
+    ) -> dict[Method, cases.Case]:
         """Maps each method to its result. Each class gets a JVM, because tests leave static fields and properties behind."""
         groups = collections.defaultdict(list)
         for method in sorted(methods, key=lambda method: self.order.index(method.entry)):
@@ -175,7 +184,7 @@ class Suite:
             results = pool.map(lambda name: self.run_jvm(name + suffix, groups[name], wrapper), groups)
             return {method: case for of_jvm in results for method, case in of_jvm.items()}
 
-    def run_jvm(self, name, methods, wrapper):
+    def run_jvm(self, name: str, methods: Sequence[Method], wrapper: Command) -> dict[Method, cases.Case]:
         directory = self.sandbox.directory(name)
         if self.sources:
             (directory / "src").symlink_to(self.sources)
@@ -210,7 +219,7 @@ class Suite:
         return result_of_difference(method, reports, self.failures.get(str(method)) or self.failures.get(method.entry))
 
 
-def result_of(method, reports):
+def result_of(method: Method, reports: Iterable[Report]) -> cases.Case:
     """Sums up the cases of a method, which has several if it has parameters. A failure of the class counts for each method."""
     own = [report for report in reports if report.method in (method.name, "")]
     if failures := [f"{report.case}: {report.details}" for report in own if report.outcome == "failed"]:
@@ -233,16 +242,16 @@ def result_of_difference(method: Method, reports: list[Report], failure: Declare
     return cases.Case(str(method), "failed", f"expected {expected}, but found:\n{found}".replace("\\n", "\n"))
 
 
-def counted(results):
+def counted(results: Iterable[cases.Case]) -> list[cases.Case]:
     """A pass counts only if the case has had a session, or has sent a four-letter command or an HTTP request."""
     return [case for case in results if case.outcome in ("passed", "failed")]
 
 
-def compile_stand_ins(name, jars):
+def compile_stand_ins(name: str, jars: Sequence[str]) -> Path:
     sources = sorted([*EMBEDDED.rglob("*.java"), HERE / "Runner.java", *(HERE / name).rglob("*.java")])
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()
 
-    def fill(directory):
+    def fill(directory: Path) -> None:
         subprocess.run(["javac", "-proc:none", "-d", directory, "-cp", ":".join(jars), *sources], check=True)
         if (directory / "standin/Patch.class").exists():
             subprocess.run(["java", "-cp", ":".join([str(directory), *jars]), "standin.Patch", directory], check=True)
@@ -250,7 +259,7 @@ def compile_stand_ins(name, jars):
     return cached(f"upstream-{name}", (digest, jars), fill)
 
 
-def java_server(sandbox, jars):
+def java_server(sandbox: Sandbox, jars: Sequence[str]) -> Path:
     """A script that takes the arguments of `ferrokeeper server`, and starts Java's server with the tests' libraries."""
     archive = f"-XX:SharedArchiveFile={class_archive(KIND, admin=True)}"
     options = " ".join([*java.TEST_JVM, archive, "-XX:-UsePerfData", java.logging_flag(sandbox.path)])

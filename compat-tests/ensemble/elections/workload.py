@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
-from clients.clickhouse.engines import Engine
+from clients.clickhouse.engines import Engine, QueryError
 from ensemble.elections.applications import JavaApplications
 from ensemble.elections.audit import Writes, applied, write_violations
 from harness.ensemble import Ensemble, Member
@@ -72,7 +72,7 @@ class ClickHouseWriter(Worker):
         self.engine = Engine(sandbox, member.port, use_xid_64="true", **timeouts)
         self.engine.create_table("t")
         self.inserts = 0
-        self.errors: list[Exception | None] = []
+        self.errors: list[QueryError | None] = []
 
     def step(self) -> None:
         if self.engine.succeeds(f"insert into d.t select toString(generateSerialID('s')), {self.inserts}"):
