@@ -93,6 +93,11 @@ def test_ruff(sandbox, command):
     sandbox.run([*RUFF, *command, "--no-cache", *project_files(".py", "python3")], cwd=TESTS)
 
 
+def test_types(sandbox):
+    """Checks the harness and every other module that is not a test module."""
+    sandbox.run([sys.executable, "-m", "ty", "check", "--python", sys.executable, "--error-on-warning"], cwd=TESTS)
+
+
 def test_uv_lock_matches_pyproject(sandbox):
     """If uv misses a package in its cache, it has tried to renew the lock file. Run `uv lock`, as README.md says."""
     # Without a mirror that the user has configured, which uv would want to write into the lock file.
