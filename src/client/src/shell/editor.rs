@@ -11,7 +11,7 @@ use rustyline::completion::{Completer, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::history::FileHistory;
-use rustyline::{CompletionType, Config, Context, Editor, Helper, Hinter, Validator};
+use rustyline::{ColorMode, CompletionType, Config, Context, Editor, Helper, Hinter, Validator};
 
 use super::commands::Command;
 use super::printer::painted;
@@ -38,6 +38,9 @@ pub(super) fn is_wanted() -> bool {
 pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
     let config = Config::builder()
         .auto_add_history(false)
+        // Without colours, as under `NO_COLOR`, `rustyline` would not call the highlighter, which
+        // tracks the line. `painted` decides whether there are colours.
+        .color_mode(ColorMode::Forced)
         .completion_type(CompletionType::List)
         .completion_prompt_limit(COMPLETION_PROMPT_LIMIT)
         .max_history_size(HISTORY_LINES)?;
