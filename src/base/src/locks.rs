@@ -4,6 +4,11 @@
 //! A lock from `new` or `default` is a **leaf**: its holder waits for no other lock. Every other
 //! lock is created from a [`Rank`]. Tests and the simulator assert the order whenever a thread
 //! takes a lock. A deployed server has the plain locks of parking_lot.
+//!
+//! **These locks are not fair.** A thread that unlocks and at once locks again gets the lock back
+//! before a waiting thread has woken up. So a long job that yields between its steps must use
+//! `unlock_fair` or `bump`, which hand the lock to the waiting threads. Only a job that reads
+//! under an `RwLock` need not, because a waiting writer keeps new readers out.
 
 #[cfg(not(any(test, feature = "testing")))]
 pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};

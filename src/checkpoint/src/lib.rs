@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 use base::atomics::{AtomicBool, Ordering};
 use base::hooks;
 use base::ids::Zxid;
-use base::locks::Mutex;
+use base::locks::{Mutex, RwLockWriteGuard};
 use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
@@ -414,7 +414,7 @@ impl Checkpointer<'_> {
                 }
                 _ => return Some((tree.begin_image(), installs)),
             }
-            drop(tree);
+            RwLockWriteGuard::unlock_fair(tree);
             pace.rest(began.elapsed());
         }
     }

@@ -170,6 +170,12 @@ impl<T> MutexGuard<'_, T> {
     }
 }
 
+impl<T> RwLockWriteGuard<'_, T> {
+    pub fn unlock_fair(guard: Self) {
+        parking_lot::RwLockWriteGuard::unlock_fair(guard.inner);
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Condvar(parking_lot::Condvar);
 

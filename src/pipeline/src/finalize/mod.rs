@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use audit::PendingAudits;
 pub(crate) use audit::WriteId;
 use base::ids::{SessionId, Zxid};
+use base::locks::{MutexGuard, RwLockWriteGuard};
 use connection::Connections;
 use connection::client::{Client, ClientState};
 use connection::outbox::flush_clients;
@@ -179,7 +180,12 @@ impl FinalProcessor {
             .watch_bytes
             .add(chunk.dispatcher.sent_bytes as u64);
         output.bytes += chunk.dispatcher.output_bytes;
-        (count, chunk.tree.last_zxid())
+        let last = chunk.tree.last_zxid();
+
+        // The next chunk or group may follow at once, and would starve the threads that wait.
+        MutexGuard::unlock_fair(watchers);
+        RwLockWriteGuard::unlock_fair(tree);
+        (count, last)
     }
 
     /// Applies one transaction, and responds if its client is connected here.
