@@ -11,8 +11,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use platform::sockets::send_flags;
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ServerConfig};
+use security::tls::ServerConfigs;
 use security::tls::session::{Handshake, Session};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
@@ -84,8 +85,8 @@ impl PeerStream {
     }
 
     /// Does the server side of the TLS handshake. The caller checks the peer's certificates.
-    pub async fn accept(tcp: TcpStream, config: Arc<ServerConfig>) -> io::Result<PeerStream> {
-        PeerStream::shake_hands(tcp, Session::server(config)?).await
+    pub async fn accept(tcp: TcpStream, configs: Arc<ServerConfigs>) -> io::Result<PeerStream> {
+        PeerStream::shake_hands(tcp, Session::server(configs)).await
     }
 
     pub async fn connect(

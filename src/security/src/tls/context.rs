@@ -17,13 +17,14 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
 use super::aws_lc::X509;
+use super::key_exchange::{CLIENT_GROUPS, FirstGroup, Group};
 use super::revocation::CrlCache;
 use super::session::Session;
 use super::session_cache::Resumable;
 use super::store::{self, KeyEntry, StoreError};
 use super::trust::{ClientVerifier, Purpose, Trust};
 use super::x509::Certificate;
-use super::{PeerError, ciphers, names};
+use super::{PeerError, ServerConfigs, ciphers, names};
 use crate::dns::reverse_lookup;
 
 pub struct TlsContext {
@@ -36,7 +37,7 @@ pub struct TlsContext {
 
 pub struct Current {
     /// For inbound connections.
-    pub server: Arc<ServerConfig>,
+    pub server: Arc<ServerConfigs>,
     /// For outbound connections. `None` without a trust store.
     pub client: Option<Arc<ClientConfig>>,
     /// Verifies client certificates.
@@ -315,30 +316,33 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     let suites = &settings.cipher_suites;
     let unusable = |e: rustls::Error| store::error(&settings.key_store, e);
 
-    let server = ServerConfig::builder_with_provider(provider(suites))
-        .with_protocol_versions(&versions(protocols))
-        .map_err(unusable)?;
-    let server = match (trust.clone(), settings.client_auth) {
-        (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => {
-            server.with_client_cert_verifier(Arc::new(ClientVerifier { trust, wanted }))
-        }
-        _ => server.with_no_client_auth(),
-    };
-    let mut server = server.with_cert_resolver(keys.clone());
-
     let resumable = Arc::<Resumable>::default();
-    if settings.resumes {
-        server.session_storage = resumable.clone();
-    } else {
-        server.send_tls13_tickets = 0;
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-    }
+    let versions = versions(protocols);
+    let server = ServerConfigs::build(&versions, |groups| {
+        let server = ServerConfig::builder_with_provider(provider(suites, groups))
+            .with_protocol_versions(&versions)?;
+        let server = match (trust.clone(), settings.client_auth) {
+            (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => {
+                server.with_client_cert_verifier(Arc::new(ClientVerifier { trust, wanted }))
+            }
+            _ => server.with_no_client_auth(),
+        };
+        let mut server = server.with_cert_resolver(keys.clone());
+
+        if settings.resumes {
+            server.session_storage = resumable.clone();
+        } else {
+            server.send_tls13_tickets = 0;
+            server.session_storage = Arc::new(NoServerSessionStorage {});
+        }
+        Ok(server)
+    });
 
     let client = trust_in_servers.clone();
     let client = client.map(|trust| client_of(Some(client_keys.clone()), trust, protocols, suites));
 
     Ok(Current {
-        server: Arc::new(server),
+        server: Arc::new(server.map_err(unusable)?),
         client: client.transpose().map_err(unusable)?,
         trust,
         trust_in_servers,
@@ -395,7 +399,7 @@ fn client_of(
     protocols: TlsProtocols,
     cipher_suites: &[String],
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let client = ClientConfig::builder_with_provider(provider(cipher_suites))
+    let client = ClientConfig::builder_with_provider(provider(cipher_suites, &CLIENT_GROUPS))
         .with_protocol_versions(&versions(protocols))?
         .dangerous()
         .with_custom_certificate_verifier(trust);
@@ -405,6 +409,7 @@ fn client_of(
     };
 
     client.resumption = Resumption::disabled();
+    client.kx_selector = &FirstGroup;
     Ok(Arc::new(client))
 }
 
@@ -446,9 +451,10 @@ fn warn_if_malformed(
     }
 }
 
-fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
+fn provider(cipher_suites: &[String], groups: &[Group]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: ciphers::by_name(cipher_suites),
+        kx_groups: groups.to_vec(),
         ..aws_lc_rs::default_provider()
     })
 }

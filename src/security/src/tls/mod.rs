@@ -14,6 +14,7 @@ pub mod context;
 mod der;
 mod error;
 mod jks;
+mod key_exchange;
 pub mod names;
 mod pbe;
 mod pem;
@@ -26,6 +27,7 @@ mod trust;
 mod x509;
 
 pub use error::PeerError;
+pub use key_exchange::ServerConfigs;
 
 #[cfg(test)]
 mod tests;

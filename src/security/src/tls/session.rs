@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use base::locks::{Mutex, Rank};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{
-    ClientConfig, ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection,
-};
+use rustls::server::{Accepted, Acceptor};
+use rustls::{ClientConfig, ClientConnection, Connection, HandshakeKind};
+
+use super::ServerConfigs;
 
 /// Maximum plaintext encrypted per call.
 const WRITE_BYTES: usize = 64 << 10;
@@ -40,7 +41,7 @@ pub struct Session {
 }
 
 struct TlsState {
-    connection: Connection,
+    phase: Phase,
     /// Plaintext bytes that were encrypted, but whose records are not all sent yet. They are
     /// reported as written only once all are sent. Until then the caller must pass the same bytes
     /// again.
@@ -53,6 +54,13 @@ struct TlsState {
     handshake_bytes: usize,
     /// Set if each message ends its record.
     framing: Option<Framing>,
+}
+
+enum Phase {
+    /// A server waits for the client's hello, from which it chooses its configuration.
+    Accepting(Acceptor, Arc<ServerConfigs>),
+    /// The rest of the handshake, and all that follows.
+    Configured(Connection),
 }
 
 /// The position in a stream of messages, each of which begins with its length in four bytes.
@@ -73,22 +81,20 @@ pub enum Handshake {
 }
 
 impl Session {
-    pub fn server(config: Arc<ServerConfig>) -> io::Result<Session> {
-        let connection = ServerConnection::new(config).map_err(io::Error::other)?;
-        Ok(Session::new(connection.into()))
+    pub fn server(configs: Arc<ServerConfigs>) -> Session {
+        Session::new(Phase::Accepting(Acceptor::default(), configs))
     }
 
     /// `name` is sent as SNI if it is a host name. The caller must verify the certificate's host.
     pub fn client(config: Arc<ClientConfig>, name: ServerName<'static>) -> io::Result<Session> {
         let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        Ok(Session::new(connection.into()))
+        Ok(Session::new(Phase::configured(connection.into())))
     }
 
-    fn new(mut connection: Connection) -> Session {
-        connection.set_buffer_limit(Some(WRITE_BYTES));
+    fn new(phase: Phase) -> Session {
         Session {
             state: Rank::AboveLeaves.mutex(TlsState {
-                connection,
+                phase,
                 unreported: 0,
                 ahead: Vec::new(),
                 overhead: 0,
@@ -109,24 +115,25 @@ impl Session {
     /// Continues the handshake as far as the socket allows.
     pub fn handshake(&self, raw: &mut (impl Read + Write)) -> io::Result<Handshake> {
         let state = &mut *self.state.lock();
-        let connection = &mut state.connection;
         loop {
-            if !send_records(connection, raw)? {
-                return Ok(Handshake::Writable);
-            }
-            if !connection.is_handshaking() {
-                return Ok(Handshake::Done);
+            if let Phase::Configured(connection) = &mut state.phase {
+                if !send_records(connection, raw)? {
+                    return Ok(Handshake::Writable);
+                }
+                if !connection.is_handshaking() {
+                    return Ok(Handshake::Done);
+                }
             }
 
             if state.handshake_bytes > HANDSHAKE_BYTES_MAX {
                 let why = "the TLS handshake is too long";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
-            match connection.read_tls(raw) {
+            match state.phase.read_tls(raw) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => {
                     state.handshake_bytes += n;
-                    process(connection, raw)?;
+                    state.phase.process(raw)?;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Readable),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -185,7 +192,7 @@ impl Session {
         plain: &[IoSlice<'_>],
     ) -> io::Result<usize> {
         let mut state = self.state.lock();
-        if !send_records(&mut state.connection, raw)? {
+        if !send_records(state.phase.connection()?, raw)? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
@@ -198,7 +205,7 @@ impl Session {
         }
 
         let taken = state.encrypt(plain)?;
-        if send_records(&mut state.connection, raw)? {
+        if send_records(state.phase.connection()?, raw)? {
             return Ok(taken);
         }
 
@@ -208,30 +215,79 @@ impl Session {
 
     /// Sends close_notify, unless the socket is full.
     pub fn end(&self, raw: &mut impl Write) {
-        let mut state = self.state.lock();
-        state.connection.send_close_notify();
-        let _ = send_records(&mut state.connection, raw);
+        if let Ok(connection) = self.state.lock().phase.connection() {
+            connection.send_close_notify();
+            let _ = send_records(connection, raw);
+        }
     }
 
     /// The peer's certificate chain, leaf first.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
-        Some(self.state.lock().connection.peer_certificates()?.to_vec())
+        self.inspect(|connection| Some(connection.peer_certificates()?.to_vec()))
     }
 
     /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are
     /// those from the session's first handshake.
     pub(crate) fn is_resumed(&self) -> bool {
-        self.state.lock().connection.handshake_kind() == Some(HandshakeKind::Resumed)
+        self.inspect(|connection| connection.handshake_kind()) == Some(HandshakeKind::Resumed)
     }
 
     /// TLS version and cipher suite, for the log.
     pub fn negotiated(&self) -> String {
-        let state = self.state.lock();
-        let version = state.connection.protocol_version();
-        let suite = state.connection.negotiated_cipher_suite();
+        let version = self.inspect(|connection| connection.protocol_version());
+        let suite = self.inspect(|connection| connection.negotiated_cipher_suite());
         let version = version.and_then(|v| v.as_str()).unwrap_or_default();
         let suite = suite.and_then(|s| s.suite().as_str()).unwrap_or_default();
         format!("{version} {suite}")
+    }
+
+    /// Reads a result of the handshake. `None` if the handshake has not come that far.
+    pub(super) fn inspect<T>(&self, get: impl FnOnce(&Connection) -> Option<T>) -> Option<T> {
+        get(self.state.lock().phase.connection().ok()?)
+    }
+}
+
+impl Phase {
+    fn configured(mut connection: Connection) -> Phase {
+        connection.set_buffer_limit(Some(WRITE_BYTES));
+        Phase::Configured(connection)
+    }
+
+    fn connection(&mut self) -> io::Result<&mut Connection> {
+        match self {
+            Phase::Accepting(..) => Err(io::ErrorKind::NotConnected.into()),
+            Phase::Configured(connection) => Ok(connection),
+        }
+    }
+
+    fn read_tls(&mut self, raw: &mut impl Read) -> io::Result<usize> {
+        match self {
+            Phase::Accepting(acceptor, _) => acceptor.read_tls(raw),
+            Phase::Configured(connection) => connection.read_tls(raw),
+        }
+    }
+
+    /// Processes the records that have been read. A complete hello ends the phase `Accepting`.
+    fn process(&mut self, raw: &mut impl Write) -> io::Result<()> {
+        if let Phase::Accepting(acceptor, configs) = self {
+            let accepted = acceptor.accept().and_then(|accepted| {
+                let connect = |accepted: Accepted| {
+                    let config = configs.for_hello(&accepted.client_hello());
+                    accepted.into_connection(config)
+                };
+                accepted.map(connect).transpose()
+            });
+
+            match accepted {
+                Ok(None) => return Ok(()),
+                Ok(Some(connection)) => *self = Phase::configured(connection.into()),
+                Err((error, mut alert)) => {
+                    let _ = alert.write_all(raw);
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+                }
+            }
+        }
+        process(self.connection()?, raw)
     }
 }
 
@@ -239,7 +295,7 @@ impl TlsState {
     /// Returns how many bytes were encrypted. The connection's buffer limit caps that at
     /// `WRITE_BYTES`.
     fn encrypt(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut writer = self.connection.writer();
+        let mut writer = self.phase.connection()?.writer();
         let Some(framing) = &mut self.framing else {
             return writer.write_vectored(plain);
         };
@@ -277,10 +333,11 @@ impl TlsState {
             &joined
         };
 
+        let connection = self.phase.connection()?;
         let mut filled = 0;
         loop {
             let rest = &mut out[filled..];
-            match self.connection.reader().read(rest) {
+            match connection.reader().read(rest) {
                 // EOF, or `out` is full.
                 Ok(0) if filled == 0 => return Ok(Some(0)),
                 Ok(0) => break,
@@ -297,8 +354,8 @@ impl TlsState {
             if records.is_empty() {
                 break;
             }
-            self.connection.read_tls(&mut records)?;
-            process(&mut self.connection, raw)?;
+            connection.read_tls(&mut records)?;
+            process(connection, raw)?;
         }
 
         self.ahead.extend_from_slice(records);

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{ClientAuth, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
-use rustls::ClientConfig;
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, HandshakeKind, NamedGroup};
 
 use super::aws_lc::{self, Crl};
 use super::context::{Current, Dates, TlsContext};
+use super::key_exchange::{CLIENT_GROUPS, FirstGroup, Group};
 use super::session::{Handshake, Session};
 use super::trust::Trust;
 use super::{names, pem, store};
@@ -381,7 +383,7 @@ fn meet(
 ) -> io::Result<(Session, Session, Wire)> {
     let name = ServerName::try_from("somewhere").unwrap();
     let client = Session::client(client, name)?;
-    let server = Session::server(server.server.clone())?;
+    let server = Session::server(server.server.clone());
     let mut wire = Wire::new(room);
     loop {
         let ours = client.handshake(&mut wire.client())?;
@@ -390,6 +392,64 @@ fn meet(
             return Ok((client, server, wire));
         }
     }
+}
+
+/// The group that the server chooses for a client that offers `groups`, with a key share for the
+/// first, and whether the handshake needed a second hello.
+fn key_exchange(server: &Tls, groups: &[Group]) -> io::Result<(NamedGroup, HandshakeKind)> {
+    let provider = CryptoProvider {
+        kx_groups: groups.to_vec(),
+        ..rustls::crypto::aws_lc_rs::default_provider()
+    };
+    let mut client = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust_of(certificates("ca.pem"))))
+        .with_no_client_auth();
+    client.kx_selector = &FirstGroup;
+
+    let server = Tls {
+        client_auth: ClientAuth::Want,
+        ..server.clone()
+    };
+    let server = TlsContext::new(server).unwrap().current();
+    // The small pipe delivers the hello in pieces.
+    let (_, server, _) = meet(&server, client.into(), 100)?;
+    let result = server.inspect(|connection| {
+        let group = connection.negotiated_key_exchange_group()?;
+        Some((group.name(), connection.handshake_kind()?))
+    });
+    Ok(result.unwrap())
+}
+
+#[test]
+fn server_takes_the_first_group_of_the_client_in_one_round_trip() {
+    let server = settings("server.pem", "ca.pem");
+    let mut groups = CLIENT_GROUPS;
+    for _ in 0..groups.len() {
+        let wanted = (groups[0].name(), HandshakeKind::Full);
+        assert_eq!(key_exchange(&server, &groups).unwrap(), wanted);
+        assert_eq!(key_exchange(&server, &groups[..1]).unwrap(), wanted);
+        groups.rotate_left(1);
+    }
+}
+
+#[test]
+fn server_skips_the_groups_that_it_cannot_use() {
+    use rustls::crypto::aws_lc_rs::kx_group::{MLKEM768, SECP384R1, X25519, X25519MLKEM768};
+
+    let mut server = settings("server.pem", "ca.pem");
+    let retried = key_exchange(&server, &[MLKEM768, X25519, SECP384R1]).unwrap();
+    let wanted = (NamedGroup::X25519, HandshakeKind::FullWithHelloRetryRequest);
+    assert_eq!(retried, wanted);
+
+    let refused = key_exchange(&server, &[MLKEM768]).unwrap_err().to_string();
+    assert!(refused.contains("NoKxGroupsInCommon"), "{refused}");
+
+    server.protocols.v1_3 = false;
+    let classical = key_exchange(&server, &[X25519MLKEM768, X25519, SECP384R1]).unwrap();
+    assert_eq!(classical, (NamedGroup::X25519, HandshakeKind::Full));
 }
 
 #[test]
@@ -652,7 +712,7 @@ fn early_data_in_a_handshake_is_bounded() {
     let sent = wire.up.bytes.len();
 
     let context = TlsContext::new(settings("server.pem", "ca.pem")).unwrap();
-    let server = Session::server(context.current().server.clone()).unwrap();
+    let server = Session::server(context.current().server.clone());
     let error = server.handshake(&mut wire.server()).unwrap_err();
     assert!(error.to_string().contains("too long"), "{error}");
     assert!(sent - wire.up.bytes.len() < 200_000);

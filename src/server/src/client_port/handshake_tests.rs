@@ -12,6 +12,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
+use security::tls::ServerConfigs;
 
 use super::socket::Socket;
 
@@ -46,19 +47,22 @@ fn greeted() -> (TcpStream, TcpStream) {
 #[tokio::test]
 async fn handshakes_run_off_the_io_thread() {
     let keys = Arc::<NoKeys>::default();
-    let config = ServerConfig::builder_with_provider(default_provider().into())
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_cert_resolver(keys.clone());
-    let config = Arc::new(config);
+    let configs = ServerConfigs::build(rustls::DEFAULT_VERSIONS, |_| {
+        Ok(
+            ServerConfig::builder_with_provider(default_provider().into())
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_cert_resolver(keys.clone()),
+        )
+    });
+    let configs = Arc::new(configs.unwrap());
 
     let (own, _other) = greeted();
     let socket = Socket::new(own.into()).unwrap();
-    assert!(socket.secure(config.clone()).await.is_err());
+    assert!(socket.secure(configs.clone()).await.is_err());
     let (own, _other) = greeted();
     let tcp = tokio::net::TcpStream::from_std(own).unwrap();
-    assert!(PeerStream::accept(tcp, config).await.is_err());
+    assert!(PeerStream::accept(tcp, configs).await.is_err());
 
     let threads = keys.0.lock().clone();
     assert_eq!(threads.len(), 2);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use connection::client::Sink;
 use net::{descriptors, handshakes};
 use platform::sockets::{Queued, queued_bytes, send_flags};
-use rustls::ServerConfig;
+use security::tls::ServerConfigs;
 use security::tls::session::{Handshake, Session};
 use socket2::Socket as Raw;
 use tokio::io::Interest;
@@ -128,8 +128,8 @@ impl Socket {
     }
 
     /// Does the handshake. Afterwards everything is encrypted.
-    pub(crate) async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
-        let session = Arc::new(Session::server(config)?.with_record_per_message());
+    pub(crate) async fn secure(mut self, configs: Arc<ServerConfigs>) -> io::Result<Socket> {
+        let session = Arc::new(Session::server(configs).with_record_per_message());
         let raw = self.fd.get_ref().clone();
         let remote = raw.peer_addr()?.as_socket();
         let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
