@@ -20,7 +20,7 @@ use crate::wire::{self, Reply};
 /// The longest wait for events, after which a workload checks the clock.
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// After this long without a reply, the server is considered hung and the run fails.
-const STALL: Duration = Duration::from_secs(60);
+const STALL: Duration = Duration::from_mins(1);
 /// Maximum requests in flight in an open loop, which has no `depth`. Above this, the server cannot
 /// keep up with the rate.
 const IN_FLIGHT_MAX: usize = 4_000_000;

@@ -102,7 +102,7 @@ pub(crate) fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -
         meter.progress.tick(now);
         sending = sending && limits.advance(&period, now, meter)?;
         ensure!(
-            now.saturating_sub(last_progress) < Duration::from_secs(60),
+            now.saturating_sub(last_progress) < Duration::from_mins(1),
             "nothing for 60 s; {notified_total} notifications of {} came",
             sent_at.len() * watchers
         );

@@ -11,7 +11,7 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::conn::read_frame;
 use crate::wire;
 
-const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_mins(1);
 
 type Secured = io::Result<StreamOwned<ClientConnection, TcpStream>>;
 

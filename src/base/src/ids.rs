@@ -9,7 +9,7 @@ use crate::atomics::{AtomicI64, Ordering};
 
 /// Parses the 64 bits of an id from hexadecimal, with or without `0x`.
 pub fn parse_hex(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let digits = text.trim_prefix("0x");
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
 }
 

@@ -57,7 +57,7 @@ mod tests {
             |mut slice: TimeSlice, was_long| (1..100).find(|_| slice.is_over_after_step(was_long));
         assert_eq!(steps(expired, false), Some(STEPS_PER_CLOCK_READ));
         assert_eq!(steps(expired, true), Some(1));
-        let running = TimeSlice::new(Instant::now(), Duration::from_secs(3600));
+        let running = TimeSlice::new(Instant::now(), Duration::from_hours(1));
         assert_eq!(steps(running, true), None);
     }
 }

@@ -67,7 +67,7 @@ const FEW_TXNS_FACTOR: u64 = 32;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
-const AGE_MAX: Duration = Duration::from_secs(60);
+const AGE_MAX: Duration = Duration::from_mins(1);
 /// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST`
 /// without writes.
 const LOOK: Duration = Duration::from_millis(250);
@@ -79,7 +79,7 @@ const CHECK_FILES: Duration = Duration::from_secs(2);
 /// After failed work, and between the snapshots that settings ask for, the disk rests this many
 /// times as long as that took.
 const REST_FACTOR: u32 = 9;
-const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
+const ALARM_DURATION: Duration = Duration::from_hours(24);
 /// Znodes marked per acquisition of the tree's lock, before a checkpoint of the whole tree.
 const MARKED_AT_ONCE: u32 = 4096;
 const LOG_POLL: Duration = Duration::from_millis(5);

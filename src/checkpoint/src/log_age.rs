@@ -51,7 +51,7 @@ impl Ages {
 mod tests {
     use super::*;
 
-    const AGE: Duration = Duration::from_secs(7200);
+    const AGE: Duration = Duration::from_hours(2);
 
     #[test]
     fn wall_clock_jump_does_not_age_entries() {

@@ -18,7 +18,7 @@ use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
-const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+const AGE_MAX: Duration = Duration::from_hours(24);
 /// Bytes per acquisition of the tree's lock, and per write.
 const PIECE_BYTES: usize = 8 << 10;
 const WRITE_BYTES: usize = 256 << 10;

@@ -66,7 +66,7 @@ impl Client {
     /// Strips the chroot from a server path.
     pub(super) fn strip_chroot(&self, path: &str) -> String {
         let chroot = self.servers.chroot.as_deref().unwrap_or_default();
-        path.strip_prefix(chroot).unwrap_or(path).to_owned()
+        path.trim_prefix(chroot).to_owned()
     }
 
     pub(super) fn call<T>(&self, op: OpCode, body: impl Serialize, read: Decode<T>) -> Response<T> {

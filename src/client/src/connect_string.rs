@@ -100,7 +100,7 @@ impl ConnectString {
 /// `host`, `host:port`, `[v6]`, `[v6]:port`, or a bare IPv6 address.
 fn server(text: &str) -> Result<(String, u16), ParseError> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, rest)) => (host, rest.strip_prefix(':').unwrap_or(rest)),
+        Some((host, rest)) => (host, rest.trim_prefix(':')),
         None if text.parse::<std::net::Ipv6Addr>().is_ok() => (text, ""),
         None => text.rsplit_once(':').unwrap_or((text, "")),
     };

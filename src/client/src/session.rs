@@ -3,7 +3,6 @@
 //! `ClientCnxn.SendThread`.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -270,11 +269,7 @@ impl Session {
         None
     }
 
-    async fn serve(
-        &mut self,
-        connection: &mut Connection,
-        handshake: Handshake,
-    ) -> Result<Infallible, End> {
+    async fn serve(&mut self, connection: &mut Connection, handshake: Handshake) -> Result<!, End> {
         let mut interrupted = interrupt::subscribe();
         // The signal may have come during the handshake.
         if *interrupted.borrow() {

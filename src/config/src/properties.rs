@@ -56,7 +56,7 @@ fn trim(text: &str) -> &str {
 
 fn decode(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) => text.strip_prefix('\u{feff}').unwrap_or(text).to_owned(),
+        Ok(text) => text.trim_prefix('\u{feff}').to_owned(),
         Err(_) => bytes.iter().map(|&byte| char::from(byte)).collect(),
     }
 }
@@ -109,7 +109,7 @@ fn split_key(line: &str) -> (&str, &str) {
             escaped = true;
         } else if is_blank(c) || c == '=' || c == ':' {
             let rest = line[at..].trim_start_matches(is_blank);
-            let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
+            let rest = rest.trim_prefix(['=', ':']);
             return (&line[..at], rest.trim_start_matches(is_blank));
         }
     }

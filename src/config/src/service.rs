@@ -83,7 +83,7 @@ impl ServiceFlags {
         let mut gaps = 0;
         for file in files {
             let text = match fs::read(file) {
-                Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+                Ok(bytes) => String::from_utf8_lossy_owned(bytes),
                 Err(e) if e.kind() == ErrorKind::NotFound => continue,
                 Err(_) => {
                     found.unknown.push(file.clone());

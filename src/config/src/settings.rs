@@ -271,7 +271,7 @@ fn unknown_property(property: &str) -> Option<String> {
         return None;
     }
 
-    let name = property.strip_prefix("zookeeper.").unwrap_or(property);
+    let name = property.trim_prefix("zookeeper.");
     let Some(Found { key, name }) = keys::find(name) else {
         return Some(unknown("property", name));
     };

@@ -5,7 +5,9 @@
 //! until the response. That preserves the order of responses, and bounds the pending jobs by the
 //! number of connections.
 
-use tokio::task::{AbortHandle, JoinHandle};
+use std::mem::DropGuard;
+
+use tokio::task::JoinHandle;
 
 /// The handle of a request that another thread executes. The handle is dropped when the request is
 /// complete, or when its connection closes.
@@ -14,13 +16,5 @@ pub type Job = Box<dyn Send>;
 /// Wraps a spawned task, so that closing the connection cancels the task while it still waits for a
 /// thread.
 pub fn abort_on_drop(task: &JoinHandle<()>) -> Job {
-    struct AbortOnDrop(AbortHandle);
-
-    impl Drop for AbortOnDrop {
-        fn drop(&mut self) {
-            self.0.abort();
-        }
-    }
-
-    Box::new(AbortOnDrop(task.abort_handle()))
+    Box::new(DropGuard::new(task.abort_handle(), |task| task.abort()))
 }

@@ -197,6 +197,7 @@ fn begin_digest_md5(exchange: &mut Option<Exchange>, token: &[u8]) -> Result<Ste
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
     use security::sasl::digest_md5::Client;
     use security::sasl::{Login, Password};
 

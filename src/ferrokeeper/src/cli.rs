@@ -379,6 +379,8 @@ fn wrong(what: &str) -> Stop {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
+
     use super::*;
 
     fn with_definitions(line: &str) -> Result<(Command, Vec<String>), Stop> {
@@ -491,7 +493,7 @@ mod tests {
             "restore from z.cfg --time 2h",
             "history z.cfg --below /a --session 0x1 --since 1d --zxid 0x1..0x5",
         ] {
-            assert!(matches!(parse(line), Ok(Command::Tool { .. })), "{line}");
+            assert_matches!(parse(line), Ok(Command::Tool { .. }), "{line}");
         }
         for line in [
             "backup",

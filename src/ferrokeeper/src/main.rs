@@ -158,7 +158,7 @@ fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, 
     }
 
     let named = |(key, value): (String, String)| {
-        let name = key.strip_prefix("zookeeper.").unwrap_or(&key).to_owned();
+        let name = key.trim_prefix("zookeeper.").to_owned();
         (name, value)
     };
     Ok(pairs.into_iter().map(named).collect())

@@ -204,7 +204,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(600);
+    const LONG: Duration = Duration::from_mins(10);
 
     impl Address for SocketAddr {
         fn connect(&self, _: PreferredFamily) -> Connecting<'_> {

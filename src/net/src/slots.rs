@@ -168,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(3600);
+    const LONG: Duration = Duration::from_hours(1);
 
     fn source(n: u8) -> IpAddr {
         IpAddr::from([10, 0, 0, n])

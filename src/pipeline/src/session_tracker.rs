@@ -220,7 +220,7 @@ impl SessionTracker<'_> {
     /// Checks all sessions that are due at `now`.
     #[cfg(test)]
     pub(crate) fn check_sessions(self, now: SessionTime) {
-        self.check_sessions_for(Duration::from_secs(3600), now);
+        self.check_sessions_for(Duration::from_hours(1), now);
     }
 
     /// Records that a local session has expired, and forgets the session.

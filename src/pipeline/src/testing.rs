@@ -94,7 +94,7 @@ pub fn settings() -> Settings {
         outstanding_max: 1000,
         counter_end: u32::MAX,
         live: LiveSettings::new(&Reloadable {
-            slow_request_threshold: Duration::from_secs(3600),
+            slow_request_threshold: Duration::from_hours(1),
             ..Reloadable::default()
         }),
 

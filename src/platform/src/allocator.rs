@@ -1,17 +1,18 @@
 //! The program's allocator: mimalloc for Rust code on Linux, and otherwise the system's. RocksDB
 //! always uses the system's.
 
-#[cfg(not(linux))]
-pub use std::alloc::System as Allocator;
+cfg_select! {
+    linux => {
+        // This also links mimalloc where the global allocator is the system's, as in tests.
+        pub use mimalloc::MiMalloc as Allocator;
+        use mimalloc::sys;
 
-// This also links mimalloc where the global allocator is the system's, as in tests.
-#[cfg(linux)]
-pub use mimalloc::MiMalloc as Allocator;
-#[cfg(linux)]
-use mimalloc::sys;
-
-#[cfg(linux)]
-const ARENA_KIB: libc::c_long = 64 << 10;
+        const ARENA_KIB: libc::c_long = 64 << 10;
+    }
+    _ => {
+        pub use std::alloc::System as Allocator;
+    }
+}
 
 /// Makes [`Allocator`] the global allocator, with a heap that starts small. For a program's
 /// `main.rs`, which should call [`use_huge_pages`] too.

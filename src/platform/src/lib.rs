@@ -2,8 +2,8 @@
 //! crate knows nothing of ZooKeeper, and no other crate of the server asks which system it runs on.
 //! Only the build script of `rocksdb-unity`, the simulator and some tests do.
 //!
-//! A function has Linux's implementation under `cfg(linux)`, and beside it a portable one for
-//! development on macOS. The portable one needs only what both systems have. Where that has no
+//! A function has Linux's implementation under the condition `linux`, and beside it a portable one
+//! for development on macOS. The portable one needs only what both systems have. Where that has no
 //! answer, it skips an optimisation or says that it does not know. The feature `portable` selects
 //! it on Linux too:
 //!

@@ -15,18 +15,17 @@ pub const SECOND_LOOPBACK: Option<Ipv4Addr> = if crate::IS_PORTABLE {
 };
 
 /// Accepts a connection as a non-blocking socket.
-#[cfg(linux)]
 #[inline]
 pub fn accept(listener: &Socket) -> io::Result<(Socket, SockAddr)> {
-    listener.accept4(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)
-}
-
-#[cfg(not(linux))]
-pub fn accept(listener: &Socket) -> io::Result<(Socket, SockAddr)> {
-    let (socket, remote) = listener.accept_raw()?;
-    socket.set_cloexec(true)?;
-    socket.set_nonblocking(true)?;
-    Ok((socket, remote))
+    cfg_select! {
+        linux => listener.accept4(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC),
+        _ => {
+            let (socket, remote) = listener.accept_raw()?;
+            socket.set_cloexec(true)?;
+            socket.set_nonblocking(true)?;
+            Ok((socket, remote))
+        }
+    }
 }
 
 /// The flags for `send`. On the last write before a shutdown, `MSG_MORE` puts the FIN into the same

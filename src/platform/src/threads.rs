@@ -16,27 +16,22 @@ pub fn cpu_time() -> Duration {
 }
 
 /// Whether the caller is certainly the only thread of the process.
-#[cfg(linux)]
 pub fn is_only_thread() -> bool {
-    procfs::list(THREADS).is_ok_and(|threads| threads.count() == 1)
-}
-
-#[cfg(target_os = "macos")]
-pub fn is_only_thread() -> bool {
-    // SAFETY: the function has this signature in `pthread.h`, and no precondition.
-    unsafe extern "C" {
-        safe fn pthread_is_threaded_np() -> libc::c_int;
-    }
-    pthread_is_threaded_np() == 0
-}
-
-#[cfg(not(any(linux, target_os = "macos")))]
-pub fn is_only_thread() -> bool {
-    // SAFETY: the name is NUL-terminated. glibc has this flag since 2.32, and lets any thread read
-    // it.
-    unsafe {
-        let flag = libc::dlsym(libc::RTLD_DEFAULT, c"__libc_single_threaded".as_ptr());
-        !flag.is_null() && flag.cast::<u8>().read() != 0
+    cfg_select! {
+        linux => procfs::list(THREADS).is_ok_and(|threads| threads.count() == 1),
+        target_os = "macos" => {
+            // SAFETY: the function has this signature in `pthread.h`, and no precondition.
+            unsafe extern "C" {
+                safe fn pthread_is_threaded_np() -> libc::c_int;
+            }
+            pthread_is_threaded_np() == 0
+        }
+        // SAFETY: the name is NUL-terminated. glibc has this flag since 2.32, and lets any thread
+        // read it.
+        _ => unsafe {
+            let flag = libc::dlsym(libc::RTLD_DEFAULT, c"__libc_single_threaded".as_ptr());
+            !flag.is_null() && flag.cast::<u8>().read() != 0
+        },
     }
 }
 

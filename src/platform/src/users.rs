@@ -19,9 +19,11 @@ pub fn switch(uid: Uid, gid: Gid, groups: &[Gid]) -> io::Result<()> {
 }
 
 /// Whether root is the saved user, so that [`switch`] is allowed.
-#[cfg(linux)]
 pub fn was_root() -> bool {
-    unistd::getresuid().is_ok_and(|ids| ids.saved.is_root())
+    cfg_select! {
+        linux => unistd::getresuid().is_ok_and(|ids| ids.saved.is_root()),
+        _ => unistd::geteuid().is_root() || HAS_SWITCHED.load(Ordering::Relaxed),
+    }
 }
 
 /// POSIX has no call that reads the saved user.
@@ -39,11 +41,6 @@ pub fn switch(uid: Uid, gid: Gid, groups: &[Gid]) -> io::Result<()> {
     // call without pointers.
     Errno::result(unsafe { libc::setreuid(uid.as_raw(), ROOT.as_raw()) })?;
     Ok(unistd::seteuid(uid)?)
-}
-
-#[cfg(not(linux))]
-pub fn was_root() -> bool {
-    unistd::geteuid().is_root() || HAS_SWITCHED.load(Ordering::Relaxed)
 }
 
 /// The supplementary groups of this process.

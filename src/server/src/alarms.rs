@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_secs(3);
 /// together.
 const SLOW_SYNCS_MIN: u32 = 3;
 /// The disk is no longer slow after this long without a slow fsync.
-pub(crate) const SLOW_DISK_MEMORY: Duration = Duration::from_secs(60);
+pub(crate) const SLOW_DISK_MEMORY: Duration = Duration::from_mins(1);
 /// A certificate is about to expire in the last 1/`EXPIRY_PART` of its life. Tools that renew
 /// certificates act earlier.
 const EXPIRY_PART: i64 = 5;

@@ -22,7 +22,7 @@ impl Containers {
     pub(crate) fn new(settings: &config::Container, now: Instant) -> Containers {
         let per_minute = u64::from(settings.deletions_per_minute_max);
         let interval = if per_minute == 0 {
-            Duration::from_secs(365 * 24 * 3600)
+            Duration::from_hours(365 * 24)
         } else {
             settings.check_interval
         };

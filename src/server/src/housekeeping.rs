@@ -253,7 +253,7 @@ mod tests {
         let runtime = runtime();
         let (sender, threads) = channel();
         let job = move || sender.send(std::thread::current().id()).unwrap();
-        spread(runtime.handle(), Duration::from_secs(60), job);
+        spread(runtime.handle(), Duration::from_mins(1), job);
         assert_eq!(HashSet::<_>::from_iter(threads).len(), WORKERS - 1);
     }
 

@@ -380,6 +380,7 @@ fn missing(section: &str, path: &Path) -> ServerError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
     use std::io::Write;
 
     use config::Secret;
@@ -497,12 +498,8 @@ mod tests {
         assert_eq!(clients.get("super").unwrap().reveal(), "other");
         assert_eq!(clients.get("bob").unwrap().reveal(), "b");
         let members = found.members.unwrap();
-        assert!(
-            matches!(&members.learner, Some(LearnerMechanism::DigestMd5(login)) if login.user == "test")
-        );
-        assert!(
-            matches!(&members.server, ServerMechanism::DigestMd5(all) if all.contains_key("test"))
-        );
+        assert_matches!(&members.learner, Some(LearnerMechanism::DigestMd5(login)) if login.user == "test");
+        assert_matches!(&members.server, ServerMechanism::DigestMd5(all) if all.contains_key("test"));
         assert!(!members.is_required);
     }
 
@@ -557,12 +554,12 @@ mod tests {
     fn only_explicit_fips_mode_refuses_digest_md5() {
         for fips in [None, Some(false)] {
             let found = read(&full(), |config| config.fips = fips).unwrap();
-            assert!(matches!(found.clients, Some(Mechanism::DigestMd5(_))));
+            assert_matches!(found.clients, Some(Mechanism::DigestMd5(_)));
         }
         let error = read(&full(), |config| config.fips = Some(true)).unwrap_err();
         assert!(error.contains("set fips-mode=false"), "{error}");
         let standalone = |config: &mut Sasl| (config.fips, config.members) = (Some(true), None);
         let found = read(&full(), standalone).unwrap();
-        assert!(matches!(found.clients, Some(Mechanism::RefusedByFips)));
+        assert_matches!(found.clients, Some(Mechanism::RefusedByFips));
     }
 }

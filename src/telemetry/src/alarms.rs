@@ -17,7 +17,7 @@ pub use crate::events::Severity;
 use crate::events::{Events, ServerEvent, Text};
 
 /// A lasting alarm is logged again at this interval, so that a rotated log still shows the alarm.
-const LOG_INTERVAL: Duration = Duration::from_secs(3600);
+const LOG_INTERVAL: Duration = Duration::from_hours(1);
 /// Other servers choose their ids, so the alarms about them need a bound.
 const PER_KIND_MAX: usize = 16;
 

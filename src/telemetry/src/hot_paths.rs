@@ -18,7 +18,7 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use crate::metrics::Counter;
 
 /// Older requests are forgotten.
-pub const WINDOW_MAX: Duration = Duration::from_secs(60);
+pub const WINDOW_MAX: Duration = Duration::from_mins(1);
 /// One for each second, and one for each reading by `top`.
 const INTERVALS_MAX: usize = 120;
 /// The paths that are kept of each interval.

@@ -138,7 +138,7 @@ impl History {
 
     /// Takes the transaction of [`History::next_header`], which the caller must apply.
     pub(crate) fn take_next(&mut self) -> Vec<u8> {
-        self.next.take().map(|(_, txn)| txn).unwrap_or_default()
+        self.next.take().map_or_default(|(_, txn)| txn)
     }
 
     pub(crate) fn apply<'t>(

@@ -22,7 +22,7 @@ use self::restore::restore;
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
-const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(120);
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Backup {

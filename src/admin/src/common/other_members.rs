@@ -29,7 +29,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Back-off after a member did not understand the election-port query. A Java server logs an error
 /// each time.
-const QUERY_BACK_OFF: Duration = Duration::from_secs(600);
+const QUERY_BACK_OFF: Duration = Duration::from_mins(10);
 /// The pause between two rounds for `mbrs`.
 const RELAY_PAUSE: Duration = Duration::from_millis(250);
 

@@ -10,7 +10,7 @@ use base::locks::{Mutex, Rank};
 use connection::Connections;
 use connection::client::Client;
 
-const RECENT_WINDOW: Duration = Duration::from_secs(60);
+const RECENT_WINDOW: Duration = Duration::from_mins(1);
 
 /// Each client's request count at two earlier times.
 pub(crate) struct RecentRequests(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);

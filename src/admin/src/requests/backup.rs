@@ -28,7 +28,7 @@ use crate::status::Status;
 /// A chunk of the log exceeds this by at most one transaction.
 const CHUNK_BYTES: usize = 1 << 20;
 /// A tool that stops reading its snapshot must not keep other backups out.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -55,7 +55,7 @@ pub(super) fn rebalance(status: &Status, request: &AdminRequest) -> Result<Vec<u
 }
 
 /// How long a rebalanced session may take to try the other members.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+const RETURN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Begins or ends the drain. Returns whether the state has changed.
 fn set_drained(connections: &Connections, is_drained: bool) -> bool {

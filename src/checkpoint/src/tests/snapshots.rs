@@ -177,7 +177,7 @@ fn history_is_retained_by_count_transactions_and_age() {
     for (retained_age, retained_txns, oldest) in [
         (Some(Duration::ZERO), 0, 2),
         (Some(Duration::ZERO), 3, 1),
-        (Some(Duration::from_secs(24 * 3600)), 0, 0),
+        (Some(Duration::from_hours(24)), 0, 0),
         (None, 0, 0),
     ] {
         let dir = tempfile::tempdir().unwrap();

@@ -130,7 +130,7 @@ pub fn similar<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
 /// The lines of a script. As in Java, bytes that are not UTF-8 are replaced.
 pub fn lines(script: impl BufRead) -> impl Iterator<Item = String> {
     let lines = script.split(b'\n').map_while(Result::ok);
-    lines.map(|line| jute::decode_utf8(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned())
+    lines.map(|line| jute::decode_utf8(line.trim_suffix(b"\r")).into_owned())
 }
 
 /// Splits a line into words. A quote is special only at the start of a word. An unclosed quote is

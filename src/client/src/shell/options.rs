@@ -57,7 +57,7 @@ pub(crate) fn parse(specs: Specs, tokens: &[String]) -> Result<Parsed, String> {
 fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'static str>, String> {
     let unknown = || format!("Unrecognized option: {token}");
     let long = token.strip_prefix("--").filter(|name| name.len() > 1);
-    let text = long.unwrap_or(token.strip_prefix('-').unwrap_or(token));
+    let text = long.unwrap_or(token.trim_prefix('-'));
 
     if let Some((name, given)) = text.split_once('=')
         && let Some((name, true)) = find(specs, name)
@@ -99,7 +99,7 @@ fn option(specs: Specs, token: &str, parsed: &mut Parsed) -> Result<Option<&'sta
 fn is_option(specs: Specs, token: &str) -> bool {
     let text = token.trim_start_matches('-');
     let name = text.split('=').next().unwrap_or(text);
-    let first = name.chars().next().map(String::from).unwrap_or_default();
+    let first = name.chars().next().map_or_default(String::from);
     let is_known = find(specs, name).or(find(specs, &first)).is_some();
     is_known && token.starts_with('-') && token.parse::<f64>().is_err()
 }

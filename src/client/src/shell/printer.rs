@@ -204,7 +204,7 @@ fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     if !is_terminal || !text.contains(tells) {
         return Cow::Borrowed(text);
     }
-    let shown = |line: &str| escaped(line.strip_suffix('\r').unwrap_or(line));
+    let shown = |line: &str| escaped(line.trim_suffix('\r'));
     let lines: Vec<String> = text.split('\n').map(shown).collect();
     Cow::Owned(lines.join("\n"))
 }

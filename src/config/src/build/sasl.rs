@@ -59,8 +59,8 @@ fn kerberos(r: &mut Reader<'_>) -> Kerberos {
 /// The JVM also accepts a URL here, and a leading `=`, which means that no other file is used.
 fn path(key: &str, r: &mut Reader<'_>) -> Option<PathBuf> {
     let given = r.nonempty(key)?;
-    let name = given.strip_prefix('=').unwrap_or(&given);
-    let name = name.strip_prefix("file:").unwrap_or(name);
+    let name = given.trim_prefix('=');
+    let name = name.trim_prefix("file:");
     // file:///path
     let local = name.strip_prefix("//").filter(|path| path.starts_with('/'));
     Some(local.unwrap_or(name).into())

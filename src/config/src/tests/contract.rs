@@ -111,7 +111,7 @@ fn rows() -> Vec<Row> {
             None => &[""],
         };
         for prefix in prefixes {
-            let key = format!("{prefix}{}", key.strip_prefix("ssl.Q.").unwrap_or(key));
+            let key = format!("{prefix}{}", key.trim_prefix("ssl.Q."));
             let property = match property {
                 "file" => None,
                 "prop" => Some(format!("zookeeper.{key}")),

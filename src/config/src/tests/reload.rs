@@ -1,5 +1,6 @@
 //! What a reload takes from a changed file.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use proto::four_letter::Command::{Dump, Ruok};
@@ -47,8 +48,8 @@ fn file_that_ends_at_any_byte_opens_nothing() {
             for config in results.into_iter().flatten() {
                 let now = &config.reloadable;
                 assert_eq!(*now.enforced_schemes, ["digest"], "{text}");
-                assert!(matches!(now.connections_max, 1 | 10), "{text}");
-                assert!(matches!(now.connections_per_ip_max, 2 | 20), "{text}");
+                assert_matches!(now.connections_max, 1 | 10, "{text}");
+                assert_matches!(now.connections_per_ip_max, 2 | 20, "{text}");
                 assert!(now.enforce_quota, "{text}");
                 assert!(!now.four_letter_whitelist.contains(&Dump), "{text}");
                 assert!(

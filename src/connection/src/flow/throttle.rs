@@ -325,7 +325,7 @@ mod tests {
     async fn permits_are_fifo_and_cancelled_waiter_holds_none() {
         let throttle = RequestThrottle::new(RequestThrottleSettings {
             requests_max: 1,
-            stall: Duration::from_secs(3600),
+            stall: Duration::from_hours(1),
             ..settings()
         });
         let mut cx = Context::from_waker(Waker::noop());
@@ -433,7 +433,7 @@ mod tests {
             op_wait: None,
             ..settings()
         });
-        assert!(!off.is_too_late(OpCode::CREATE, Duration::from_secs(3600)));
+        assert!(!off.is_too_late(OpCode::CREATE, Duration::from_hours(1)));
     }
 
     #[test]

@@ -23,7 +23,7 @@ const RELEASE_AND_ACQUIRE: &[Weakened] = &[Weakened::Release, Weakened::Acquire]
 const CONN: ConnId = ConnId(1);
 const LIMIT: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(4);
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn at(ms: i64) -> SessionTime {
     SessionTime::from_millis(ms)

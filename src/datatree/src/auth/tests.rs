@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::borrow::Cow;
 
 use proptest::prelude::*;
@@ -72,10 +73,8 @@ fn digest_authentication_never_fails_on_data() {
     );
     for data in [&b""[..], b"x", b"\xff\xfe:\x80"] {
         let outcome = providers.authenticate(Some("digest"), Some(data), LOCAL);
-        assert!(
-            matches!(outcome, AuthOutcome::Added(ids) if ids.len() == 1),
-            "{data:?}"
-        );
+        assert_matches!(outcome, AuthOutcome::Added(ids) if ids.len() == 1,
+            "{data:?}");
     }
     assert_eq!(
         providers.authenticate(Some("digest"), None, LOCAL),
@@ -485,7 +484,7 @@ fn digest_hashes_are_masked_for_readers() {
         Some(&masked[..])
     );
     assert_eq!(providers.visible_acl(&acl[..2], &[]), None);
-    assert!(matches!(providers.mask(&acl[1..]), Cow::Borrowed(_)));
+    assert_matches!(providers.mask(&acl[1..]), Cow::Borrowed(_));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::tree::Tree;
 /// Writes may not use the last 1/`RESERVED_PART` of the limit, which is for new sessions and for
 /// checkpoints.
 const RESERVED_PART: usize = 16;
-const LOG_PAUSE: Duration = Duration::from_secs(60);
+const LOG_PAUSE: Duration = Duration::from_mins(1);
 
 pub struct TreeLimit {
     account: Account,

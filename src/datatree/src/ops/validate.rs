@@ -58,6 +58,8 @@ fn read<'a, T: Deserialize<'a>>(body: &mut &'a [u8]) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
+
     use base::ids::Epoch;
     use jute::{Buffer, Text};
     use proptest::prelude::*;
@@ -152,14 +154,14 @@ mod tests {
         for good in examples() {
             assert_eq!(validate(ZXID, &good), Ok(()));
             let header = validate(ZXID, &good[..31]);
-            assert!(matches!(header, Err(Invalid::Header(_))), "{header:?}");
+            assert_matches!(header, Err(Invalid::Header(_)));
             assert_eq!(validate(ZXID.next(), &good), Err(Invalid::Zxid(ZXID)));
         }
         let half = &txn(OpCode::SET_DATA, &set())[..40];
         let unknown = txn(OpCode::GET_DATA, &set());
         for bytes in [half, &unknown] {
             let record = validate(ZXID, bytes);
-            assert!(matches!(record, Err(Invalid::Record { .. })), "{record:?}");
+            assert_matches!(record, Err(Invalid::Record { .. }));
         }
         let said = validate(ZXID, &unknown).unwrap_err().to_string();
         assert!(said.contains("is not a transaction"), "{said}");
@@ -179,7 +181,7 @@ mod tests {
         }
         let bytes = multi(&[(OpCode::MULTI, inner)]);
         let record = validate(ZXID, &bytes);
-        assert!(matches!(record, Err(Invalid::Record { .. })), "{record:?}");
+        assert_matches!(record, Err(Invalid::Record { .. }));
         assert!(apply(&mut Tree::new(true), &bytes, &mut Unwatched).is_err());
     }
 

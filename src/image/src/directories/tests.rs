@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
+
 use super::*;
 
 const OWN_DATA: &str = "/own/data";
@@ -226,8 +228,9 @@ fn two_sets_of_data_are_refused_unless_they_are_one_volume_or_one_is_named() {
                 Container::new(Image::Official, variables(None, None), &DATA_POINTS, false);
             container.write(first, first_log);
             container.directory(second).contents.has_version_dir = true;
-            assert!(
-                matches!(container.choose(), Err(Refusal::Ambiguous(..))),
+            assert_matches!(
+                container.choose(),
+                Err(Refusal::Ambiguous(..)),
                 "{container:?}"
             );
 

@@ -52,7 +52,7 @@ const USAGE: &str = "usage:
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Shorter than the job's deadline, at which Kubernetes deletes the pod and its log.
-const SHRINK_PATIENCE: Duration = Duration::from_secs(120);
+const SHRINK_PATIENCE: Duration = Duration::from_mins(2);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
 /// It is not on the volume, so the request ends with the pod.

@@ -24,7 +24,7 @@ use crate::within;
 /// Attempts to reach a member begin at least this far apart.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep retrying. By then an election has sent a new message.
-const TRIED_FOR: Duration = Duration::from_secs(60);
+const TRIED_FOR: Duration = Duration::from_mins(1);
 /// How many addresses from a greeting are tried. Each attempt costs time and a descriptor.
 const ADVERTISED_ADDRESSES_MAX: usize = 4;
 /// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one

@@ -148,7 +148,7 @@ async fn run(shared: Arc<Shared>, listener: Listener) {
 pub(super) struct Refusals(BTreeMap<(IpAddr, String), Instant>);
 
 impl Refusals {
-    const MEMORY: Duration = Duration::from_secs(60);
+    const MEMORY: Duration = Duration::from_mins(1);
     const COUNT_MAX: usize = 64;
 
     fn is_new(&mut self, source: IpAddr, why: &str) -> bool {

@@ -153,7 +153,7 @@ impl ElectionNetConfig {
 
     fn listed(&self, member: ServerId) -> std::slice::Iter<'_, PeerAddress> {
         let line = self.committed.servers.get(&member);
-        line.map(|line| line.addresses.iter()).unwrap_or_default()
+        line.map_or_default(|line| line.addresses.iter())
     }
 
     fn probe_timeout(&self, member: ServerId) -> Duration {

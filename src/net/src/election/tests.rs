@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
+
 use base::ids::{Epoch, Zxid};
 use proto::election::{Greeting, GreetingVersion, PeerState};
 use security::sasl::{Login, Password};
@@ -42,7 +44,7 @@ fn config(id: i64, committed: &Membership) -> ElectionNetConfig {
         last_seen: None,
         unlisted: None,
         listen_on_all_addresses: false,
-        connect_timeout: Duration::from_secs(600),
+        connect_timeout: Duration::from_mins(10),
         handshake_timeout: Duration::from_secs(30),
         tcp_keepalive: true,
         bind_attempts_max: 1,
@@ -352,7 +354,7 @@ async fn a_port_that_is_taken_is_an_error() {
         .await
         .err()
         .unwrap();
-    assert!(matches!(unlisted, ElectionNetError::NotListed(ServerId(9))));
+    assert_matches!(unlisted, ElectionNetError::NotListed(ServerId(9)));
 }
 
 #[tokio::test]
@@ -510,7 +512,7 @@ async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
     let connect_timeout = Duration::from_millis(300);
     let config = ElectionNetConfig {
         connect_timeout,
-        reachability_check: Some(Duration::from_secs(600)),
+        reachability_check: Some(Duration::from_mins(10)),
         ..config(1, &membership(&[own]))
     };
     let _server = ElectionNet::start(config).await.unwrap();
@@ -564,6 +566,6 @@ async fn is_dialled_by_name(lookups_under_way: usize, connect_timeout: Duration)
 
 #[tokio::test]
 async fn few_names_from_greetings_are_looked_up_at_a_time() {
-    assert!(is_dialled_by_name(dial::LOOKUPS_MAX, Duration::from_secs(600)).await);
+    assert!(is_dialled_by_name(dial::LOOKUPS_MAX, Duration::from_mins(10)).await);
     assert!(!is_dialled_by_name(dial::LOOKUPS_MAX + 1, Duration::from_millis(200)).await);
 }

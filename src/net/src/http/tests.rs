@@ -10,7 +10,7 @@ use super::*;
 /// Returns a port that has practically no idle timeout, and its address.
 fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let idle = Duration::from_secs(3600);
+    let idle = Duration::from_hours(1);
     let port = HttpPort::bind(any, Transport::Plain, idle, site).unwrap();
     let address = port.local_addr().unwrap();
     (port, address)
@@ -45,7 +45,7 @@ impl Site for Echo {
                 while let Ok(Some(_)) = body.next().await {}
             }
             let text = match body.whole(100).await {
-                Ok(Some(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+                Ok(Some(bytes)) => String::from_utf8_lossy_owned(bytes),
                 Ok(None) => "too long".to_owned(),
                 Err(e) => format!("{:?}", e.kind()),
             };
@@ -67,7 +67,7 @@ async fn talk(pieces: &[impl AsRef<[u8]>]) -> String {
 /// With `silence`, the server must close the connection after that idle timeout. With `None`, the
 /// client half-closes.
 async fn talk_until(silence: Option<Duration>, pieces: &[impl AsRef<[u8]>]) -> String {
-    let idle = silence.unwrap_or(Duration::from_secs(3600));
+    let idle = silence.unwrap_or(Duration::from_hours(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
     let address = port.local_addr().unwrap();

@@ -1,4 +1,5 @@
 #![allow(clippy::unwrap_used)]
+
 use security::sasl::Password;
 use tokio::io::DuplexStream;
 

@@ -339,6 +339,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
     use super::*;
 
     const LIMIT: usize = 12 << 20;

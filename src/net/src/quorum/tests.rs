@@ -432,7 +432,7 @@ fn silent_connections_are_evicted() {
             let _second = connected(2).await;
             let first = places.lock().remove(0);
             let silence = std::future::pending::<io::Result<()>>();
-            let lost = first.wait(Duration::from_secs(3600), silence).await;
+            let lost = first.wait(Duration::from_hours(1), silence).await;
             assert_eq!(lost.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
         };
         tokio::select! {
@@ -536,7 +536,7 @@ fn urgent_packets_are_sent_while_a_chunk_is_unavailable() {
         let links = links_with(usize::MAX);
         let remote = ([127, 0, 0, 1], 1).into();
         let chunks = Box::new(Unavailable);
-        let silence = Duration::from_secs(600);
+        let silence = Duration::from_mins(10);
         let queue = Mutex::new(SendQueue::new(&links.account));
         let pings = async {
             for ping in [1, 2, 3].map(|zxid| QuorumPacket::new(PacketKind::PING, Zxid(zxid))) {
@@ -657,7 +657,7 @@ fn a_leader_is_dialled_again_after_the_pause() {
         let pause = Duration::from_millis(150);
         let dialling = Dialling {
             family: PreferredFamily::Ipv4,
-            limit: Duration::from_secs(600),
+            limit: Duration::from_mins(10),
             pause,
             check: None,
         };
@@ -679,9 +679,9 @@ fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
         // The test would hang if the dial waited for the unresponsive address.
         let dialling = Dialling {
             family: PreferredFamily::Ipv4,
-            limit: Duration::from_secs(6000),
+            limit: Duration::from_mins(100),
             pause: Duration::ZERO,
-            check: Some(Duration::from_secs(3000)),
+            check: Some(Duration::from_mins(50)),
         };
         let dialled = dial(&hosts, &dialling, &PeerSecurity::default()).await;
         assert_eq!(dialled.unwrap().1, good);

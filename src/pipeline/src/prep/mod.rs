@@ -109,11 +109,7 @@ impl PrepProcessor {
         let queue = self.queue.lock();
         Preparing {
             processor: self,
-            before: queue
-                .prep
-                .as_ref()
-                .map(Prep::outstanding)
-                .unwrap_or_default(),
+            before: queue.prep.as_ref().map_or_default(Prep::outstanding),
             queue,
         }
     }

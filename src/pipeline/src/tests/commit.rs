@@ -116,7 +116,7 @@ fn member_tracks_disk_latency() {
         .stages
         .sync
         .disk
-        .set_usual_latency(Duration::from_secs(3600));
+        .set_usual_latency(Duration::from_hours(1));
     let before = learner.pipeline().stages.sync.disk.usual_latency();
     learner.follow(&leader.commit());
     assert!(learner.pipeline().stages.sync.disk.usual_latency() < before);

@@ -33,7 +33,7 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
 }
 
 /// So long that another limit always ends the wait.
-const FOR_EVER: Duration = Duration::from_secs(3600);
+const FOR_EVER: Duration = Duration::from_hours(1);
 
 #[test]
 fn group_is_flushed_on_idle_timeout_delay_or_size() {

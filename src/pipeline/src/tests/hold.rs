@@ -80,7 +80,7 @@ fn created(leader: &mut Server, path: &'static str) -> Vec<proto::Txn> {
 
 /// A contact that no delay of the test can outdate.
 fn renew(server: &Server) {
-    let contact = server.pipeline().now() + Duration::from_secs(3600);
+    let contact = server.pipeline().now() + Duration::from_hours(1);
     server
         .pipeline()
         .connections()
@@ -191,7 +191,7 @@ fn member_that_rides_out_a_silence_reads_while_its_lease_lasts() {
     pipeline
         .connections()
         .gate
-        .extend_hold(Duration::from_secs(600));
+        .extend_hold(Duration::from_mins(10));
     pipeline.hold_clients();
     pipeline
         .stages

@@ -243,7 +243,7 @@ impl Server {
 
     /// Has the leader prepare all of these forwarded requests.
     pub(super) fn hears(&self, link: LinkId, packets: &[QuorumPacket]) {
-        let mut time_left = std::time::Duration::from_secs(3600);
+        let mut time_left = std::time::Duration::from_hours(1);
         let taken = self
             .pipeline()
             .stages

@@ -1,6 +1,8 @@
 //! Only a leader or a standalone server prepares transactions, and each transaction completes only
 //! its own request.
 
+use std::assert_matches;
+
 use base::ids::{Epoch, LinkId, Zxid};
 use base::time::millis;
 
@@ -141,7 +143,7 @@ fn txn_from_earlier_connection_completes_no_request() {
         learner.pass_on(LINK, &leader);
         let txns = leader.commit();
         let codes: Vec<i32> = txns.iter().map(error_of).collect();
-        assert!(matches!(codes[..], [OK, .., NO_NODE]), "{codes:?}");
+        assert_matches!(codes[..], [OK, .., NO_NODE]);
         learner.follow(&txns[..1]);
         assert!(learner.rig.answers(&now).is_empty());
         learner.follow(&txns[1..]);

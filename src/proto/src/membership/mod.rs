@@ -206,7 +206,7 @@ fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
         let end = line.find(|c: char| c == '=' || c == ':' || c.is_whitespace());
         let (key, value) = line.split_at(end.unwrap_or(line.len()));
         let value = value.trim_start();
-        let value = value.strip_prefix(['=', ':']).unwrap_or(value).trim();
+        let value = value.trim_prefix(['=', ':']).trim();
         (key, value)
     })
 }

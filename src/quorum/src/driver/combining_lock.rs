@@ -157,7 +157,7 @@ mod weak_memory {
         assert_needs_step(|looks_again| {
             let mut driver = Driver::default();
             // `loom` needs the same steps in each run, so the clock must not decide.
-            driver.lock.time_max = Duration::from_secs(3600);
+            driver.lock.time_max = Duration::from_hours(1);
             let driver = Arc::new(driver);
             let other = spawn(&driver, move |driver| driver.submit(looks_again));
             driver.submit(looks_again);

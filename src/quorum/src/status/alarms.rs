@@ -16,14 +16,14 @@ use crate::recovery::join_command;
 
 /// How long the alarm about a foreign member lasts unless it is raised again. By default a LOOKING
 /// server repeats its notification at least once a minute.
-const FOREIGN_MEMBER_LIFETIME: Duration = Duration::from_secs(180);
+const FOREIGN_MEMBER_LIFETIME: Duration = Duration::from_mins(3);
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
     best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
     member has a directory `ferrokeeper/quarantine`, the writes may be there";
 
 /// How long the alarm about lost writes lasts: long enough for somebody to notice after a night.
-const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
+const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_hours(24);
 
 impl Monitor {
     /// Clears the alarm about the sender of a notification, unless the sender is still foreign.

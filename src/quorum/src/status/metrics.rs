@@ -20,7 +20,7 @@ const UNCOMMITTED_MAX: usize = 4096;
 /// A larger clock skew between two members is logged.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 /// The length of one skew measurement.
-const SKEW_MEASURED: Duration = Duration::from_secs(60);
+const SKEW_MEASURED: Duration = Duration::from_mins(1);
 
 /// Estimates how far this server's clock is ahead of the leader's: the minimum over one minute of
 /// arrival time minus transaction time. At least one packet should have arrived without delay.

@@ -19,7 +19,7 @@ use zab::{FORGOTTEN_EPOCHS_MAX, TreeVerdict};
 use super::Synchroniser;
 use crate::records::Records;
 
-const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
+const ALARM_DURATION: Duration = Duration::from_hours(24);
 
 impl Synchroniser {
     /// Records a repair if the tree that is replaced was wrong, and returns the reason. A repair

@@ -53,7 +53,7 @@ impl std::fmt::Display for NoListeners {
 const LEADER: ServerId = ServerId(2);
 const EPOCH: Epoch = Epoch(2);
 /// Only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The account for links of a member whose configuration has a `memory.limit`.
 const SMALL_LINKS_BYTES: usize = 256 << 10;

@@ -94,7 +94,7 @@ impl Module {
 
     fn file(&self, option: &str) -> Option<PathBuf> {
         let name = self.option(option)?;
-        Some(name.strip_prefix("file:").unwrap_or(&name).into())
+        Some(name.trim_prefix("file:").into())
     }
 
     fn keytab(&self) -> Option<PathBuf> {
@@ -358,6 +358,8 @@ fn filler(text: &str) -> IResult<&str, usize> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -432,7 +434,7 @@ Other { a.B optional; };
         ] {
             assert_eq!(offer(&both), Ok(Offer::Gssapi(expected(true))));
         }
-        assert!(matches!(offer(&digest), Ok(Offer::DigestMd5(_))));
+        assert_matches!(offer(&digest), Ok(Offer::DigestMd5(_)));
         for (options, error) in [
             (
                 "useTicketCache=true principal=\"a@R\"",

@@ -95,5 +95,5 @@ pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
 }
 
 fn marker<'a>(line: &'a str, begin: &str) -> Option<&'a str> {
-    line.strip_prefix(begin)?.strip_suffix("-----")
+    line.strip_circumfix(begin, "-----")
 }

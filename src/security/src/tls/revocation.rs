@@ -325,7 +325,7 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
 
 fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Response, String> {
     if let Some(path) = place.strip_prefix("file:") {
-        let path = path.strip_prefix("//").unwrap_or(path);
+        let path = path.trim_prefix("//");
         // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
             return Err("not a regular file".to_owned());
@@ -546,6 +546,7 @@ fn left_until(until: Instant) -> io::Result<Duration> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
     use std::net::TcpListener;
 
     use super::*;
@@ -607,7 +608,7 @@ mod tests {
         };
         assert_eq!(judge(Some("before")), Ok(()));
         assert_eq!(judge(Some("revoking")), Err(PeerError::Revoked));
-        assert!(matches!(judge(None), Err(PeerError::RevocationUnknown(_))));
+        assert_matches!(judge(None), Err(PeerError::RevocationUnknown(_)));
     }
 
     #[test]
@@ -755,7 +756,7 @@ mod tests {
             }
             paths
         });
-        let until = Instant::now() + Duration::from_secs(3600);
+        let until = Instant::now() + Duration::from_hours(1);
         if let Err(why) = Downloads::default().fetch(&format!("http://{address}/a/b"), until) {
             // Stops the host's thread.
             drop(TcpStream::connect(&address));
@@ -933,11 +934,9 @@ mod tests {
         // The peer accepts the connection, but sends nothing.
         let mut silent = connect(&[open], Instant::now() + Duration::from_millis(50)).unwrap();
         let error = silent.read(&mut [0]).unwrap_err();
-        assert!(
-            matches!(
-                error.kind(),
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-            ),
+        assert_matches!(
+            error.kind(),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut,
             "{error}"
         );
     }

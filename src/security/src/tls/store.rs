@@ -107,8 +107,8 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
     let text = String::from_utf8(bytes).map_err(|_| fail("not valid UTF-8".to_owned()))?;
 
     // Strip one trailing newline, because editors add one.
-    let text = text.strip_suffix('\n').unwrap_or(&text);
-    Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
+    let text = text.trim_suffix('\n');
+    Ok(text.trim_suffix('\r').to_owned())
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {

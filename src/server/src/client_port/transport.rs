@@ -3,9 +3,10 @@
 //! connection-related part of `X509AuthenticationProvider`.
 
 use std::io;
+use std::mem::DropGuard;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use context::Context;
@@ -43,15 +44,6 @@ pub(crate) struct ClientSecurity {
     pub checks: FairSemaphore,
     /// Close connections before their handshake while the server is not serving clients.
     pub early_drop: bool,
-}
-
-/// Counts a handshake as in progress until dropped.
-struct UnderWay<'a>(&'a AtomicU64);
-
-impl Drop for UnderWay<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Why a connection is closed before it is served.
@@ -132,7 +124,9 @@ impl ClientSecurity {
 
         let handshakes = &context.stats.handshakes;
         handshakes.fetch_add(1, Ordering::Relaxed);
-        let under_way = UnderWay(handshakes);
+        let under_way = DropGuard::new(handshakes, |count| {
+            count.fetch_sub(1, Ordering::Relaxed);
+        });
 
         let current = self.context.current();
         let securing = async {

@@ -400,7 +400,7 @@ impl World {
 
 fn configured(node: NodeIx, committed: &Membership, last_seen: Option<&Membership>) -> String {
     let members = |members: &Membership| members.to_string().replace('\n', " ");
-    let seen = last_seen.map(members).unwrap_or_default();
+    let seen = last_seen.map_or_default(members);
     format!(
         "server {node} => Configure [{}] seen [{seen}]",
         members(committed)

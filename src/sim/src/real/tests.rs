@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::path::Path;
 
 use base::child_process;
@@ -73,7 +74,7 @@ fn commit_mark_survives_a_power_failure() {
         storage.epochs.note_committed(Zxid(2));
         after_power_failures(&config.data_dir, |dir| {
             let committed = storage::Epochs::open(dir).unwrap().committed();
-            assert!(matches!(committed, Some(Zxid(1 | 2))), "{committed:?}");
+            assert_matches!(committed, Some(Zxid(1 | 2)));
         });
     });
 }

@@ -106,6 +106,8 @@ impl Drop for DirectoryLock {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -113,10 +115,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lock = DirectoryLock::take(dir.path()).unwrap();
         let copy = lock.file.try_clone().unwrap();
-        assert!(matches!(
+        assert_matches!(
             DirectoryLock::take(dir.path()),
             Err(StorageError::InUse { .. })
-        ));
+        );
         drop(lock);
         DirectoryLock::take(dir.path()).unwrap();
         drop(copy);
@@ -127,10 +129,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lock = DirectoryLock::take(dir.path()).unwrap();
         std::fs::remove_file(dir.path().join("LOCK")).unwrap();
-        assert!(matches!(
+        assert_matches!(
             DirectoryLock::take(dir.path()),
             Err(StorageError::InUse { .. })
-        ));
+        );
         drop(lock);
         DirectoryLock::take(dir.path()).unwrap();
     }

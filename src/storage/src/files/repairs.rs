@@ -14,7 +14,7 @@ use base::time::WallTime;
 
 use crate::StorageError;
 
-const INTERVAL_MIN: Duration = Duration::from_secs(3600);
+const INTERVAL_MIN: Duration = Duration::from_hours(1);
 const LAST_REPAIR: &str = "last-repair";
 
 /// The durable record of this member's repairs, of damaged files and of a diverged tree alike.

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 
@@ -118,33 +119,24 @@ fn missing_transactions_are_detected() {
             ("log.50000000b", &log_of(11..=23, b"")),
         ]);
         let error = zxids(dir.path(), FIRST - 1).unwrap_err();
-        assert!(matches!(error, JavaError::Gap { .. }), "{what}: {error}");
+        assert_matches!(error, JavaError::Gap { .. }, "{what}: {error}");
         // A reader that starts after the gap succeeds.
         assert_eq!(zxids(dir.path(), 0x5_0000_000a).unwrap().len(), 13);
     }
     // The log does not reach back to the snapshot.
     let dir = directory(&[("log.500000005", &log_of(5..=23, b""))]);
-    assert!(matches!(
-        zxids(dir.path(), FIRST),
-        Err(JavaError::Gap { .. })
-    ));
+    assert_matches!(zxids(dir.path(), FIRST), Err(JavaError::Gap { .. }));
     // A flipped bit in an entry.
     let mut bad = whole.clone();
     bad[60] ^= 1;
     let dir = directory(&[("log.500000001", &bad)]);
     let error = zxids(dir.path(), FIRST - 1).unwrap_err();
-    assert!(
-        matches!(error, JavaError::Log { offset: 16, .. }),
-        "{error}"
-    );
+    assert_matches!(error, JavaError::Log { offset: 16, .. }, "{error}");
     let dir = directory(&[
         ("log.500000001", b"no log at all"),
         ("log.500000002", &whole),
     ]);
-    assert!(matches!(
-        zxids(dir.path(), 0),
-        Err(JavaError::Log { offset: 0, .. })
-    ));
+    assert_matches!(zxids(dir.path(), 0), Err(JavaError::Log { offset: 0, .. }));
 }
 
 #[test]

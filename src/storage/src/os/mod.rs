@@ -13,7 +13,7 @@ use base::atomic_file;
 
 /// Durably creates a directory and its ancestors.
 pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
-    let ancestors = dir.ancestors().filter(|dir| !dir.as_os_str().is_empty());
+    let ancestors = dir.ancestors().filter(|dir| !dir.is_empty());
     let missing = Vec::from_iter(ancestors.take_while(|dir| !dir.is_dir()));
     for dir in missing.into_iter().rev() {
         fs::create_dir_all(dir)?;

@@ -1,5 +1,7 @@
 //! The `version-2` of a running server: snapshots, purges, earlier trees, and files that vanish.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Three logs, and snapshots at 0, at 2 (fuzzy up to 3) and at 4.
@@ -64,7 +66,7 @@ fn server_survives_the_deletion_of_its_whole_directory() {
         "the newest snapshot, the newest log, acceptedEpoch, currentEpoch, ferrokeeper.identity"
     );
     assert!(storage.files.restore().unwrap().is_empty());
-    assert!(matches!(server.refusal(), StorageError::InUse { .. }));
+    assert_matches!(server.refusal(), StorageError::InUse { .. });
     assert!(storage.state.check().unwrap_err().damage().is_some());
     assert_eq!(storage.files.newest_snapshot(), None);
     assert_eq!(

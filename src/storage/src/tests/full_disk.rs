@@ -1,5 +1,7 @@
 //! On a full disk, every acknowledged transaction survives and the server can restart.
 
+use std::assert_matches;
+
 use base::child_process::{self, in_mount_namespace};
 use nix::sys::resource::{Resource, setrlimit};
 
@@ -14,7 +16,7 @@ fn fill(storage: &mut Storage) -> StorageError {
     let error = std::iter::repeat_with(|| append(40_000))
         .find_map(Result::err)
         .unwrap();
-    assert!(matches!(append(0), Err(StorageError::Poisoned { .. })));
+    assert_matches!(append(0), Err(StorageError::Poisoned { .. }));
     assert!(storage.log.truncate(Zxid(1)).is_err());
     assert_eq!(error.exit_code(), 10, "{error}");
     error
@@ -90,7 +92,7 @@ fn full_disk_stops_log_and_ballast_allows_restart() {
         let mut storage = server.open();
         storage.files.ensure_ballast();
         disk.leave(2 * MIB);
-        assert!(matches!(fill(&mut storage), StorageError::NoSpace { .. }));
+        assert_matches!(fill(&mut storage), StorageError::NoSpace { .. });
         let last = storage.log.last_zxid();
         assert!(last > Zxid(10) && storage.log.handle().left().bytes < 0 && ballast.exists());
         drop(storage);
@@ -116,7 +118,7 @@ fn copy_of_a_cut_log_uses_the_ballast_and_skips_the_padding() {
         let whole = fs::read(&log).unwrap();
 
         disk.leave(2 * MIB);
-        assert!(matches!(server.refusal(), StorageError::NoSpace { .. }));
+        assert_matches!(server.refusal(), StorageError::NoSpace { .. });
         assert!(walk(&server.own("quarantine")).is_empty());
 
         disk.leave_all();
@@ -198,10 +200,10 @@ fn space_of_the_next_snapshot_is_kept_from_writes_and_from_the_state() {
             assert_eq!(found, expected, "{tree_mib}");
         }
         storage.files.set_tree_bytes(20 * MIB);
-        assert!(matches!(
+        assert_matches!(
             storage.state.write(batch_of(&tree_of([]))),
             Err(StorageError::NoSpace { .. })
-        ));
+        );
     });
 }
 

@@ -1,5 +1,7 @@
 //! A server changes no file that it shares with a hard-linked copy.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Copies a directory as `cp -al` does.
@@ -32,7 +34,7 @@ fn start_on_a_linked_copy_leaves_the_running_original_alone() {
         overwrite(&log, entry(&log, 2).end, tail);
         let copy = linked_copy(&original);
         let before = original.contents();
-        assert!(matches!(original.refusal(), StorageError::InUse { .. }));
+        assert_matches!(original.refusal(), StorageError::InUse { .. });
 
         let mut storage = copy.open();
         storage.append([E1 + 1]);

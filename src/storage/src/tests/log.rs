@@ -1,5 +1,7 @@
 //! Tests for appending to, reading and truncating the log.
 
+use std::assert_matches;
+
 use base::time::WallTime;
 
 use super::*;
@@ -242,5 +244,5 @@ fn malformed_transaction_stops_the_start() {
     let mut bytes = Vec::new();
     group::push(&mut bytes, &txn(1, 0)[..34]);
     server.open().log.append(Zxid(1), &bytes).unwrap();
-    assert!(matches!(server.refusal(), StorageError::Restore { .. }));
+    assert_matches!(server.refusal(), StorageError::Restore { .. });
 }

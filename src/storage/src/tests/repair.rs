@@ -1,5 +1,7 @@
 //! Self-repair and the quarantine: what is repaired, what is not, and what is kept.
 
+use std::assert_matches;
+
 use base::ids::Epoch;
 
 use super::*;
@@ -146,10 +148,7 @@ fn missing_log_is_replaced_without_limit_or_copy_only_if_the_settings_expect_tha
     server.open().files.repairs().record("a test").unwrap();
     server.config.data_log_dir = server.root.path().join("new");
     let refusal = open_member(&server).err();
-    assert!(matches!(
-        refusal,
-        Some(StorageError::RepairedRecently { .. })
-    ));
+    assert_matches!(refusal, Some(StorageError::RepairedRecently { .. }));
 
     server.config.expects_missing_log = true;
     let mut storage = open_interim(&server);
@@ -163,10 +162,7 @@ fn missing_log_is_replaced_without_limit_or_copy_only_if_the_settings_expect_tha
     // Other damage is still limited.
     flip(&server.file("acceptedEpoch"), 0);
     let refusal = open_member(&server).err();
-    assert!(matches!(
-        refusal,
-        Some(StorageError::RepairedRecently { .. })
-    ));
+    assert_matches!(refusal, Some(StorageError::RepairedRecently { .. }));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer};
 
 /// Debug lines are not rate-limited, so a forgotten level would fill the disk.
-pub const RAISED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+pub const RAISED_MAX: Duration = Duration::from_hours(24);
 
 /// The most verbose level of the configured filter.
 static CONFIGURED: OnceLock<LevelFilter> = OnceLock::new();

@@ -128,7 +128,7 @@ pub struct RepeatFilter {
     told: Option<(String, Instant)>,
 }
 
-const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
 impl RepeatFilter {
     /// Whether the problem should be logged now.

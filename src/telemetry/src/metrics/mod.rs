@@ -277,6 +277,7 @@ metrics! {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
 
     use super::*;
@@ -304,10 +305,7 @@ mod tests {
         assert_eq!(samples["avg_fsynctime"], Value::Float(0.0));
         assert!(!samples.contains_key("p50_fsynctime"));
         for (name, value) in samples {
-            assert!(
-                matches!(value, Value::Int(0) | Value::Float(0.0)),
-                "{name} {value:?}"
-            );
+            assert_matches!(value, Value::Int(0) | Value::Float(0.0), "{name} {value:?}");
         }
     }
 

@@ -12,7 +12,7 @@ use super::histogram::{counts_since, percentile};
 use crate::prometheus::{Exposition, Kind};
 
 /// Quantiles cover between one and two such windows.
-const WINDOW: Duration = Duration::from_secs(300);
+const WINDOW: Duration = Duration::from_mins(5);
 
 /// Bucket counts saved from earlier scrapes.
 pub struct Windows {

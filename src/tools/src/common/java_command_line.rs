@@ -94,7 +94,7 @@ impl CommandLine {
 fn read(file: &str) -> Result<String, String> {
     let bytes =
         std::fs::read(file).map_err(|e| format!("cannot read the options in {file}: {e}"))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 /// `#` begins a comment. A quote ends with its line, and only within quotes is the backslash

@@ -394,7 +394,7 @@ impl Remote {
         } else {
             ""
         };
-        let why = why.strip_prefix(&format!("{names}: ")).unwrap_or(&why);
+        let why = why.trim_prefix(&format!("{names}: "));
         bail!("cannot connect to {names}: {}{hint}", escaped(why))
     }
 

@@ -75,7 +75,7 @@ fn time_of_day(text: &str, now: WallTime) -> Option<WallTime> {
     }
 
     let on_day_of = |day: WallTime| date(&format!("{}T{text}", day.local("%F")));
-    let days = [now, now - Duration::from_secs(86_400)];
+    let days = [now, now - Duration::from_hours(24)];
     let mut candidates = days.into_iter().filter_map(on_day_of);
     candidates.find(|time| *time <= now)
 }

@@ -488,7 +488,7 @@ fn changes(op: OpCode, body: &[u8]) -> Result<Vec<Change>, jute::Error> {
     if op == OpCode::CLOSE_SESSION {
         // Logs before 3.6 do not list the deleted nodes.
         let closed = from_slice::<CloseSessionTxn<'_>>(body);
-        let paths = closed.map(|txn| txn.paths2_delete).unwrap_or_default();
+        let paths = closed.map_or_default(|txn| txn.paths2_delete);
         let detail = format!("{} ephemeral nodes", paths.len());
         let mut all = vec![plain("closeSession", None, detail)];
         let gone = |at: &Text<'_>| plain("delete", Some(at.or_empty()), "with its session".into());

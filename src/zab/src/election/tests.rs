@@ -5,7 +5,7 @@ use base::time::millis;
 use super::*;
 
 const MIN: Duration = Duration::from_millis(200);
-const MAX: Duration = Duration::from_secs(60);
+const MAX: Duration = Duration::from_mins(1);
 const WAIT: Duration = Duration::from_millis(200);
 const NOW: PeerTime = PeerTime::from_millis(1000);
 

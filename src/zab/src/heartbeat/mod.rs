@@ -17,7 +17,7 @@ use base::time::{AsMillis, PeerTime, millis};
 pub(crate) use monitor::Monitor;
 
 /// How long a gap between a leader's packets raises the failure timeout.
-const GAP_MEMORY: Duration = Duration::from_secs(60);
+const GAP_MEMORY: Duration = Duration::from_mins(1);
 
 /// The settings of quick failure detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -82,7 +82,7 @@ impl Leader {
         ctx.configs.commit(config, ctx.disk, ctx.out);
 
         let txn = self.proposals.between(at.previous(), at).next().cloned();
-        let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
+        let bytes = txn.map_or_default(|txn| txn.bytes);
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
         for link in links_where(&self.links, half_way) {
             // This learner got the old configuration in NEWLEADER.

@@ -84,7 +84,7 @@ const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
 const JAVA_START_PAUSE: Duration = Duration::from_secs(1);
 /// The initial and the maximum cooldown before a leader steps down again.
 const COOLDOWN_MIN: Duration = Duration::from_secs(30);
-const COOLDOWN_MAX: Duration = Duration::from_secs(600);
+const COOLDOWN_MAX: Duration = Duration::from_mins(10);
 
 /// The cooldown that applies if the server steps down now and is re-elected. `None` during the
 /// previous cooldown: the other disks are probably full as well, and leadership should not flap.

@@ -31,7 +31,7 @@ use crate::{Output, Status};
 
 const OUTVOTED: &str = "most members have another tree";
 /// The longest pause between two requests for a snapshot, if the snapshots are not installed.
-const RETRY_MAX: Duration = Duration::from_secs(3600);
+const RETRY_MAX: Duration = Duration::from_hours(1);
 
 /// What the comparisons have shown about this server's tree. A zxid is that of the first comparison
 /// with this result.

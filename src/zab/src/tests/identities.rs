@@ -1,5 +1,7 @@
 //! How an ensemble gets its identity, and keeps out the members of other ensembles.
 
+use std::assert_matches;
+
 use proto::additions::identity::Trailer;
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
@@ -150,10 +152,7 @@ fn foreign_configuration_is_ignored_and_refusals_get_no_response() {
         trailer: Some(Box::new(trailer(&format!("{OTHERS}refusal=true")))),
         ..refusal.clone()
     });
-    assert!(
-        matches!(out[..], [Output::Foreign(..), Output::CloseElection(_)]),
-        "{out:?}"
-    );
+    assert_matches!(out[..], [Output::Foreign(..), Output::CloseElection(_)]);
     assert_eq!(*script.peer.committed_config(), members(3, 0));
 }
 

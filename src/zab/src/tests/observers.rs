@@ -1,5 +1,7 @@
 //! Rules for a follower that serves observers, one per test. The observer is server 4, on link 4.
 
+use std::assert_matches;
+
 use proto::quorum::PacketKind;
 
 use super::script::*;
@@ -55,7 +57,7 @@ fn an_observer_joins_without_waiting_for_anybody() {
     );
     assert_eq!(script.from(4, PacketKind::ACK, z(2, 0)), NONE);
     let status = &script.peer.learners()[..];
-    assert!(matches!(status, [one] if one.is_synced && one.server == Some(ServerId(4))));
+    assert_matches!(status, [one] if one.is_synced && one.server == Some(ServerId(4)));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use zookeeper_client::{
 
 /// How long a test waits for something that has to happen. Only a broken server or client reaches
 /// it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 pub(crate) const ALL: Acls<'static> = Acls::anyone_all();
 pub(crate) const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(ALL);

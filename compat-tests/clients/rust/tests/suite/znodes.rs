@@ -1,5 +1,6 @@
 //! Data, versions, kinds of znodes, ACLs, multi and multiRead.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use zookeeper_client::{
@@ -133,7 +134,7 @@ async fn containers_and_ttl() {
         .unwrap();
     event(gone.changed(), EventType::NodeDeleted, &container).await;
 
-    let hour = PERSISTENT.with_ttl(Duration::from_secs(3600));
+    let hour = PERSISTENT.with_ttl(Duration::from_hours(1));
     let (stat, _) = client
         .create(&format!("{root}/young"), b"", &hour)
         .await
@@ -171,11 +172,9 @@ async fn multi() {
     writer.add_delete(&format!("{s}0000000000"), None).unwrap();
     let results = writer.commit().await.unwrap();
     assert_eq!(results.len(), 5);
-    assert!(matches!(&results[0], MultiWriteResult::Create { path, .. } if *path == a));
-    assert!(
-        matches!(&results[1], MultiWriteResult::Create { path, .. } if *path == format!("{s}0000000000"))
-    );
-    assert!(matches!(&results[2], MultiWriteResult::SetData { stat } if stat.version == 1));
+    assert_matches!(&results[0], MultiWriteResult::Create { path, .. } if *path == a);
+    assert_matches!(&results[1], MultiWriteResult::Create { path, .. } if *path == format!("{s}0000000000"));
+    assert_matches!(&results[2], MultiWriteResult::SetData { stat } if stat.version == 1);
     assert_eq!(
         results[3..],
         [MultiWriteResult::Check, MultiWriteResult::Delete]
@@ -218,14 +217,9 @@ async fn multi_read() {
     reader.add_get_data(&format!("{root}/missing")).unwrap();
     reader.add_get_children(&root).unwrap();
     let results = reader.commit().await.unwrap();
-    assert!(
-        matches!(&results[0], MultiReadResult::Data { data, stat } if data == b"x" && stat.version == 0)
-    );
-    assert!(matches!(
-        &results[1],
-        MultiReadResult::Error { err: Error::NoNode }
-    ));
-    assert!(matches!(&results[2], MultiReadResult::Children { children } if *children == ["a"]));
+    assert_matches!(&results[0], MultiReadResult::Data { data, stat } if data == b"x" && stat.version == 0);
+    assert_matches!(&results[1], MultiReadResult::Error { err: Error::NoNode });
+    assert_matches!(&results[2], MultiReadResult::Children { children } if *children == ["a"]);
 }
 
 #[tokio::test]
@@ -332,8 +326,5 @@ async fn configuration_of_a_standalone_server() {
             None,
         )
         .await;
-    assert!(
-        matches!(change, Err(Error::Unimplemented | Error::ReconfigDisabled)),
-        "{change:?}"
-    );
+    assert_matches!(change, Err(Error::Unimplemented | Error::ReconfigDisabled));
 }

@@ -27,7 +27,7 @@ use crate::report::{Mode, Report, Role, ServerState};
 use crate::status::Status;
 use crate::status::self_check::{Progress, SelfCheckState};
 
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 /// The leader's interval while it sees a risk.
 const INTERVAL_AT_RISK: Duration = Duration::from_secs(10);
 /// How long a risk must last to raise the alarm. A pause, or the replacement of several files, is

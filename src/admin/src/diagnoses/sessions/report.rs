@@ -56,7 +56,7 @@ pub fn explain(session: SessionId, all: &[Evidence], is_partial: bool) -> Sessio
         _ => None,
     });
     let best = records.max_by_key(|(record, one)| (record.state, Reverse(one.record.time)));
-    let record = best.map(|(record, _)| record.clone()).unwrap_or_default();
+    let record = best.map_or_default(|(record, _)| record.clone());
     let end = best
         .unzip()
         .1

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::{Epoch, SessionId, Zxid};
@@ -107,10 +108,10 @@ fn commands_outside_the_whitelist_are_refused() {
     let refusal = "is not executed because it is not in the whitelist.\n";
     assert_eq!(strict.ask("stat"), format!("stat {refusal}"));
     assert_eq!(strict.ask(TELNET_CLOSE), format!("telnet close {refusal}"));
-    assert!(matches!(
+    assert_matches!(
         strict.status.detect(b"stmk"),
         Detection::Command(Command::Stmk)
-    ));
+    );
     assert_eq!(server().ask(TELNET_CLOSE), "");
 }
 
@@ -348,7 +349,7 @@ fn lists_of_watches_are_bounded() {
 #[test]
 fn the_trace_mask() {
     let server = server();
-    assert!(matches!(server.status.detect(b"stmk"), Detection::More(12)));
+    assert_matches!(server.status.detect(b"stmk"), Detection::More(12));
     assert_eq!(server.ask("stmk1234567"), "");
     assert_eq!(server.ask("gtmk"), "306");
     assert_eq!(server.ask("stmk\0\0\0\0\0\0\x01\x02"), "258");

@@ -19,7 +19,7 @@ fn contents(tree: &Tree) -> Vec<(String, proto::Stat, Option<Vec<u8>>)> {
 fn raise(server: &mut Server, path: &str, number: Number, target: i64) {
     let stat = |server: &Server| {
         let node = server.pending.get(&server.tree, path);
-        node.map(|node| node.client_stat()).unwrap_or_default()
+        node.map_or_default(|node| node.client_stat())
     };
     let before = stat(server);
     let request = RaiseRequest {

@@ -1,4 +1,6 @@
 #![allow(clippy::unwrap_used)]
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::super::Password;
@@ -203,10 +205,7 @@ fn impersonation_is_rejected() {
     };
     assert!(as_whom(None).is_ok());
     assert!(as_whom(Some("chris")).is_ok());
-    assert!(matches!(
-        as_whom(Some("super")),
-        Err(Refusal::MayNotActAs { .. })
-    ));
+    assert_matches!(as_whom(Some("super")), Err(Refusal::MayNotActAs { .. }));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
@@ -560,7 +561,7 @@ async fn small_writes_bypass_queued_large_writes() {
     let late = rig
         .pipeline
         .receive(&flooding.client, &write(17_000), &mut Default::default());
-    assert!(matches!(late.blocked, Some(Blocked::Admission { .. })));
+    assert_matches!(late.blocked, Some(Blocked::Admission { .. }));
     until(|| rig.pipeline.connections().limits.admission.requests() == 2).await;
     assert!(!writers[2].1.is_kept_waiting());
 }

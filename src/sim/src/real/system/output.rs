@@ -19,7 +19,7 @@ pub(crate) fn capture(is_captured: bool) -> bool {
 /// Returns what has been captured since the last call.
 pub(crate) fn take() -> String {
     let bytes = std::mem::take(&mut *CAPTURED.lock());
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 replace! {

@@ -19,7 +19,7 @@ use crate::common::error::{Error, Result, WRONG, bail};
 use crate::common::output::{Output, print_line};
 use crate::common::password::random_password;
 
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 const BODY_BYTES_MAX: usize = 64 << 10;
 const TEXT: &str = "text/plain;charset=utf-8";
 

@@ -15,7 +15,7 @@ use super::narration::{Baseline, narrate};
 use super::proxy::Proxy;
 use crate::common::error::{Error, Result, bail, in_file};
 
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The keys that [`Ensemble::configure`] sets, besides the `server.N` lines.
 pub(super) const OWN_KEYS: [&str; 6] = [
     "dataDir",

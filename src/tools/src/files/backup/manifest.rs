@@ -330,7 +330,7 @@ mod tests {
         for at in 0..text.len() - 1 {
             let mut other = text.clone().into_bytes();
             other[at] ^= 1;
-            let other = String::from_utf8_lossy(&other).into_owned();
+            let other = String::from_utf8_lossy_owned(other);
             assert!(parse(&other).is_err(), "{at}: {other}");
         }
         for cut in 0..text.len() - 1 {

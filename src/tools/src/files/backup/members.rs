@@ -86,6 +86,8 @@ fn warn(error: &Error) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::assert_matches;
+
     use storage::testing::golden_txns;
 
     use super::*;
@@ -127,7 +129,7 @@ mod tests {
                 RunOptions::default(),
             );
             if first == FOREIGN {
-                assert!(matches!(taken, Err(Error::OtherHistory(_))), "{kinds:?}");
+                assert_matches!(taken, Err(Error::OtherHistory(_)), "{kinds:?}");
                 continue;
             }
             let has_gap = !kinds.contains(&WHOLE);

@@ -26,7 +26,7 @@ use crate::common::remote::{Address, Remote};
 use crate::files::common::owner::as_root;
 
 /// For a checkpoint and a snapshot of a large tree, after another backup's download.
-const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_mins(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const NOT_SUPER_USER: &str = "a backup reads the log, and the given credentials are not the super user's. Check the \
     password, and that this member has the superDigest: see `ferrokeeper help security administrator-access`";

@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn restore_picks_unseen_epoch() {
-        const HOUR: Duration = Duration::from_secs(3600);
+        const HOUR: Duration = Duration::from_hours(1);
         let end = Zxid::new(Epoch(3), 7);
         let now = WallTime::from_millis(1_798_000_000_000);
         let first = unseen_epoch(end, now);

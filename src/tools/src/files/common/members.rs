@@ -212,7 +212,7 @@ impl<'a> Change<'a> {
                 }))
             }
             (location, replaced) => {
-                let why = replaced.err().map(|e| e.to_string()).unwrap_or_default();
+                let why = replaced.err().map_or_default(|e| e.to_string());
                 let edit = describe_edit(location.is_none().then_some(members), &edits);
                 bail!(
                     "refused: {} cannot be changed ({why}).\n{edit}Then repeat this command",

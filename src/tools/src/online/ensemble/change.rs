@@ -21,7 +21,7 @@ use crate::common::remote::{Address, Remote};
 use crate::common::text::escaped;
 
 /// How long a step is repeated. Enough for an election among slow members.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) enum Step<'a> {
     Join(&'a ServerLine),

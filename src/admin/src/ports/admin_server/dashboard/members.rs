@@ -26,7 +26,7 @@ use crate::status::self_check::PAUSE_FOR_MEMBERS;
 
 const EVERY: Duration = Duration::from_secs(3);
 /// After a longer pause between polls, a member that is down again may have been up in between.
-const CONTINUITY: Duration = Duration::from_secs(120);
+const CONTINUITY: Duration = Duration::from_mins(2);
 
 /// A member that is up.
 #[derive(Clone)]
@@ -369,7 +369,7 @@ mod tests {
         let age = |witnesses: usize| absent_for(ServerId(1), reports[..witnesses].iter());
         assert_eq!(age(0), None);
         assert_eq!(age(2), Some(Duration::from_secs(1)));
-        assert_eq!(age(3), Some(Duration::from_secs(3600)));
+        assert_eq!(age(3), Some(Duration::from_hours(1)));
         assert_eq!(absent_for(ServerId(2), reports.iter()), None);
         for garbage in ["1", "x,1", "1,18446744073709551615"] {
             assert!(report("leader", garbage).is_none(), "{garbage}");

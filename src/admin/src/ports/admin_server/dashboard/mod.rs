@@ -44,7 +44,7 @@ const TXNS_MAX: i64 = 100;
 /// Longer paths are truncated. A path can be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
-const SLOW_WINDOW: Duration = Duration::from_secs(3600);
+const SLOW_WINDOW: Duration = Duration::from_hours(1);
 const ONLY_OWN_CLIENTS: &str =
     "Users, and the clients of other members, need all permissions on /. Sign in on the Tree tab.";
 const NOT_AN_OPERATOR: &str = "this view needs all permissions on the root znode";

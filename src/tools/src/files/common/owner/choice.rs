@@ -97,6 +97,8 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// The choice for these owners of a link, the directory and the data.
@@ -120,15 +122,13 @@ mod tests {
             assert_eq!(choice(owners, Access::Read, false), Choice::StayRoot);
             let powerless = choice(owners, Access::Write, false);
             if data != 0 {
-                assert!(matches!(powerless, Choice::Refuse(_)), "{owners:?}");
+                assert_matches!(powerless, Choice::Refuse(_), "{owners:?}");
                 for access in [Access::Read, Access::Write] {
                     let chosen = choice(owners, access, true);
                     if link == 0 || link == data {
-                        assert!(
-                            matches!(chosen, Choice::Become(found) if found.uid.as_raw() == data)
-                        );
+                        assert_matches!(chosen, Choice::Become(found) if found.uid.as_raw() == data);
                     } else {
-                        assert!(matches!(chosen, Choice::RefuseLink(_)), "{owners:?}");
+                        assert_matches!(chosen, Choice::RefuseLink(_), "{owners:?}");
                     }
                 }
             } else if link == 0 {
