@@ -24,9 +24,11 @@ from harness.sandbox import Sandbox, kill_group
 from harness.types import Json, Process, Word, required
 from harness.waiting import eventually
 
+# Kafka 4 no longer uses ZooKeeper.
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "3.9.2")
-SOLR_VERSION = os.environ.get("SOLR_VERSION", "9.11.0")
-HBASE_VERSION = os.environ.get("HBASE_VERSION", "2.6.4-hadoop3")
+SOLR_VERSION = os.environ.get("SOLR_VERSION", "10.1.0")
+# Maven could not resolve HBase 3.0.0 or 3.0.1: hbase-protocol-shaded was missing.
+HBASE_VERSION = os.environ.get("HBASE_VERSION", "2.6.7")
 
 HERE = Path(__file__).parent
 JOB_PATIENCE = 300
@@ -126,6 +128,7 @@ class Kafka(Product):
         }
         properties = self.write("server.properties", "".join(f"{key}={value}\n" for key, value in settings.items()))
         login = jaas.flag(properties.parent, Client=jaas.digest(username=self.USER, password=self.PASSWORD))
+        # The SLF4J that this Kafka ships with.
         artifacts = (f"org.apache.kafka:kafka_2.13:{KAFKA_VERSION}", "org.slf4j:slf4j-simple:1.7.36")
         java = ["java", *TEST_JVM, "-cp", maven_classpath(f"kafka-{KAFKA_VERSION}", *artifacts)]
         self.broker_command = [*java, login, "kafka.Kafka", properties]
@@ -183,7 +186,7 @@ log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
             }
         artifacts = [f"org.apache.hbase:hbase-{part}:{HBASE_VERSION}" for part in ("server", "client")]
         # Before 3.4.3, Hadoop calls Subject.getSubject, which throws on Java 25.
-        artifacts += [f"org.apache.hadoop:hadoop-{part}:3.4.3" for part in ("common", "auth")]
+        artifacts += [f"org.apache.hadoop:hadoop-{part}:3.5.0" for part in ("common", "auth")]
         self.command = [
             "java",
             *TEST_JVM,
@@ -209,7 +212,7 @@ log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
 
 class Solr(Product):
     CONFIG = {
-        "solrconfig.xml": """<config><luceneMatchVersion>9.12</luceneMatchVersion>
+        "solrconfig.xml": """<config><luceneMatchVersion>LATEST</luceneMatchVersion>
 <updateHandler class="solr.DirectUpdateHandler2"><updateLog/></updateHandler>
 <requestHandler name="/select" class="solr.SearchHandler"/></config>""",
         "schema.xml": """<schema name="plain" version="1.6"><uniqueKey>id</uniqueKey>
@@ -232,10 +235,11 @@ class Solr(Product):
         self.write(
             "solr.xml",
             f"""<solr><solrcloud><str name="host">127.0.0.1</str><int name="hostPort">{self.port}</int>
-<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int>{more}</solrcloud></solr>""",
+<int name="zkClientTimeout">{session_ms}</int>{more}</solrcloud></solr>""",
         )
-        jetty = [f"org.eclipse.jetty:jetty-{part}:10.0.26" for part in ("servlet", "server")]
-        classpath = maven_classpath(f"solr-{SOLR_VERSION}", f"org.apache.solr:solr-core:{SOLR_VERSION}", *jetty)
+        # The Jetty that this Solr ships with.
+        jetty = "org.eclipse.jetty.ee10:jetty-ee10-servlet:12.0.34"
+        classpath = maven_classpath(f"solr-{SOLR_VERSION}", f"org.apache.solr:solr-core:{SOLR_VERSION}", jetty)
         properties = [
             f"-Dsolr.solr.home={self.directory}",
             f"-DzkHost={connect_string}",
