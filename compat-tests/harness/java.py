@@ -74,7 +74,10 @@ def maven_classpath(name: str, *artifacts: str) -> str:
 
 
 def release_classpath(name: str, version: str, *extras: str) -> str:
-    """A ZooKeeper release with its optional dependencies. Not every release brings a logging library."""
+    """A ZooKeeper release with its optional dependencies, in the versions that it ships with.
+
+    Not every release brings a logging library.
+    """
     return maven_classpath(
         f"{name}-{version}",
         f"org.apache.zookeeper:zookeeper:{version}",
@@ -93,7 +96,7 @@ def classpath(kind: str = "java", admin: bool = False, logging: bool = True) -> 
     is_recent = tuple(map(int, version.split(".")[:2])) >= (3, 10)
     extras = NETTY if is_recent else ()  # TLS needs Netty, which is optional from 3.10 on.
     if admin:
-        extras += (*JETTY_12, f"{JACKSON}:2.22.3") if is_recent else (*JETTY_9, f"{JACKSON}:2.18.1")
+        extras += (*(JETTY_12 if is_recent else JETTY_9), f"{JACKSON}:2.22.3")
     jars = release_classpath("zookeeper-admin" if admin else "zookeeper", version, *extras)
     return f"{jars}:{logback()}" if logging and "/logback-" not in jars else jars
 

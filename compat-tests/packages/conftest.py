@@ -40,9 +40,9 @@ def image(docker_environment: dict[str, str]) -> Iterator[str]:
 def java_image(docker_environment: dict[str, str]) -> Iterator[str]:
     """The tag of a stand-in for the official image of ZooKeeper 3.9, whose metrics existing dashboards use."""
     # Not every release has its exporter on Maven Central.
-    exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4"
+    exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.7"
     classpath = java.release_classpath(
-        "zookeeper-monitored", java.VERSIONS["java-3.9"], exporter, *java.JETTY_9, f"{java.JACKSON}:2.18.1"
+        "zookeeper-monitored", java.VERSIONS["java-3.9"], exporter, *java.JETTY_9, f"{java.JACKSON}:2.22.3"
     )
     with Sandbox("java-image") as sandbox:
         docker = Docker(sandbox, docker_environment)
