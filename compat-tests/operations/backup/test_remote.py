@@ -161,6 +161,37 @@ def test_rotate_keeps_each_history(sandbox, start_server):
     assert trees == {"backup.1": ["/a"], "backup.2": ["/b"], "backup": ["/c"]}
 
 
+def test_changed_history_is_reported_until_it_is_cleared(sandbox, server, start_server):
+    directory = sandbox.path / "backup"
+    assert not back_up(server, directory)["history_changed"]
+    other = start_server(WITH_SUPER_USER, "ferrokeeper")
+    assert "may have lost its data" in refusal(sandbox, other)
+    assert back_up(other, directory, "--rotate")["history_changed"]
+
+    # A job that deletes old files finds the marker new.
+    marker = sandbox.path / "backup.1/HISTORY_CHANGED"
+    os.utime(marker, (0, 0))
+    assert back_up(other, directory)["history_changed"]
+    assert marker.stat().st_mtime > 0
+    marker.unlink()
+    assert not back_up(other, directory)["history_changed"]
+
+
+def test_json_has_the_restorable_range(sandbox, server):
+    directory = sandbox.path / "backup"
+    first = back_up(server, directory)
+    server.connect(SESSION_MS).create("/a", b"1")
+    second = back_up(server, directory)
+    [span] = second["restorable"]
+    assert (span["first_zxid"], span["last_zxid"]) == (first["snapshot"]["zxid"], second["last_zxid"])
+    assert restored_tree(sandbox, directory, "--time", span["since_unix_ms"]) == {}
+    assert restored_tree(sandbox, directory, "--time", span["until_unix_ms"]) == {"/a": b"1"}
+
+    next(directory.glob("version-2/snapshot.*")).unlink()
+    repaired = back_up(server, directory)
+    assert [span["first_zxid"] for span in repaired["restorable"]] == [repaired["snapshot"]["zxid"]]
+
+
 def test_another_ensemble_is_refused_without_a_common_log(sandbox, server, start_server):
     back_up(server, sandbox.path / "backup")
     # A restored server has no log before the snapshot.

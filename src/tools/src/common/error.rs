@@ -20,7 +20,10 @@ pub enum Error {
     Exit { text: String, exit_code: u8 },
     /// The server's history does not continue the backup's. The text says where they differ.
     #[error(
-        "{0}: the backup does not match this server's data. Use another directory, or --rotate"
+        "{0}: the backup does not match this server's data. Unless you have just restored or recovered the ensemble, \
+         or have named the wrong server, it may have lost its data, and this backup may be the only copy: see \
+         `ferrokeeper help backups the-history-has-changed`. To start a new backup and keep this one, use another \
+         directory, or --rotate"
     )]
     OtherHistory(String),
     #[error("the server has not kept the log since the last backup: back up another member")]

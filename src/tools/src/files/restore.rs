@@ -1,6 +1,5 @@
 //! Creates a new server's data from a backup, as of the backup's end, a zxid or a point in time.
 
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use base::ids::Zxid;
@@ -14,6 +13,7 @@ use storage::snapshot::Limits;
 use storage::{Storage, StorageConfig, StorageError};
 
 use super::backup;
+use super::backup::contents::{Check, Contents, describe_zxids};
 use super::backup::manifest::{Base, Manifest, SealedFile, Segment};
 use super::backup::replay::{Summary, replay};
 use crate::common::arguments::Environment;
@@ -44,8 +44,9 @@ pub struct RestoreArgs {
     /// time; or 15m, 2h, 3d ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<WallTime>,
-    /// Only check every file of the backup, and show what it holds. With FILE, also try the restore
-    /// in memory: that server may be running
+    /// Only check every file of the backup, and show what it can restore. With FILE, also try the
+    /// restore in memory: that server may be running. With FILE or a point to restore to, a missing
+    /// or damaged file is only a warning unless that restore needs it
     #[arg(long)]
     verify: bool,
 }
@@ -54,18 +55,7 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
     let target = Target::of(arguments.zxid, arguments.before, arguments.time);
     let file = match &arguments.file {
         Some(file) if !arguments.verify => file,
-        file => {
-            // Printed last, so that a closed pipe cannot pass for a successful rehearsal.
-            let mut lines = verify(&arguments.from)?;
-            if let Some(file) = file {
-                let summary = rehearse(file, &arguments.from, target, environment)?;
-                lines.push(format!(
-                    "a restore with {} would give {summary}",
-                    file.display()
-                ));
-            }
-            return print_line(lines.join("\n"));
-        }
+        file => return verify(&arguments.from, file.as_deref(), target, environment),
     };
 
     let config = become_writer(environment.load(file)?)?;
@@ -79,17 +69,51 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
     }
 }
 
+/// `--verify`: checks every file, and then whether the backup can be restored to the target.
+fn verify(
+    dir: &Path,
+    file: Option<&Path>,
+    target: Target,
+    environment: &Environment,
+) -> Result<()> {
+    let contents = Contents::check(dir, read(dir)?, Check::Checksum);
+    contents.warn_of_defects();
+    let plan = exact_plan(dir, &contents, target)?;
+
+    let mut lines = describe(&contents);
+    if let Some(file) = file {
+        let summary = rehearse(file, dir, &plan, target, environment)?;
+        let file = file.display();
+        lines.push(format!("a restore with {file} would give {summary}"));
+    } else if target != Target::End {
+        let zxid = plan.up_to;
+        lines.push(format!("the files for a restore to zxid {zxid} are intact"));
+    } else if !contents.defects.is_empty() {
+        bail!(
+            "the backup is not intact, although a restore to its end would work. You can restore {}",
+            contents.zxids()
+        );
+    }
+
+    // Printed last, so that a closed pipe cannot pass for a successful rehearsal.
+    print_line(lines.join("\n"))
+}
+
 /// Does all of a restore that changes nothing, so that the operator learns of an obstacle before
 /// emptying the members.
-fn rehearse(file: &Path, dir: &Path, target: Target, environment: &Environment) -> Result<Summary> {
+fn rehearse(
+    file: &Path,
+    dir: &Path,
+    plan: &Plan,
+    target: Target,
+    environment: &Environment,
+) -> Result<Summary> {
     // A member needs `ensemble recover` next, which asks the other members.
     let config = become_writer(environment.load_for(Purpose::Members, file)?)?;
     if let Some(id) = config.member_id() {
         as_root(|| server::members::check_credentials(&config, id).map_err(Error::failed))?;
     }
 
-    let manifest = as_root(|| read(dir))?;
-    let plan = as_root(|| exact_plan(dir, &manifest, target))?;
     let (tree, summary) = plan.load_for(&config, dir, target)?;
     install::check_tree(&config, &tree)?;
     Ok(summary)
@@ -114,110 +138,87 @@ impl Target {
 }
 
 /// The files needed to reach a target.
-struct Plan<'a> {
-    base: &'a Base,
-    segments: Vec<&'a Segment>,
+struct Plan {
+    base: Base,
+    segments: Vec<Segment>,
     /// The target, or else the last transaction that is needed to find the target in the log.
     up_to: Zxid,
 }
 
-fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
+fn plan(contents: &Contents, target: Target) -> Result<Plan, String> {
+    let manifest = &contents.usable;
+    let outside = || outside(contents, target);
     let fits = |base: &&Base| match target {
         Target::End => true,
         Target::Zxid(zxid) => base.zxid <= zxid,
         Target::Before(zxid) => base.zxid < zxid,
         Target::Time(time) => base.taken_at <= time,
     };
-    let last = manifest.last_zxid();
+    let last = contents.listed.last_zxid();
     let bases = manifest.bases.iter().filter(fits);
     let base = bases.max_by_key(|base| base.zxid);
-    let base = base.ok_or_else(|| outside(manifest, target))?;
+    let base = base.ok_or_else(outside)?;
 
     let up_to = match target {
-        Target::Before(zxid) | Target::Zxid(zxid) if zxid > last => {
-            return Err(outside(manifest, target));
-        }
         Target::Before(zxid) | Target::Zxid(zxid) => zxid,
-        Target::Time(time) if !spans(manifest).iter().any(|span| span.contains(&time)) => {
-            return Err(outside(manifest, target));
+        Target::Time(time)
+            if !contents
+                .spans()
+                .iter()
+                .any(|span| span.times.contains(&time)) =>
+        {
+            return Err(outside());
         }
         // Timestamps are not monotonic, so every transaction has to be checked.
         Target::Time(_) => manifest.reached(base.zxid).0,
         Target::End => last,
     };
 
-    let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
-        format!(
-            "transactions are missing in the backup between the snapshot at {} and {up_to}",
-            base.zxid
-        )
-    })?;
-
+    let segments = manifest.chain(base.zxid, up_to).ok_or_else(outside)?;
     Ok(Plan {
-        base,
-        segments,
+        base: base.clone(),
+        segments: segments.into_iter().cloned().collect(),
         up_to,
     })
 }
 
-/// The error message for a target outside the backup, with the range that is available.
-fn outside(manifest: &Manifest, target: Target) -> String {
-    if let Target::Time(time) = target {
-        let times = times(manifest);
-        return format!(
-            "{time} is not in the backup: {times}\nAnother moment, such as the backup's end, may contain the accident. \
-             To stop before the accident, find its first zxid with `ferrokeeper history DIR`, and use --before"
-        );
-    }
-
-    let first = manifest.bases.iter().map(|base| base.zxid).min();
-    let first = first.unwrap_or_default();
-    let last = manifest.last_zxid();
-    let what = match target {
-        Target::Before(zxid) if zxid <= first => "the moment before this zxid",
-        _ => "this zxid",
+/// The error message for a target that the usable files do not reach, with what they do reach.
+fn outside(contents: &Contents, target: Target) -> String {
+    let zxids = contents.zxids();
+    let refusal = match target {
+        Target::Time(time) => format!(
+            "{time} is not in the backup: {}\nAnother moment, such as the backup's end, may contain the accident. \
+             To stop before the accident, find its first zxid with `ferrokeeper history DIR`, and use --before",
+            times(contents)
+        ),
+        Target::Zxid(_) => format!("this zxid is not in the backup: you can restore {zxids}"),
+        Target::Before(_) => format!(
+            "this zxid, or the moment before it, is not in the backup: you can restore {zxids}"
+        ),
+        Target::End => format!(
+            "the backup's files do not reach its end, zxid {}: you can restore {zxids}",
+            contents.listed.last_zxid()
+        ),
     };
-    format!("{what} is not in the backup: it covers zxids from {first} to {last}")
+
+    match contents.newest_zxid() {
+        _ if contents.reaches_end() => refusal,
+        Some(newest) => format!(
+            "{refusal}\nIf this is a copy, try to complete it. Otherwise the newest state that is left is restored by \
+             `--zxid {newest}`, without the later writes"
+        ),
+        None => format!(
+            "{refusal}\nIf this is a copy, try to complete it. Otherwise use another backup"
+        ),
+    }
 }
 
-/// The time ranges for which the backup has every transaction, in order. A gap means that the
-/// server purged its log before the next backup. The time of the last backup before a gap is
-/// unknown, so that range ends at its last transaction.
-fn spans(manifest: &Manifest) -> Vec<RangeInclusive<WallTime>> {
-    let mut bases: Vec<&Base> = manifest.bases.iter().collect();
-    bases.sort_by_key(|base| base.zxid);
-
-    let mut spans: Vec<RangeInclusive<WallTime>> = Vec::new();
-    let mut reached = None;
-    for base in bases {
-        let (zxid, last_time) = manifest.reached(base.zxid);
-        let last_time = last_time.max(base.taken_at);
-        match spans.last_mut() {
-            Some(span) if reached >= Some(base.zxid) => {
-                *span = *span.start()..=last_time.max(*span.end());
-            }
-            _ => spans.push(base.taken_at..=last_time),
+fn times(contents: &Contents) -> String {
+    match contents.times() {
+        Some(times) => format!("you can restore {times}"),
+        None => {
+            "this backup covers no span of time yet: leave out --time, or use --zxid".to_owned()
         }
-        reached = reached.max(Some(zxid));
-    }
-
-    if let Some(last) = spans.last_mut() {
-        *last = *last.start()..=manifest.reached_at();
-    }
-    spans
-}
-
-/// Describes the restorable time ranges.
-fn times(manifest: &Manifest) -> String {
-    let spans = spans(manifest);
-    let told = spans.iter().filter(|span| !span.is_empty());
-    let told = told.map(|span| format!("from {} to {}", span.start(), span.end()));
-    let told: Vec<String> = told.collect();
-
-    if !told.is_empty() {
-        format!("you can restore any time {}", told.join(", and "))
-    } else {
-        "this backup covers no span of time yet: leave out --time, or use --zxid".to_owned()
     }
 }
 
@@ -225,7 +226,7 @@ fn times(manifest: &Manifest) -> String {
 /// hold no data yet.
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let manifest = as_root(|| read(dir))?;
-    let plan = as_root(|| exact_plan(dir, &manifest, target))?;
+    let plan = as_root(|| verified_plan(dir, &manifest, target))?;
     let store = open_empty(config)?;
     let (tree, summary) = plan.load_for(config, dir, target)?;
 
@@ -278,12 +279,24 @@ pub(crate) fn in_memory(dir: &Path, target: Target, bare: Tree) -> Result<Tree> 
     }
 
     let manifest = read(dir)?;
-    Ok(exact_plan(dir, &manifest, target)?
+    Ok(verified_plan(dir, &manifest, target)?
         .load(dir, target, FOREIGN_LIMITS, bare)?
         .0)
 }
 
-impl Plan<'_> {
+impl Plan {
+    /// The snapshot, and then the logs.
+    fn files(&self) -> impl Iterator<Item = &SealedFile> {
+        let logs = self.segments.iter().map(|segment| &segment.file);
+        std::iter::once(&self.base.file).chain(logs)
+    }
+
+    fn is_intact(&self, dir: &Path) -> bool {
+        let progress = Progress::new("checking files", self.files().count() as u64);
+        let mut files = self.files().inspect(|_| progress.add(1));
+        files.all(|file| file.verify(dir).is_ok())
+    }
+
     /// Loads the tree as the server with this configuration would.
     fn load_for(&self, config: &Config, dir: &Path, target: Target) -> Result<(Tree, Summary)> {
         let mut bare = Tree::bare(config.extended_types_enabled);
@@ -293,7 +306,7 @@ impl Plan<'_> {
         as_root(|| self.load(dir, target, storage_config(config).limits, bare))
     }
 
-    /// Verifies the files, and loads them into `bare`.
+    /// Loads the files into `bare`. The caller has verified them.
     fn load(
         &self,
         dir: &Path,
@@ -302,8 +315,7 @@ impl Plan<'_> {
         bare: Tree,
     ) -> Result<(Tree, Summary)> {
         let _progress = Progress::new("reading the backup", 0);
-        let logs = self.segments.iter().map(|segment| &segment.file);
-        let paths = verify_files(dir, std::iter::once(&self.base.file).chain(logs).collect())?;
+        let paths = Vec::from_iter(self.files().map(|file| dir.join(&file.name)));
 
         let zxid = self.base.zxid;
         let log = LogFiles::of(paths[1..].to_vec(), zxid, limits.field_bytes_max);
@@ -327,18 +339,33 @@ impl Plan<'_> {
     }
 }
 
-fn verify_files(dir: &Path, files: Vec<&SealedFile>) -> Result<Vec<PathBuf>> {
-    let progress = Progress::new("checking files", files.len() as u64);
-    let paths = files.iter().map(|file| file.verify(dir));
-    paths.inspect(|_| progress.add(1)).collect()
+/// Plans a restore from files whose checksums match. Usually this reads only the files of the plan.
+/// If that is not enough, it reads all, so that an older snapshot can stand in for a damaged one,
+/// and so that an error names a zxid that can really be restored.
+fn verified_plan(dir: &Path, manifest: &Manifest, target: Target) -> Result<Plan> {
+    let contents = Contents::check(dir, manifest.clone(), Check::Size);
+    // No checksum can bring a target into a backup that has never had it.
+    if contents.defects.is_empty() {
+        plan(&contents, target)?;
+    }
+    if let Ok(plan) = exact_plan(dir, &contents, target)
+        && plan.is_intact(dir)
+    {
+        contents.warn_of_defects();
+        return Ok(plan);
+    }
+
+    let contents = Contents::check(dir, contents.listed, Check::Checksum);
+    contents.warn_of_defects();
+    exact_plan(dir, &contents, target)
 }
 
 /// Like [`plan`], but looks up `--time` and `--before` in the log.
-fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<Plan<'a>> {
-    let rough = plan(manifest, target)?;
+fn exact_plan(dir: &Path, contents: &Contents, target: Target) -> Result<Plan> {
+    let rough = plan(contents, target)?;
     let up_to = match target {
         Target::End | Target::Zxid(_) => return Ok(rough),
-        Target::Time(time) => zxid_at(dir, manifest, &rough, time)?,
+        Target::Time(time) => zxid_at(dir, &contents.usable, &rough, time)?,
         Target::Before(zxid) => {
             let _progress = Progress::new("finding the transaction in the log", 0);
             let after = rough.base.zxid;
@@ -347,16 +374,16 @@ fn exact_plan<'a>(dir: &Path, manifest: &'a Manifest, target: Target) -> Result<
     };
 
     if up_to < rough.base.zxid {
-        return Ok(plan(manifest, Target::Zxid(up_to))?);
+        return Ok(plan(contents, Target::Zxid(up_to))?);
     }
     Ok(Plan { up_to, ..rough })
 }
 
 /// The zxid at `time`. Reads the log before the plan's snapshot too, because a slow clock may have
 /// dated that snapshot.
-fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> Result<Zxid> {
+fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan, time: WallTime) -> Result<Zxid> {
     let _progress = Progress::new("finding the time in the log", 0);
-    let scan = |search: &mut MomentSearch, segments: &[&Segment], after, up_to| -> Result<()> {
+    let scan = |search: &mut MomentSearch, segments: &[Segment], after, up_to| -> Result<()> {
         let mut log = log_of(dir, segments, after);
         while let Some((_, txn)) = log.next()?.filter(|(zxid, _)| *zxid <= up_to) {
             search.txn(&jute::from_slice(&txn)?);
@@ -364,7 +391,7 @@ fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> 
         Ok(())
     };
 
-    let base = plan.base;
+    let base = &plan.base;
     let mut search = MomentSearch::new(time);
     let mut reached = Zxid::ZERO;
     let segments = manifest.segments.iter();
@@ -375,7 +402,7 @@ fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> 
 
         // The restore does not need these files, so they may be damaged or archived.
         let after = segment.after.max(reached);
-        if scan(&mut search, &[segment], after, base.zxid).is_ok() {
+        if scan(&mut search, std::slice::from_ref(segment), after, base.zxid).is_ok() {
             reached = reached.max(segment.last);
         }
     }
@@ -386,7 +413,7 @@ fn zxid_at(dir: &Path, manifest: &Manifest, plan: &Plan<'_>, time: WallTime) -> 
 }
 
 /// The transactions of these segments that follow `after`. Verifies no file.
-fn log_of(dir: &Path, segments: &[&Segment], after: Zxid) -> LogFiles {
+fn log_of(dir: &Path, segments: &[Segment], after: Zxid) -> LogFiles {
     let paths = segments.iter().map(|segment| dir.join(&segment.file.name));
     LogFiles::of(paths.collect(), after, FOREIGN_LIMITS.field_bytes_max)
 }
@@ -397,34 +424,32 @@ fn read(dir: &Path) -> Result<Manifest> {
         bail!("{file} is a file: name a directory that `ferrokeeper backup` has written");
     }
     let found = Manifest::read(dir)?;
-    found.ok_or_else(|| Error::failed(format!("there is no backup in {}", dir.display())))
+    found.ok_or_else(|| {
+        Error::failed(format!(
+            "there is no backup in {}: it has no MANIFEST. In a copy from a bucket, name the directory of one prefix",
+            dir.display()
+        ))
+    })
 }
 
-/// Verifies every file of a backup. Returns lines that describe what can be restored.
-pub fn verify(dir: &Path) -> Result<Vec<String>> {
-    let manifest = read(dir)?;
-    let files = verify_files(dir, manifest.files().collect())?.len();
-    let bytes: u64 = manifest.files().map(|file| file.bytes).sum();
-
+/// Lines that describe the verified files, and what they can restore.
+fn describe(contents: &Contents) -> Vec<String> {
+    let usable = &contents.usable;
     let mut lines = vec![format!(
         "verified: the checksums of {} ({}) match",
-        text::count(files as u64, "file"),
-        text::bytes(bytes)
+        text::count(usable.files().count() as u64, "file"),
+        text::bytes(usable.files().map(|file| file.bytes).sum())
     )];
-    for base in &manifest.bases {
-        let (last, _) = manifest.reached(base.zxid);
-        let zxids = if last == base.zxid {
-            format!("zxid {last}")
-        } else {
-            format!("any zxid from {} to {last}", base.zxid)
-        };
+
+    for base in &usable.bases {
+        let zxids = describe_zxids(&(base.zxid..=usable.reached(base.zxid).0));
         lines.push(format!(
             "you can restore {zxids} (snapshot taken {})",
             base.taken_at
         ));
     }
-    lines.push(times(&manifest));
-    Ok(lines)
+    lines.push(times(contents));
+    lines
 }
 
 #[cfg(test)]
@@ -436,12 +461,18 @@ mod tests {
     use storage::java::LogWriter;
 
     use super::*;
+    use crate::files::backup::manifest::FileState;
+
+    fn plan(manifest: &Manifest, target: Target) -> Result<Plan, String> {
+        super::plan(&Contents::kept(manifest.clone()), target)
+    }
 
     fn manifest() -> Manifest {
         let file = SealedFile {
             name: "version-2/any".to_owned(),
             bytes: 1,
             sha256: String::new(),
+            state: FileState::Kept,
         };
         let base = |zxid, ms| Base {
             zxid,
@@ -456,6 +487,7 @@ mod tests {
             file: file.clone(),
         };
         Manifest {
+            id: None,
             bases: vec![base(Zxid(5), 100), base(Zxid(20), 300)],
             segments: vec![
                 segment(Zxid(5), Zxid(8), 90),
@@ -483,7 +515,7 @@ mod tests {
             assert!(
                 at(Zxid(zxid))
                     .unwrap_err()
-                    .ends_with("zxids from 0x5 to 0x14")
+                    .ends_with("any zxid from 0x5 to 0x14")
             );
         }
         let first = Manifest {
@@ -536,7 +568,8 @@ mod tests {
         manifest.segments[0].file.name = "version-2/log.6".to_owned();
         let found = || {
             let target = Target::Time(WallTime::from_millis(350));
-            exact_plan(dir.path(), &manifest, target).map(|plan| (plan.base.zxid.0, plan.up_to.0))
+            exact_plan(dir.path(), &Contents::kept(manifest.clone()), target)
+                .map(|plan| (plan.base.zxid.0, plan.up_to.0))
         };
         let with_log = |times: [i64; 3]| {
             let mut log = LogWriter::create(dir.path(), Zxid(6)).unwrap();

@@ -10,11 +10,12 @@ use client::tls::ClientTls;
 use config::Config;
 use serde_json::{Value, json};
 
+use super::contents::{Check, Contents, Span};
 use super::local::LocalServer;
 use super::manifest::Manifest;
 use super::remote::RemoteServer;
 use super::retention::{Deleted, Retention};
-use super::{BackupSummary, OnGap, RunOptions};
+use super::{BackupSummary, OnGap, RunOptions, rotation};
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result};
 use crate::common::progress::note;
@@ -28,7 +29,11 @@ Examples:
   ferrokeeper backup --server zk1:2181 /backups/zk --keep 7d   from any machine, as the super user
   ferrokeeper backup zoo.cfg /backups/zk                       on the server's machine, whether the server runs or not
 
-Exit codes: 0 backed up, 1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
+Each run checks that the files of earlier runs exist and have their sizes. If one that a restore
+needs does not, the run takes a new snapshot. Only --verify finds changed bytes.
+
+Exit codes: 0 the backup can be restored up to the zxid that is printed,
+1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
 
 #[derive(Debug, PartialEq, Args)]
 #[command(
@@ -48,8 +53,13 @@ pub struct BackupArgs {
     /// Save the whole tree again, so that a restore has less of the log to replay
     #[arg(long)]
     full: bool,
-    /// If the server has another history, as after a recovery that lost writes, rename the backup
-    /// to DIR.1 (or .2, ...) and start a new one
+    /// Also check the checksums of all earlier files, and take a new snapshot if a restore needs
+    /// one that is damaged
+    #[arg(long)]
+    verify: bool,
+    /// If the server has another history, as after a restore or a loss of its data, rename the
+    /// backup to DIR.1 (or .2, ...) and start a new one. Each run then warns, until you delete the
+    /// file HISTORY_CHANGED there
     #[arg(long)]
     rotate: bool,
     #[command(flatten)]
@@ -91,6 +101,11 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         whole,
         may_rotate: arguments.rotate,
         on_gap: OnGap::Snapshot,
+        check: if arguments.verify {
+            Check::Checksum
+        } else {
+            Check::Size
+        },
     };
 
     let summary = match file {
@@ -122,7 +137,24 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         let size = text::bytes(deleted.bytes);
         text += &format!("\ndeleted: {files} ({size}) that --keep no longer needs");
     }
-    arguments.remote.output.print(text, json(&summary, deleted))
+
+    let contents = Contents::kept(Manifest::read(dir)?.unwrap_or_default());
+    text += &format!("\nyou can restore {}", contents.zxids());
+    if let Some(times) = contents.times() {
+        text += &format!(", or {times}");
+    }
+
+    let markers = rotation::renew_markers(dir)?;
+    for marker in &markers {
+        note(format!(
+            "warning: the history has changed, so the ensemble may have lost data. When you have checked that, delete \
+             {}. See `ferrokeeper help backups the-history-has-changed`",
+            marker.display()
+        ));
+    }
+
+    let json = json(&summary, deleted, &contents, !markers.is_empty());
+    arguments.remote.output.print(text, json)
 }
 
 /// The TLS options, if the server has no plaintext port. Unusable options do not prevent a backup
@@ -139,7 +171,12 @@ fn client_tls(
     tls.inspect_err(|e| note(format!("warning: {e}"))).ok()?
 }
 
-fn json(summary: &BackupSummary, deleted: Deleted) -> Value {
+fn json(
+    summary: &BackupSummary,
+    deleted: Deleted,
+    contents: &Contents,
+    has_history_changed: bool,
+) -> Value {
     let snapshot = summary
         .base
         .map(|(zxid, nodes)| json!({ "zxid": zxid.to_string(), "znodes": nodes }));
@@ -151,5 +188,17 @@ fn json(summary: &BackupSummary, deleted: Deleted) -> Value {
         "left_out": summary.left_out,
         "deleted_files": deleted.files,
         "deleted_bytes": deleted.bytes,
+        "restorable": Vec::from_iter(contents.spans().iter().map(span_json)),
+        "history_changed": has_history_changed,
+    })
+}
+
+fn span_json(span: &Span) -> Value {
+    let times = Some(&span.times).filter(|times| !times.is_empty());
+    json!({
+        "first_zxid": span.zxids.start().to_string(),
+        "last_zxid": span.zxids.end().to_string(),
+        "since_unix_ms": times.map(|times| times.start()),
+        "until_unix_ms": times.map(|times| times.end()),
     })
 }

@@ -16,6 +16,7 @@ use server::storage_config;
 use storage::view::View;
 use storage::{LogReader, StorageConfig, StorageError, java};
 
+use super::replay::apply;
 use super::source::{EachTxn, Extent, Snapshot, Source};
 use super::{count_after, logged_at};
 use crate::common::error::{Result, bail};
@@ -184,10 +185,23 @@ impl Source for LocalServer<'_> {
         Ok(tree.digest_sum().map(|sum| (tree.last_zxid(), sum)))
     }
 
-    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
+    fn write_snapshot(
+        &self,
+        to: &Path,
+        oldest: Zxid,
+        has: &dyn Fn(Zxid) -> bool,
+    ) -> Result<Snapshot> {
         let mut tree = self.owner.run(|| first_tree(&self.view))?;
         if !self.config.tree_digest_enabled {
             tree = tree.without_digest();
+        }
+
+        // The server's state may be many transactions behind its log.
+        let up_to = oldest.min(self.extent()?.committed);
+        if tree.last_zxid() < up_to {
+            self.read_log(tree.last_zxid(), up_to, &mut |zxid, txn| {
+                apply(&mut tree, zxid, txn)
+            })?;
         }
 
         let zxid = tree.last_zxid();

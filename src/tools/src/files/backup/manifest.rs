@@ -8,7 +8,23 @@
 //! until <ms>
 //! end <sha256 of all above>
 //! ```
+//!
+//! A second file, the notes, has the backup's id, and names the files that the directory should no
+//! longer have:
+//!
+//! ```text
+//! id <when the backup began, and a random number>
+//! lost <sha256> <file>
+//! expired <sha256> <file>
+//! ```
+//!
+//! The notes are separate so that 0.5.0, which refuses unknown lines, can continue a backup after a
+//! rollback. A restore does not depend on them. Without them, expired files count as missing, and
+//! the next run gives the backup a new id, so the backup job starts a new prefix.
+//!
+//! The backup job, `docker/helm/backup-job.sh`, reads both files.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -24,6 +40,19 @@ pub(crate) const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
 const BYTES_MAX: u64 = 64 << 20;
 const FIRST_LINE: &str = "ferrokeeper-backup 1";
+const NOTES: &str = "MANIFEST.notes";
+
+/// Whether the backup's directory should have a file. The manifest also lists files that are gone,
+/// because a copy of the backup may still have them, and can then restore from them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileState {
+    Kept,
+    /// A run has found the file missing or damaged, and has reported that. The file expires like
+    /// any other.
+    Lost,
+    /// `--keep` deletes the file. Its line stays until the next files expire.
+    Expired,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SealedFile {
@@ -31,6 +60,7 @@ pub(crate) struct SealedFile {
     pub name: String,
     pub bytes: u64,
     pub sha256: String,
+    pub state: FileState,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +84,9 @@ pub(crate) struct Segment {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Manifest {
+    /// Tells this backup from all others, such as `20270109T105500Z-3f9a1c2b`. The backup job
+    /// uploads to a prefix of this name. `None` until this version writes the manifest.
+    pub id: Option<String>,
     pub bases: Vec<Base>,
     pub segments: Vec<Segment>,
     /// The backup includes every change up to this time. 0 if the manifest has no `until` line.
@@ -71,10 +104,7 @@ impl Manifest {
 
     /// `None` if there is no backup in that directory.
     pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>> {
-        Manifest::read_file(&dir.join(FILE))
-    }
-
-    pub(crate) fn read_file(path: &Path) -> Result<Option<Manifest>> {
+        let path = &dir.join(FILE);
         let failed = in_file(path);
         let file = match File::open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -86,21 +116,53 @@ impl Manifest {
         read.map_err(failed)?;
 
         let text = String::from_utf8_lossy(&content);
-        let parsed = parse(&text).map_err(|why| format!("{} is damaged: {why}", path.display()))?;
+        let mut parsed =
+            parse(&text).map_err(|why| format!("{} is damaged: {why}", path.display()))?;
+
+        let notes = dir.join(NOTES);
+        let content = atomic_file::read(&notes).map_err(in_file(&notes))?;
+        parsed.apply_notes(&String::from_utf8_lossy_owned(content.unwrap_or_default()));
         Ok(Some(parsed))
     }
 
-    /// Replaces the manifest atomically. Durable on return.
-    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
+    /// Replaces the manifest and then the notes, each atomically, and gives the backup an id if it
+    /// has none. Durable on return.
+    pub(crate) fn write(&mut self, dir: &Path) -> io::Result<()> {
+        if self.id.is_none() {
+            let began = WallTime::now().utc("%Y%m%dT%H%M%SZ");
+            self.id = Some(format!("{began}-{:08x}", getrandom::u32()?));
+        }
+
         let text = self.text();
         if text.len() as u64 > BYTES_MAX {
             let why = "the backup has too many parts: start a new backup";
             return Err(io::Error::other(why));
         }
-        atomic_file::replace(&dir.join(FILE), text.as_bytes())
+        atomic_file::replace(&dir.join(FILE), text.as_bytes())?;
+        atomic_file::replace(&dir.join(NOTES), self.notes().as_bytes())
     }
 
-    pub(crate) fn text(&self) -> String {
+    fn notes(&self) -> String {
+        let id = self.id.iter().map(|id| format!("id {id}"));
+        let gone = self.files().filter_map(|file| file.note(file.state));
+        id.chain(gone).map(|line| line + "\n").collect()
+    }
+
+    fn apply_notes(&mut self, notes: &str) {
+        let lines: BTreeSet<&str> = notes.lines().collect();
+        let id = lines.iter().find_map(|line| line.strip_prefix("id "));
+        self.id = id.map(str::to_owned);
+
+        for file in self.files_mut() {
+            let is_noted = |state: &_| file.note(*state).is_some_and(|note| lines.contains(&*note));
+            let noted = [FileState::Lost, FileState::Expired]
+                .into_iter()
+                .find(is_noted);
+            file.state = noted.unwrap_or(FileState::Kept);
+        }
+    }
+
+    fn text(&self) -> String {
         let mut text = format!("{FIRST_LINE}\n");
         for base in &self.bases {
             let zxid = base.zxid;
@@ -126,6 +188,19 @@ impl Manifest {
     pub(crate) fn files(&self) -> impl Iterator<Item = &SealedFile> {
         let bases = self.bases.iter().map(|base| &base.file);
         bases.chain(self.segments.iter().map(|segment| &segment.file))
+    }
+
+    pub(crate) fn files_mut(&mut self) -> impl Iterator<Item = &mut SealedFile> {
+        let bases = self.bases.iter_mut().map(|base| &mut base.file);
+        bases.chain(self.segments.iter_mut().map(|segment| &mut segment.file))
+    }
+
+    /// This manifest with only the files that `is_wanted` accepts.
+    pub(crate) fn filter(&self, mut is_wanted: impl FnMut(&SealedFile) -> bool) -> Manifest {
+        let mut part = self.clone();
+        part.bases.retain(|base| is_wanted(&base.file));
+        part.segments.retain(|segment| is_wanted(&segment.file));
+        part
     }
 
     /// The last transaction in the backup.
@@ -160,7 +235,7 @@ impl Manifest {
         reached
     }
 
-    /// The segments from `zxid` to `up_to`. `None` if there is a gap.
+    /// The segments from `zxid` to `up_to`. `None` if one is missing.
     pub(crate) fn chain(&self, zxid: Zxid, up_to: Zxid) -> Option<Vec<&Segment>> {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| (segment.after, std::cmp::Reverse(segment.last)));
@@ -177,7 +252,7 @@ impl Manifest {
             chain.push(segment);
             at = segment.last;
         }
-        Some(chain)
+        (at >= up_to).then_some(chain)
     }
 }
 
@@ -188,19 +263,34 @@ impl SealedFile {
             name,
             bytes,
             sha256,
+            state: FileState::Kept,
         })
+    }
+
+    pub(crate) fn is_kept(&self) -> bool {
+        self.state == FileState::Kept
+    }
+
+    /// Checks that the file exists and has its size, without reading it.
+    pub(crate) fn check_size(&self, dir: &Path) -> Result<()> {
+        let path = dir.join(&self.name);
+        let shown = path.display();
+        match path.metadata().map(|file| file.len()) {
+            Ok(bytes) if bytes == self.bytes => Ok(()),
+            Ok(bytes) => bail!("{shown} has {bytes} bytes instead of {}", self.bytes),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => bail!("{shown} is missing"),
+            Err(e) => bail!("{shown}: {e}"),
+        }
     }
 
     /// Checks that the file is unchanged.
     pub(crate) fn verify(&self, dir: &Path) -> Result<PathBuf> {
-        let path = dir.join(&self.name);
-        let shown = path.display();
-        let (bytes, sha256) = sum(&path).map_err(in_file(&path))?;
+        self.check_size(dir)?;
 
-        if bytes != self.bytes {
-            bail!("{shown} has {bytes} bytes instead of {}", self.bytes);
-        }
+        let path = dir.join(&self.name);
+        let (_, sha256) = sum(&path).map_err(in_file(&path))?;
         if sha256 != self.sha256 {
+            let shown = path.display();
             bail!("{shown} is damaged: its checksum does not match the manifest");
         }
         Ok(path)
@@ -208,6 +298,16 @@ impl SealedFile {
 
     fn text(&self) -> String {
         format!("{} {} {}", self.bytes, self.sha256, self.name)
+    }
+
+    /// The line of the notes that gives this file the state.
+    fn note(&self, state: FileState) -> Option<String> {
+        let word = match state {
+            FileState::Kept => return None,
+            FileState::Lost => "lost",
+            FileState::Expired => "expired",
+        };
+        Some(format!("{word} {} {}", self.sha256, self.name))
     }
 }
 
@@ -285,6 +385,7 @@ fn file(bytes: &str, sha256: &str, name: &str) -> Option<SealedFile> {
         name: name.to_owned(),
         bytes: bytes.parse().ok()?,
         sha256: sha256.to_owned(),
+        state: FileState::Kept,
     })
 }
 
@@ -298,6 +399,7 @@ mod tests {
             name: name.to_owned(),
             bytes: 7,
             sha256: "ab".to_owned(),
+            state: FileState::Kept,
         }
     }
 
@@ -313,6 +415,7 @@ mod tests {
 
     fn manifest() -> Manifest {
         Manifest {
+            id: None,
             bases: vec![Base {
                 zxid: Zxid(5),
                 taken_at: WallTime::from_millis(9),
@@ -336,6 +439,22 @@ mod tests {
         for cut in 0..text.len() - 1 {
             assert!(parse(&text[..cut]).is_err(), "{cut}");
         }
+    }
+
+    #[test]
+    fn notes_apply_only_to_the_files_that_they_were_written_for() {
+        let mut noted = manifest();
+        noted.id = Some("first".to_owned());
+        noted.bases[0].file.state = FileState::Lost;
+        noted.segments[0].file.state = FileState::Expired;
+        let mut read = parse(&noted.text()).unwrap();
+        assert_eq!(read, manifest());
+        read.apply_notes(&noted.notes());
+        assert_eq!(read, noted);
+
+        read.bases[0].file.sha256 = "written-again".to_owned();
+        read.apply_notes(&noted.notes());
+        assert_eq!(read.bases[0].file.state, FileState::Kept);
     }
 
     #[test]
@@ -373,6 +492,7 @@ mod tests {
         assert_eq!(ends(manifest.chain(Zxid(5), Zxid(5))), Some(vec![]));
         assert_eq!(ends(manifest.chain(Zxid(10), Zxid(20))), Some(vec![20]));
         assert_eq!(ends(manifest.chain(Zxid(3), Zxid(20))), None);
+        assert_eq!(ends(manifest.chain(Zxid(5), Zxid(21))), None);
         manifest.segments.push(segment(21, 30));
         assert_eq!(ends(manifest.chain(Zxid(5), Zxid(30))), None);
     }

@@ -6,18 +6,31 @@
 //! incremental and add only the new log entries, unless the server has purged some of them.
 //! `restore` creates a new server's data from a backup, as of any transaction in the backup. Java
 //! has no such tool: operators copy the files by hand.
+//!
+//! These rules make a backup survive a crash, a job that deletes old files, and a copy that is
+//! interrupted:
+//!
+//! 1. A snapshot or a log is written once, and is complete before the manifest lists it. Only a
+//!    snapshot that is missing or damaged may be written again.
+//! 2. The manifest is replaced atomically. A file is marked as expired before it is deleted.
+//! 3. Each run compares the directory with the manifest, and marks what is missing or damaged as
+//!    lost. If the end of the backup is then out of reach, the run takes a new snapshot.
+//! 4. The lines of lost and expired files stay for a while, so a newer manifest still describes the
+//!    files of an older copy.
+//! 5. A restore uses exactly the files that match the manifest: see [`contents`].
 
 pub(crate) mod command;
+pub(super) mod contents;
 mod local;
 pub(super) mod manifest;
 mod members;
 mod remote;
 pub(crate) mod replay;
 mod retention;
+mod rotation;
 mod source;
 
 use std::fs::{self, File, TryLockError};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -25,9 +38,10 @@ use base::atomic_file;
 use base::ids::Zxid;
 use base::time::WallTime;
 use config::Config;
+use contents::{Check, Contents};
 use datatree::tree::Tree;
 use local::LocalServer;
-use manifest::{Base, Manifest, SealedFile, Segment};
+use manifest::{Base, FileState, Manifest, SealedFile, Segment};
 use proto::additions::identity::EnsembleId;
 use proto::txn::TxnHeader;
 use replay::apply;
@@ -120,6 +134,8 @@ struct RunOptions {
     /// [`Error::OtherHistory`].
     may_rotate: bool,
     on_gap: OnGap,
+    /// How the files of earlier runs are checked.
+    check: Check,
 }
 
 /// What a run does if the server lacks some of the log since the last run.
@@ -145,7 +161,7 @@ fn take_from(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Bac
     let _lock = lock_directory(dir)?;
     match extend(source, dir, options) {
         Err(Error::OtherHistory(why)) if options.may_rotate => {
-            rotate(dir, &why)?;
+            rotation::rotate(dir, &why)?;
             take_from(source, dir, options)
         }
         result => result,
@@ -187,6 +203,8 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         written.map_err(in_file(dir))?;
     }
 
+    run.mark_lost_files(options.check);
+
     let mut gap = false;
     if let Some(had) = had {
         // The log comes first: the server may purge its log while the snapshot is copied.
@@ -197,7 +215,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
     }
 
     let mut base = None;
-    if whole || gap || had.is_none() {
+    if whole || gap || !Contents::kept(run.manifest.clone()).reaches_end() {
         let staging = Staging::begin(dir)?;
         let last = run.manifest.last_zxid();
         let (zxid, nodes) = run.stage_snapshot(&staging)?;
@@ -218,6 +236,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         gap |= !run.add_log(staging, after)? && had.is_some();
     }
 
+    run.check_restorable()?;
     Ok(BackupSummary {
         base,
         txns: run.txns,
@@ -225,47 +244,6 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
         gap,
         left_out: 0,
     })
-}
-
-/// Renames a backup that the server's history does not continue, so that a new backup can start in
-/// `dir`.
-fn rotate(dir: &Path, why: &str) -> Result<()> {
-    let renamed = rename_to_next_number(dir).map_err(|error| {
-        format!(
-            "{why}, and {} cannot be renamed: {error}. Use another directory",
-            dir.display()
-        )
-    })?;
-
-    note(format!(
-        "warning: this server has another history, because {why}. The old backup is now {old}, and a new one begins. \
-         Unless you have just restored or recovered the ensemble, it may have lost its data: compare its tree with \
-         `ferrokeeper tree dump / --from {old}`",
-        old = renamed.display()
-    ));
-    Ok(())
-}
-
-/// Renames `DIR` to `DIR.N`, with a higher number than any beside it, and creates `DIR` again, to
-/// which a link may point.
-fn rename_to_next_number(dir: &Path) -> io::Result<PathBuf> {
-    let dir = dir.canonicalize()?;
-    let mut highest = 0;
-    for entry in fs::read_dir(dir.join(".."))? {
-        let path = entry?.path();
-        if path.file_stem() == dir.file_name() {
-            let number = path
-                .extension()
-                .and_then(|text| text.to_str()?.parse::<u32>().ok());
-            highest = highest.max(number.map_or(0, u64::from));
-        }
-    }
-
-    let renamed = dir.with_added_extension((highest + 1).to_string());
-    fs::rename(&dir, &renamed)?;
-    fs::DirBuilder::new().mode(0o700).create(&dir)?;
-    atomic_file::sync_parent(&dir)?;
-    Ok(renamed)
 }
 
 /// One run of `backup`, which holds the directory's lock.
@@ -277,15 +255,55 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Compares the directory with the manifest, and says what can no longer be restored.
+    fn mark_lost_files(&mut self, check: Check) {
+        let before = Contents::kept(self.manifest.clone()).spans();
+        let found = Contents::check(self.dir, self.manifest.clone(), check);
+        found.warn_of_defects();
+        self.manifest = found.into_marked_manifest();
+
+        let after = Contents::kept(self.manifest.clone()).spans();
+        for loss in contents::describe_losses(&before, &after) {
+            note(format!(
+                "warning: this directory can no longer restore {loss}. Check the disk, and any job that deletes old \
+                 files"
+            ));
+        }
+    }
+
+    /// Checks the promise of exit code 0, that the end of the backup can be restored.
+    fn check_restorable(&self) -> Result<()> {
+        let found = Contents::check(self.dir, self.manifest.clone(), Check::Size);
+        // A damaged file may have the right size, so the states count too.
+        let found = Contents::kept(found.into_marked_manifest());
+        if !found.reaches_end() {
+            bail!(
+                "files of this backup are missing or damaged, and no snapshot replaces them yet. You can restore {}. \
+                 Back up again, from a member that serves",
+                found.zxids()
+            );
+        }
+        Ok(())
+    }
+
     /// Returns the snapshot's zxid and node count.
     fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize)> {
         // Keep an existing file: if this run replaced it and were then interrupted, the manifest
         // would no longer match.
         let has = |zxid: Zxid| {
             let had = self.manifest.bases.iter().find(|base| base.zxid == zxid);
-            had.is_some_and(|base| base.file.verify(self.dir).is_ok())
+            let kept = had.filter(|base| base.file.is_kept());
+            kept.is_some_and(|base| base.file.verify(self.dir).is_ok())
         };
-        let snapshot = self.source.write_snapshot(staging.dir(), &has)?;
+        // After a loss the snapshot must be as new as the backup. An older one could need a lost
+        // log, or take the name of a lost snapshot that a bucket still has.
+        let has_lost = self.manifest.files().any(|f| f.state == FileState::Lost);
+        let oldest = if has_lost {
+            self.manifest.last_zxid()
+        } else {
+            Zxid::ZERO
+        };
+        let snapshot = self.source.write_snapshot(staging.dir(), oldest, &has)?;
 
         let name = snapshot_name(snapshot.zxid);
         if files(staging.dir()).join(&name).exists() {
@@ -872,6 +890,67 @@ mod tests {
     }
 
     #[test]
+    fn missing_or_damaged_file_is_replaced_by_a_snapshot() {
+        let txns = golden_txns();
+        let harms: [(fn(&Path), _); _] = [
+            (|path| fs::remove_file(path).unwrap(), Check::Size),
+            (|path| fs::write(path, "short").unwrap(), Check::Size),
+            (
+                |path| fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap(),
+                Check::Checksum,
+            ),
+        ];
+        for (harm, check) in harms {
+            for name in [
+                format!("snapshot.{:x}", txns[2].0),
+                format!("log.{:x}", txns[5].0),
+            ] {
+                let [from, to, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+                let source = installed(from.path(), &txns[..5], 3);
+                take(&source, to.path(), false).unwrap();
+                append(&source, &txns[5..7]);
+                take(&source, to.path(), false).unwrap();
+                harm(&files(to.path()).join(&name));
+
+                append(&source, &txns[7..9]);
+                let server = LocalServer::open(&source, None, Owner::default()).unwrap();
+                let options = RunOptions {
+                    check,
+                    ..RunOptions::default()
+                };
+                let base = || take_from(&server, to.path(), options).unwrap().base;
+                assert_eq!(base().unwrap().0, txns[8].0, "{name}");
+                assert_eq!(base(), None, "{name}");
+
+                let mut config = config(new.path());
+                config.extended_types_enabled = true;
+                let restored = restore(&config, to.path(), Target::End).unwrap();
+                assert_eq!((restored.last, restored.mismatches), (txns[8].0, 0));
+            }
+        }
+    }
+
+    /// The member does not know that the lost log was committed, so it has no snapshot after it.
+    #[test]
+    fn run_fails_if_it_cannot_replace_a_lost_file() {
+        let [old, new, to] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let txns = golden_txns();
+        take(&installed(old.path(), &txns[..8], 5), to.path(), false).unwrap();
+        let log = Manifest::read(to.path())
+            .unwrap()
+            .unwrap()
+            .segments
+            .remove(0);
+        fs::remove_file(to.path().join(log.file.name)).unwrap();
+
+        let mut member = server(new.path(), &txns[..5]);
+        member.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+        append(&member, &txns[5..8]);
+        let refused = take(&member, to.path(), false).unwrap_err().to_string();
+        assert!(refused.contains("no snapshot replaces them"), "{refused}");
+    }
+
+    #[test]
     fn log_gap_forces_new_snapshot() {
         let txns = golden_txns();
         // The backup's last transaction, the next one, or a later one.
@@ -912,8 +991,13 @@ mod tests {
             self.0.digest()
         }
 
-        fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
-            self.0.write_snapshot(to, has)
+        fn write_snapshot(
+            &self,
+            to: &Path,
+            oldest: Zxid,
+            has: &dyn Fn(Zxid) -> bool,
+        ) -> Result<Snapshot> {
+            self.0.write_snapshot(to, oldest, has)
         }
     }
 

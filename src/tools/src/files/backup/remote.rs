@@ -215,7 +215,8 @@ impl Source for RemoteServer {
         Ok(position.has_digest.then_some(digest))
     }
 
-    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
+    /// The server's snapshot has all that was committed when it was asked for.
+    fn write_snapshot(&self, to: &Path, _: Zxid, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
 
         // This machine's clock may be behind. The time must not precede the snapshot's last

@@ -3,7 +3,6 @@
 //! A restore starts from a snapshot, so the log can only be deleted up to one, and new snapshots
 //! fall due regularly.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -13,16 +12,13 @@ use base::ids::Zxid;
 use base::time::WallTime;
 
 use super::lock_directory;
-use super::manifest::{Base, Manifest};
+use super::manifest::{Base, FileState, Manifest};
 use crate::common::error::{Result, bail, in_file};
 use crate::common::progress::Progress;
 
 /// More snapshots per period would cost their own space, and save that of the log before the
 /// period.
 const SNAPSHOTS_PER_PERIOD: u32 = 2;
-/// The manifest from before a deletion, until the deletion is complete. Only files that a manifest
-/// once listed are ever deleted, because the directory may hold files of others.
-const PREVIOUS: &str = "MANIFEST.previous";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
@@ -38,7 +34,8 @@ pub(super) struct Deleted {
 
 impl Retention {
     pub(crate) fn is_snapshot_due(self, manifest: &Manifest) -> bool {
-        let newest = manifest.bases.iter().max_by_key(|base| base.zxid);
+        let kept = manifest.bases.iter().filter(|base| base.file.is_kept());
+        let newest = kept.max_by_key(|base| base.zxid);
         let outdated = newest.filter(|base| base.zxid < manifest.last_zxid());
         outdated.is_some_and(|base| self.now >= base.taken_at + self.period / SNAPSHOTS_PER_PERIOD)
     }
@@ -48,62 +45,75 @@ impl Retention {
     fn oldest_needed(self, manifest: &Manifest) -> Option<&Base> {
         // While backups make no progress, as on a member without a quorum, nothing more expires.
         let begin = self.now.min(manifest.reached_at()) - self.period;
-        let before = manifest.bases.iter().filter(|base| base.taken_at <= begin);
+
+        // Files normally expire only in favour of a snapshot that still exists. A lost one counts
+        // if no older one is left, because the files before it would otherwise stay in a bucket for
+        // ever.
+        let kept = manifest.bases.iter().filter(|base| base.file.is_kept());
+        let first_kept = kept.map(|base| base.zxid).min()?;
+        let may_replace = |base: &&Base| match base.file.state {
+            FileState::Kept => true,
+            FileState::Lost => base.zxid < first_kept,
+            FileState::Expired => false,
+        };
+
+        let before = manifest.bases.iter().filter(may_replace);
+        let before = before.filter(|base| base.taken_at <= begin);
         before.max_by_key(|base| base.zxid)
     }
 
-    /// After a crash at any point the manifest lists only files that exist, and the next call
-    /// finishes the work.
+    /// Marks files as expired in the manifest, and then deletes them. After a crash at any point,
+    /// the next call finishes the work.
     pub(crate) fn prune(self, dir: &Path) -> Result<Deleted> {
         let _lock = lock_directory(dir)?;
         let _progress = Progress::new("deleting old files", 0);
         let manifest = Manifest::read(dir)?.unwrap_or_default();
 
-        // Finish the deletion of an interrupted run first, because this run may replace the
-        // previous manifest.
+        // Finish the deletion of an interrupted run first, because this run may drop those lines.
         let mut deleted = Deleted::default();
-        delete_unlisted(dir, &manifest, &mut deleted)?;
+        delete_expired(dir, &manifest, &mut deleted)?;
 
-        let Some(oldest) = self.oldest_needed(&manifest) else {
-            return Ok(deleted);
-        };
-        let kept = from_snapshot(&manifest, oldest.zxid);
-        if kept != manifest {
+        if let Some(oldest) = self.oldest_needed(&manifest)
+            && let Some(mut next) = expire_before(&manifest, oldest.zxid)
+        {
             // With older files, the times after a damaged snapshot can still be recovered.
-            if let Err(why) = oldest.file.verify(dir) {
-                bail!("the backup is written, but --keep has deleted nothing: {why}");
+            if oldest.file.is_kept()
+                && let Err(why) = oldest.file.verify(dir)
+            {
+                bail!(
+                    "the backup is written, but --keep has deleted nothing: {why}. Back up once with --verify"
+                );
             }
 
-            atomic_file::replace(&dir.join(PREVIOUS), manifest.text().as_bytes())
-                .and_then(|()| kept.write(dir))
-                .map_err(in_file(dir))?;
-            delete_unlisted(dir, &kept, &mut deleted)?;
+            next.write(dir).map_err(in_file(dir))?;
+            delete_expired(dir, &next, &mut deleted)?;
         }
 
         Ok(deleted)
     }
 }
 
-/// The part of a backup from the snapshot at `zxid` on. The snapshot's own last transaction stays,
-/// because the next run may compare histories by that transaction.
-fn from_snapshot(manifest: &Manifest, zxid: Zxid) -> Manifest {
-    let mut kept = manifest.clone();
-    kept.bases.retain(|base| base.zxid >= zxid);
-    kept.segments.retain(|segment| segment.last >= zxid);
-    kept
+/// The manifest in which all before the snapshot at `zxid` has expired, without the lines of files
+/// that have expired earlier. `None` if no file would expire. The snapshot's own last transaction
+/// stays, because the next run may compare histories by that transaction.
+fn expire_before(manifest: &Manifest, zxid: Zxid) -> Option<Manifest> {
+    let mut next = manifest.filter(|file| file.state != FileState::Expired);
+    let bases = next.bases.iter_mut().map(|b| (b.zxid, &mut b.file));
+    let logs = next.segments.iter_mut().map(|s| (s.last, &mut s.file));
+
+    let mut has_changed = false;
+    for (_, file) in bases.chain(logs).filter(|(last, _)| *last < zxid) {
+        file.state = FileState::Expired;
+        has_changed = true;
+    }
+    has_changed.then_some(next)
 }
 
-/// Deletes the files that the previous manifest lists and `current` does not, and then the previous
-/// manifest.
-fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Result<()> {
-    let previous_path = dir.join(PREVIOUS);
-    let Some(previous) = Manifest::read_file(&previous_path)? else {
-        return Ok(());
-    };
-
-    let listed: BTreeSet<&str> = current.files().map(|file| &*file.name).collect();
-    let files = previous.files();
-    for file in files.filter(|file| !listed.contains(&*file.name)) {
+/// Deletes the expired files that are still there. Only files that the manifest lists are ever
+/// deleted, because the directory may hold files of others.
+fn delete_expired(dir: &Path, manifest: &Manifest, deleted: &mut Deleted) -> Result<()> {
+    let files = manifest.files();
+    for file in files.filter(|file| file.state == FileState::Expired) {
         let path = dir.join(&file.name);
         match fs::remove_file(&path) {
             Ok(()) => {
@@ -115,9 +125,7 @@ fn delete_unlisted(dir: &Path, current: &Manifest, deleted: &mut Deleted) -> Res
         }
     }
 
-    atomic_file::sync_directory(&super::files(dir))
-        .and_then(|()| atomic_file::remove(&previous_path))
-        .map_err(in_file(dir))
+    atomic_file::sync_directory(&super::files(dir)).map_err(in_file(dir))
 }
 
 #[cfg(test)]
@@ -127,6 +135,7 @@ mod tests {
 
     use super::super::manifest::{SealedFile, Segment};
     use super::*;
+    use crate::files::backup::contents::{Check, Contents};
 
     /// A transaction every ten milliseconds, a segment every five transactions, and a snapshot at
     /// 10, 22 and 30.
@@ -149,7 +158,8 @@ mod tests {
             last_crc: 0,
             file: file("log", after + 1),
         };
-        let manifest = Manifest {
+        let mut manifest = Manifest {
+            id: None,
             bases: [10, 22, 30].map(base).into(),
             segments: (10..40).step_by(5).map(segment).collect(),
             until: WallTime::from_millis(400),
@@ -163,6 +173,22 @@ mod tests {
             period: millis(period_ms),
             now: WallTime::from_millis(400),
         }
+    }
+
+    fn checked(dir: &Path) -> Contents {
+        Contents::check(dir, Manifest::read(dir).unwrap().unwrap(), Check::Checksum)
+    }
+
+    fn assert_intact(dir: &Path) {
+        let contents = checked(dir);
+        assert_eq!(contents.defects, [""; 0]);
+        assert!(contents.reaches_end());
+    }
+
+    /// Deletes a file, and records that as the next run would.
+    fn lose(dir: &Path, name: &str) {
+        fs::remove_file(dir.join("version-2").join(name)).unwrap();
+        checked(dir).into_marked_manifest().write(dir).unwrap();
     }
 
     fn names(dir: &Path) -> String {
@@ -180,7 +206,11 @@ mod tests {
         let manifest = backup(dir.path());
         for period_ms in 0..=300 {
             let oldest = keep(period_ms).oldest_needed(&manifest).unwrap();
-            let kept = from_snapshot(&manifest, oldest.zxid);
+            let next = expire_before(&manifest, oldest.zxid);
+            let kept = next
+                .as_ref()
+                .unwrap_or(&manifest)
+                .filter(SealedFile::is_kept);
             assert!(
                 oldest.taken_at.as_millis() <= 400 - period_ms,
                 "{period_ms}"
@@ -200,7 +230,7 @@ mod tests {
         assert_eq!((deleted.files, deleted.bytes), (3, 12));
         let left = "log.1 log.21 log.26 log.31 log.36 snapshot.22 snapshot.30";
         assert_eq!(names(dir.path()), left);
-        crate::files::restore::verify(dir.path()).unwrap();
+        assert_intact(dir.path());
     }
 
     #[test]
@@ -215,21 +245,39 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_deletion_is_finished_only_if_the_manifest_was_replaced() {
-        for (oldest, files) in [(10, 0), (22, 2)] {
-            let dir = tempfile::tempdir().unwrap();
-            let manifest = backup(dir.path());
-            fs::write(dir.path().join(PREVIOUS), manifest.text()).unwrap();
-            from_snapshot(&manifest, Zxid(oldest))
-                .write(dir.path())
-                .unwrap();
-            if oldest == 22 {
-                fs::remove_file(dir.path().join("version-2/log.11")).unwrap();
-            }
-            assert_eq!(keep(1000).prune(dir.path()).unwrap().files, files);
-            assert!(!dir.path().join(PREVIOUS).exists());
-            crate::files::restore::verify(dir.path()).unwrap();
+    fn interrupted_deletion_is_finished() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut next = expire_before(&backup(dir.path()), Zxid(22)).unwrap();
+        next.write(dir.path()).unwrap();
+        fs::remove_file(dir.path().join("version-2/log.11")).unwrap();
+        assert_eq!(keep(1000).prune(dir.path()).unwrap().files, 2);
+        assert_intact(dir.path());
+    }
+
+    #[test]
+    fn line_of_an_expired_file_stays_until_the_next_files_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        backup(dir.path());
+        let snapshots = |period_ms| {
+            keep(period_ms).prune(dir.path()).unwrap();
+            let bases = checked(dir.path()).listed.bases.into_iter();
+            Vec::from_iter(bases.map(|base| (base.zxid.0, base.file.is_kept())))
+        };
+        for period_ms in [180, 101] {
+            assert_eq!(snapshots(period_ms), [(10, false), (22, true), (30, true)]);
         }
+        assert_eq!(snapshots(100), [(22, false), (30, true)]);
+    }
+
+    #[test]
+    fn lost_snapshot_replaces_only_files_that_restore_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        backup(dir.path());
+        lose(dir.path(), "snapshot.22");
+        assert_eq!(keep(180).prune(dir.path()).unwrap().files, 0);
+        lose(dir.path(), "snapshot.10");
+        assert_eq!(keep(180).prune(dir.path()).unwrap().files, 2);
+        assert_intact(dir.path());
     }
 
     #[test]

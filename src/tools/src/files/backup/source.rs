@@ -33,8 +33,13 @@ pub(super) trait Source {
     fn digest(&self) -> Result<Option<(Zxid, u64)>>;
 
     /// Durably writes `version-2/snapshot.<zxid>` below `to`, unless the backup `has` a snapshot at
-    /// that zxid.
-    fn write_snapshot(&self, to: &Path, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot>;
+    /// that zxid. The zxid is not below `oldest`, if the server knows that to be committed.
+    fn write_snapshot(
+        &self,
+        to: &Path,
+        oldest: Zxid,
+        has: &dyn Fn(Zxid) -> bool,
+    ) -> Result<Snapshot>;
 
     /// A backup must not use disk space that the server needs. A remote server's directories are
     /// unknown.
