@@ -1,12 +1,12 @@
 """The licences and sources of our dependencies, and the workflows."""
 
 import re
-import subprocess
 import tomllib
 
 import pytest
 
-from harness.project import ROOT, cached
+from harness import conda
+from harness.project import ROOT
 
 pytestmark = pytest.mark.micromamba
 
@@ -15,11 +15,7 @@ CONDA_PACKAGES = ("cargo-deny", "actionlint")
 
 
 def tool(name):
-    def install(directory):
-        options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
-        subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
-
-    return cached("publishing", CONDA_PACKAGES, install) / "env/bin" / name
+    return conda.programs("publishing", *CONDA_PACKAGES) / name
 
 
 def test_cargo_deny(sandbox):

@@ -3,14 +3,14 @@
 import json
 import re
 import shutil
-import subprocess
 from html.parser import HTMLParser
 from urllib.parse import urlsplit
 
 import pytest
 
+from harness import conda
 from harness.node import node_modules
-from harness.project import ROOT, TESTS, cached
+from harness.project import ROOT, TESTS
 from operations.handbook.pages import HANDBOOK, PAGES
 
 pytestmark = pytest.mark.micromamba
@@ -18,12 +18,7 @@ pytestmark = pytest.mark.micromamba
 
 def mdbook():
     package = re.search(r"mdbook=\S+", (ROOT / ".github/workflows/handbook.yml").read_text())[0]
-
-    def install(directory):
-        options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
-        subprocess.run(["micromamba", "create", *options, package], check=True)
-
-    return cached("mdbook", package, install) / "env/bin/mdbook"
+    return conda.programs("mdbook", package) / "mdbook"
 
 
 class HtmlPage(HTMLParser):

@@ -2,10 +2,10 @@
 
 import functools
 import json
-import subprocess
 from pathlib import Path
 
-from harness.project import ROOT, cached
+from harness import conda
+from harness.project import ROOT
 from harness.sandbox import Sandbox
 from harness.types import JsonObject, Word
 
@@ -16,11 +16,7 @@ CONDA_PACKAGES = ("kubernetes-helm", "kubernetes-server=1.34", "kubernetes-clien
 
 @functools.cache
 def tool(name: str) -> Path:
-    def install(directory: Path) -> None:
-        options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
-        subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
-
-    return cached("kubernetes", CONDA_PACKAGES, install) / "env/bin" / name
+    return conda.programs("kubernetes", *CONDA_PACKAGES) / name
 
 
 def package(sandbox: Sandbox, repository: str) -> Path:

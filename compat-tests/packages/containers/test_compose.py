@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import conda
 from harness.preload import preload_library
 from harness.project import ROOT, TESTS, cached
 from harness.sandbox import Sandbox
@@ -79,8 +80,7 @@ class Machine(Docker):
 
 
 def install_plugins(directory):
-    options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
-    subprocess.run(["micromamba", "create", *options, *CONDA_PACKAGES], check=True)
+    conda.install(directory, *CONDA_PACKAGES)
     buildx = directory / "env/bin/docker-buildx"
     buildx.rename(f"{buildx}.real")
     buildx.write_text(BUILDX_WRAPPER)
