@@ -84,6 +84,8 @@ NEEDS = {
     "libssl": [file("/usr/include/openssl/ssl.h", "libssl-dev")],
     "chromium": [program("chromium", "chromium", "fonts-dejavu-core")],
     "prometheus": [program("promtool", "prometheus")],
+    "node_exporter": [program("prometheus-node-exporter", "prometheus-node-exporter")],
+    "rclone": [program("rclone", "rclone")],
     "kerberos": [
         program("kinit", "krb5-user"),
         program("krb5kdc", "krb5-kdc"),

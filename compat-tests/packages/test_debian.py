@@ -41,6 +41,9 @@ def test_contents(sandbox, package):
     assert {entry[-1] for entry in entries} >= {
         "./usr/bin/ferrokeeper",
         "./lib/systemd/system/ferrokeeper.service",
+        "./usr/bin/ferrokeeper-backup-job",
+        "./lib/systemd/system/ferrokeeper-backup.service",
+        "./lib/systemd/system/ferrokeeper-backup.timer",
         "./etc/ferrokeeper/zoo.cfg",
         "./etc/default/ferrokeeper",
         "./usr/share/doc/ferrokeeper/NOTICES.txt",
@@ -61,6 +64,11 @@ def test_zoo_cfg_is_a_conffile(sandbox, package):
 @pytest.mark.root
 def test_installs(system):
     assert system.output("dpkg-query", "--show", "--showformat=${Status}", "ferrokeeper") == "install ok installed"
+
+
+@pytest.mark.root
+def test_only_root_reads_the_passwords_of_the_backup_job(system):
+    assert system.output("stat", "--format=%U:%a", "/etc/default/ferrokeeper-backup") == "root:600"
 
 
 @pytest.mark.root
@@ -120,7 +128,7 @@ def test_package_never_starts_a_server(sandbox, package):
 
     system.install(package)
     assert calls() == []
-    assert not list(system.path("/etc/systemd").glob("**/ferrokeeper.service"))
+    assert not list(system.path("/etc/systemd").glob("**/ferrokeeper*"))
     system.install(package)
     assert calls() == ["try-restart ferrokeeper"]
 

@@ -52,6 +52,7 @@ def server(network, sandbox, debian, initramfs):
 
 def test_package_under_systemd(server):
     """The steps share a guest, because Debian boots slowly in an emulator."""
+    back_up(server)
     reload(server)
     crash(server)
     upgrade(server)
@@ -59,6 +60,18 @@ def test_package_under_systemd(server):
     boot_before_the_volume_in_fstab(server)
     mount_late_by_script(server, {"standaloneEnabled": "false"}, EXIT_BAD_CONFIGURATION)
     purge(server)
+
+
+def back_up(server):
+    """The job works within its unit's restrictions. It reads the server's files, because that has no super user."""
+    guest, home = server.guest, "/var/lib/ferrokeeper-backup"
+    assert guest.run("systemctl is-enabled ferrokeeper-backup.timer || true") == "disabled"
+    guest.run("echo BACKUP_OPTIONS=/etc/ferrokeeper/zoo.cfg >> /etc/default/ferrokeeper-backup")
+    guest.run("systemctl start ferrokeeper-backup && systemctl enable --now ferrokeeper-backup.timer")
+    assert "/kept" in guest.run(f"ferrokeeper tree find / --from {home}/data")
+    as_exporter = "setpriv --reuid=nobody --regid=nogroup --clear-groups"
+    guest.run(f"{as_exporter} grep '^ferrokeeper_backup_last_success.* [1-9]' {home}/ferrokeeper-backup.prom")
+    guest.run(f"! {as_exporter} ls {home}/data")
 
 
 def reload(server):
@@ -112,6 +125,7 @@ def boot_before_the_volume_in_fstab(server):
 def purge(server):
     server.guest.run(f"dpkg --purge ferrokeeper; ls {DATA}/version-2/log.*; journalctl --sync")
     assert server.four_letter("ruok") is None
+    assert "ferrokeeper" not in server.guest.run("systemctl list-timers --no-legend")
 
 
 def assert_serves_its_data(server):
