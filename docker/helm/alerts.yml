@@ -83,3 +83,39 @@ groups:
         annotations:
           summary: "1 % of the writes at {{ $labels.instance }} take more than {{ $value | humanizeDuration }}"
           handbook: ferrokeeper help alarms ferrokeeperslowwrites
+
+      # The znodes of the ensemble without the ephemerals, which come and go with their clients.
+      - record: ferrokeeper:persistent_znodes:max
+        expr: max by (job, namespace, service) (znode_count{job!=""} - ephemerals_count{job!=""})
+
+      # The median of the last day is the tree's usual size, so a queue that fills and drains again does not count.
+      - alert: FerrokeeperZnodesVanished
+        expr: |
+          ferrokeeper:persistent_znodes:max{job!=""}
+          < (quantile_over_time(0.5, ferrokeeper:persistent_znodes:max{job!=""}[1d]) >= 100) / 2
+          and on (job, namespace) ferrokeeper_build_info{job!=""}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than half of the znodes of {{ $labels.job }} have vanished, and {{ $value }} are left"
+          handbook: ferrokeeper help alarms ferrokeeperznodesvanished
+
+  # The backup job writes these metrics for node_exporter's textfile collector. The chart replaces this group with
+  # that of backup-alerts.yml.
+  - name: ferrokeeper-backup
+    rules:
+      # The range keeps the alert firing when the job's machine is gone, and its metrics with it.
+      - alert: FerrokeeperBackupTooOld
+        expr: time() - last_over_time(ferrokeeper_backup_last_success_timestamp_seconds[7d]) > 26 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup job on {{ $labels.instance }} has not succeeded within the last 26 hours"
+          handbook: ferrokeeper help alarms ferrokeeperbackuptooold
+
+      - alert: FerrokeeperBackupHistoryChanged
+        expr: last_over_time(ferrokeeper_backup_history_changed[7d]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup on {{ $labels.instance }} has begun another history, so the ensemble may have lost data"
+          handbook: ferrokeeper help alarms ferrokeeperbackuphistorychanged

@@ -103,6 +103,9 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 1Gi}     # a restore in this pod holds the whole tree
+  # Each run also uploads the backup with rclone, if `remote` is set. The Secret's keys become environment variables,
+  # such as RCLONE_CONFIG_BUCKET_TYPE. The image needs rclone and a shell with the usual tools.
+  upload: {remote: "", existingSecret: "", image: "rclone/rclone:1.76"}
 
 resources:
   requests: {cpu: 250m, memory: 128Mi}

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Unpack
 
+from harness import conda
 from harness.needs import CGROUP_CONTROLLERS, UNSHARE
 from harness.sandbox import RunOptions
 from harness.types import Completed, Variables, Word, required
@@ -149,6 +150,21 @@ class Cluster:
         tag = self.docker.tag("pause")
         self.docker("import", '--change=ENTRYPOINT ["/sleep", "1000d"]', "pause.tar", tag)
         self.load(tag, PAUSE_IMAGE)
+
+    def load_rclone_image(self, name: str) -> None:
+        """A stand-in for rclone's image, which also has only that program and busybox."""
+        root = self.sandbox.directory("rclone")
+        (root / "bin").mkdir()
+        rclone = shutil.copy(conda.programs("rclone", "rclone") / "rclone", root / "bin")
+        libraries = re.findall(r"/\S+", self.sandbox.run(["env", "--unset=LD_PRELOAD", "ldd", rclone]).stdout)
+        self.sandbox.run(["cp", "--dereference", "--parents", *libraries, root])
+        shutil.copy(required(shutil.which("busybox")), root / "bin")
+        for applet in set(self.sandbox.run(["busybox", "--list"]).stdout.split()) - {"busybox"}:
+            (root / "bin" / applet).symlink_to("busybox")
+        self.sandbox.run(["tar", "--create", "--file=rclone.tar", "--directory", root, "."])
+        tag = self.docker.tag("rclone")
+        self.docker("import", "--change=ENV PATH=/bin", "rclone.tar", tag)
+        self.load(tag, name)
 
     def load(self, tag: str, *names: str) -> None:
         """Copies an image from Docker to the node, where it gets other names."""

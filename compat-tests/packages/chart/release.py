@@ -155,7 +155,8 @@ class Release:
     def finish_job(self, name: str) -> str:
         """Waits for the job's success, deletes the job, and returns its output."""
         outcome = lambda: re.findall("Complete|Failed", self.get(f"job/{name}", "{.status.conditions[*].type}"))
-        ended, output = wait_until(f"the job {name} to end", outcome), self.kubectl("logs", f"job/{name}")
+        ended = wait_until(f"the job {name} to end", outcome)
+        output = self.kubectl("logs", f"job/{name}", "--all-containers")
         assert ended == ["Complete"], output
         self.kubectl("delete", "job", name)
         return output
@@ -163,6 +164,24 @@ class Release:
     def back_up(self) -> str:
         self.kubectl("create", "job", "by-hand", "--from=cronjob/zk-backup")
         return self.finish_job("by-hand")
+
+    def back_up_once(self) -> dict[str, int]:
+        """Runs a job that may fail, without its retries. Returns the exit code of each container after the backup."""
+        self.failing_jobs += ("once",)
+        job = json.loads(
+            self.kubectl("create", "job", "once", "--from=cronjob/zk-backup", "--dry-run=client", "-ojson")
+        )
+        job["spec"]["backoffLimit"] = 0
+        self.kubectl("create", "--filename=-", input=json.dumps(job))
+
+        def ended() -> list[JsonObject]:
+            pods = json.loads(self.kubectl("get", "pods", "--selector=job-name=once", "--output=json"))["items"]
+            return [pod["status"] for pod in pods if pod["status"]["phase"] in ("Succeeded", "Failed")]
+
+        [status] = wait_until("the job's pod to end", ended)
+        self.kubectl("logs", "job/once", "--all-containers")  # for commands.log
+        self.kubectl("delete", "job", "once")
+        return {each["name"]: each["state"]["terminated"]["exitCode"] for each in status["containerStatuses"]}
 
     def wait_rollout(self) -> None:
         self.kubectl("rollout", "status", "statefulset/zk", TIMEOUT)

@@ -259,11 +259,44 @@ def test_backup_restores_a_subtree_and_fills_a_new_installation(sandbox, cluster
     sandbox.run(["cp", "--archive", release.volumes / "zk-backup", new.volumes])
     new.install(1, backup=MANUAL_BACKUP)
     # The schedule may start a job before the operator has restored anything.
-    assert "another history" in new.back_up()
+    assert new.back_up_once() == {"history": 1}
     [fill] = commands("Fill a new installation")
-    in_restore_pod(new, fill)
+    compare, clear = commands("The job reports another history")
+    in_restore_pod(new, f"{compare}\n{fill}\n{clear}")
     assert new.exec("zk-0", "zkCli.sh", "get", "/kafka").endswith("kept")
-    assert "another history" not in new.back_up()
+    assert "history has changed" not in new.back_up()
+
+
+def test_upload_goes_on_while_a_changed_history_fails_the_job(sandbox, cluster, release):
+    """rclone's remote is a directory on the backup's volume. operations/handbook tests the job with S3."""
+    image = f"{REGISTRY}/rclone:1"
+    cluster.load_rclone_image(image)
+    release.install(1, backup=MANUAL_BACKUP | {"upload": {"image": image}})
+    release.exec("zk-0", "zkCli.sh", "create", "/kafka", "kept")
+    (sandbox.path / "rclone.env").write_text(
+        "RCLONE_CONFIG_VAULT_TYPE=alias\nRCLONE_CONFIG_VAULT_REMOTE=/backup/bucket\n"
+    )
+    [enable] = commands("Upload to a bucket")
+    release.shell(f"cd {sandbox.path}\n{enable}")
+    assert "uploaded: 2 of the files" in release.back_up()
+    [prefix] = (release.volumes / "zk-backup/bucket").iterdir()
+
+    release.lose_volumes("data-zk-0")
+    release.kubectl("delete", "pod", "zk-0")
+    release.wait_size(1)
+    # The job may find the pod's former address in the DNS cache.
+    address, name = (
+        release.get("pod/zk-0", "{.status.podIP}"),
+        f"zk-0.zk-headless.{release.namespace}.svc.cluster.local",
+    )
+    wait_until("the new address", lambda: address in release.exec("zk-0", "nslookup", "-type=a", name, check=False))
+    for _ in range(2):
+        assert release.back_up_once() == {"history": 1, "upload": 0}
+    assert len(list(prefix.parent.iterdir())) == 2
+
+    dump = release.run(FERROKEEPER, "tree", "dump", "/", "--from", prefix).stdout
+    release.kubectl("exec", "-i", "zk-0", "--", "ensemble.sh", "admin", "tree", "load", input=dump)
+    assert release.exec("zk-0", "zkCli.sh", "get", "/kafka").endswith("kept")
 
 
 def test_recovers_after_most_volumes_are_lost(release):

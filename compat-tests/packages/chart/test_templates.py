@@ -151,7 +151,7 @@ def test_no_value_passes_in_silence():
 def test_image_is_pinned_to_this_version(sandbox):
     version = ferrokeeper("--version").split()[1]
     rendered = render(sandbox, {"backup": {"enabled": True}})
-    assert re.findall(r"image: (\S+)", rendered) == [f"ferrokeeper:{version}"] * 3
+    assert re.findall(r"image: (\S+)", rendered) == [f"ferrokeeper:{version}"] * 4
 
 
 @pytest.mark.parametrize("repository", ["", "test.invalid:5000/owner/name"])

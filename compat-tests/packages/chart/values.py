@@ -20,6 +20,10 @@ VALUES = {
         "persistence": {"dataLogDir": {"existingClaim": "b"}},
     },
     "backup": {"fullnameOverride": "a" * 54, "backup": {"enabled": True, "persistence": {"storageClass": "b"}}},
+    "backup-upload": {
+        "backup": {"enabled": True, "upload": {"remote": "vault:", "existingSecret": "rclone"}},
+        "metrics": {"enabled": True, "prometheusRule": {"enabled": True}},
+    },
     "backup-claim": {"backup": {"enabled": True, "keep": "", "persistence": {"existingClaim": "a"}}},
     "monitored": {
         "metrics": {

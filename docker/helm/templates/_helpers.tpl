@@ -6,6 +6,9 @@
 {{ .Values.fullnameOverride | default $whole | trunc 54 | trimSuffix "-" }}
 {{- end }}
 
+{{/* The name of a CronJob has at most 52 characters. */}}
+{{- define "backupName" }}{{ include "fullname" . | trunc 45 | trimSuffix "-" }}-backup{{ end }}
+
 {{- define "selector" -}}
 app.kubernetes.io/name: {{ include "name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}

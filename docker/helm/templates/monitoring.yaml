@@ -38,7 +38,14 @@ spec:
   {{- if .defaultRules }}
   {{- /* Each release alerts on its own servers, by the labels that its ServiceMonitor gives them. */}}
   {{- $own := printf `namespace="%s", service="%s-metrics"` $.Release.Namespace (include "fullname" $) }}
-  {{- $groups = ($.Files.Get "alerts.yml" | replace `job!=""` $own | fromYaml).groups }}
+  {{- /* The rules for backups need node_exporter's textfile collector. In the chart, the CronJob's status takes its place. */}}
+  {{- range ($.Files.Get "alerts.yml" | replace `job!=""` $own | fromYaml).groups }}
+  {{- if ne .name "ferrokeeper-backup" }}{{ $groups = append $groups . }}{{ end }}
+  {{- end }}
+  {{- if $.Values.backup.enabled }}
+  {{- $rules := $.Files.Get "backup-alerts.yml" | replace "NAMESPACE" $.Release.Namespace | replace "CRONJOB" (include "backupName" $) }}
+  {{- $groups = concat $groups (fromYaml $rules).groups }}
+  {{- end }}
   {{- end }}
   {{- with .rules }}
   {{- $groups = append $groups (dict "name" (print (include "fullname" $) "-custom") "rules" .) }}
