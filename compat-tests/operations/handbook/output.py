@@ -78,7 +78,11 @@ MASKS = [
     (r"\d+ transactions?(?= up to zxid ID)", "N transactions"),
     (r"restore (zxid ID|any zxid from ID to ID)", "restore ZXIDS"),
     # Whether a new backup spans more than a millisecond.
+    (r", or any time from TIME to TIME", ""),
     (r"^(you can restore any time from TIME to TIME|this backup covers no span of time yet: .*)", "TIMES"),
+    # The backup job: a prefix, and the time of the last success.
+    (r"\d{8}T\d{6}Z-[0-9a-f]{8}", "PREFIX"),
+    (r"(?<=_timestamp_seconds )[1-9]\S*", "TIME"),
     # `lock`: the age, and the member that the client has chosen.
     (r"^holds (\w+ ){1,2}ID \d", "holds DURATION ID MEMBER"),
     (r"^waits (\w+ ){1,2}ID", "waits DURATION ID"),

@@ -4,9 +4,11 @@
 #
 # Each machine has an address, an /etc/default, an /etc/ferrokeeper, an /etc/systemd and a /var/lib/ferrokeeper.
 # All share /var/backups. As under sudo, a command on a machine has neither the operator's variables nor the service's.
-# The servers are real, while ssh, sudo, systemctl and apt-get are stand-ins: packages/ tests the unit and the package.
+# The servers are real, while ssh, sudo, systemctl, journalctl and apt-get are stand-ins: packages/ tests the units and the
+# package.
 set -euo pipefail
 HERE=$(dirname "$0")
+ROOT=$HERE/../../..
 export SITE=$PWD service=ferrokeeper config=/etc/ferrokeeper/zoo.cfg user=root
 kind=$2 port=2181
 
@@ -24,7 +26,7 @@ shadow() {
 mount -t tmpfs none /run
 shadow /etc hosts default ferrokeeper systemd
 shadow /var backups
-shadow /var/lib ferrokeeper
+shadow /var/lib ferrokeeper ferrokeeper-backup prometheus
 mkdir /etc/default /etc/ferrokeeper /etc/systemd /var/lib/ferrokeeper /var/backups
 echo 127.0.0.1 localhost > /etc/hosts
 ip link set lo up
@@ -61,7 +63,11 @@ client_ports() { nsenter --net="/run/netns/$1" ss --no-header -ltn | awk '$4 ~ /
 
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
 systemctl() {
-  local pid_file=$SITE/$MACHINE/pid
+  local pid_file=$SITE/${MACHINE-}/pid
+  case $* in
+    "start ferrokeeper-backup") run_backup_job; return ;;
+    "enable --now ferrokeeper-backup.timer") return ;;
+  esac
   case $1 in
     start | enable)
       exec 9> "$pid_file"
@@ -98,6 +104,15 @@ systemctl() {
     *) return 2 ;;
   esac
 }
+
+# Runs the job on the operator's machine, with no other variables than those of its settings.
+run_backup_job() {
+  # shellcheck disable=SC2016 # The inner shell expands it.
+  env --ignore-environment PATH="$PATH" sh -c 'set -a && . /etc/default/ferrokeeper-backup && exec "$0"' \
+    "$ROOT/docker/helm/backup-job.sh" >> "$SITE/journal" 2>&1
+}
+
+journalctl() { cat "$SITE/journal"; }
 
 apt-get() { systemctl restart; }
 export -f sudo listens systemctl apt-get

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from ensemble.java_client import curator_classpath
-from harness import java
+from harness import conda, java
 from harness.needs import UNSHARE
 from harness.project import TESTS
 from harness.server import disk_library
@@ -21,10 +21,13 @@ from operations.handbook.procedures import SCENARIOS, procedures, recorded_in
 
 HERE = Path(__file__).parent
 WITH_APPLICATIONS = HERE / "scenarios/open_to_closed.sh"
+WITH_BUCKET = HERE / "scenarios/bucket.sh"
 
 
 def scenarios():
     for scenario in SCENARIOS:
+        if scenario == WITH_BUCKET:
+            continue
         if scenario != WITH_APPLICATIONS:
             marks = [pytest.mark.output] if recorded_in(scenario) else []
             yield pytest.param(scenario, "open", id=scenario.stem, marks=marks)
@@ -71,6 +74,18 @@ def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator
     options = " ".join([*java.TEST_JVM, java.logging_flag(sandbox.path, "WARN", "System.err")])
     env = {"LIBRARIES": libraries, "CURATOR_OPTIONS": options, "PYTHONPATH": TESTS}
     run_scenario(sandbox, operator_env | env, recorder, WITH_APPLICATIONS)
+
+
+@pytest.mark.slow
+@pytest.mark.output
+@pytest.mark.namespaces
+@pytest.mark.curl
+@pytest.mark.micromamba
+@pytest.mark.prometheus
+@pytest.mark.node_exporter
+def test_lost_site_is_restored_from_the_bucket(sandbox, operator_env, recorder):
+    path = f"{conda.programs('bucket', 'rclone', 'seaweedfs')}:{operator_env['PATH']}"
+    run_scenario(sandbox, operator_env | {"PATH": path}, recorder, WITH_BUCKET)
 
 
 def run_scenario(sandbox, env, recorder, scenario, kind="open"):

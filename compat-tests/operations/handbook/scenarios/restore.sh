@@ -3,7 +3,7 @@
 set_up
 cli zk1 create /solr old
 settle zk1 zk2 zk3
-record backups back-up-an-ensemble
+record backups back-up-by-hand
 
 cli zk1 create -p /kafka/brokers/1 broker
 # The time has whole seconds.
