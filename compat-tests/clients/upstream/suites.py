@@ -24,7 +24,7 @@ from harness.needs import UNSHARE
 from harness.project import FERROKEEPER, IS_JAVA, KIND, cached
 from harness.sandbox import Sandbox
 from harness.server import MAIN_CLASS, class_archive
-from harness.types import Command, StrPath, Word, required
+from harness.types import Command, Word, required
 
 HERE = Path(__file__).parent
 EMBEDDED = HERE.parent / "embedded/src/main"
