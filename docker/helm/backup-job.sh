@@ -5,7 +5,7 @@
 #   ferrokeeper-backup-job           all of the steps below, and the metrics
 #   ferrokeeper-backup-job back-up   runs `ferrokeeper backup`, once a day with --verify
 #   ferrokeeper-backup-job upload    makes the bucket's copy equal to the directory
-#   ferrokeeper-backup-job history   fails if the history has changed, until the operator clears that
+#   ferrokeeper-backup-job history   exits with 20 if the history has changed, until the operator clears that
 #
 #   BACKUP_DIR       the job's directory, which has the backup in `data`
 #   BACKUP_KEEP      the period for --keep; if empty, nothing is deleted
@@ -49,8 +49,10 @@ markers() {
 check_history() {
   [ -n "$(markers)" ] || return 0
   markers | while read -r marker; do echo "$marker: $(cat "$marker")" >&2; done
-  fail "the history has changed, so the ensemble may have lost data. When you have checked that, delete the files" \
-    "above. See \`ferrokeeper help backups the-history-has-changed\`"
+  echo "error: the history has changed, so the ensemble may have lost data. When you have checked that, delete the" \
+    "files above. See \`ferrokeeper help backups the-history-has-changed\`" >&2
+  # rclone uses the codes up to 10.
+  exit 20
 }
 
 # The bucket has one prefix for each backup, which is named after the backup's id. The upload of one backup keeps
@@ -93,7 +95,7 @@ upload_backup() {
   # Also a file that has vanished from the bucket. One that the bucket's manifest vouches for is never overwritten.
   awk 'FILENAME == ARGV[1] { has[$0]; next }
        FILENAME == ARGV[2] { is_listed[$1]; next }
-       $4 == "kept" && !(($1 " " $2) in has && $1 in is_listed) { print $3 "  " $1 }' \
+       $4 == "present" && !(($1 " " $2) in has && $1 in is_listed) { print $3 "  " $1 }' \
     "$work/remote" "$work/remote-files" "$work/files" > "$work/checksums"
   # A damaged file must not reach the bucket, where it would pass for an intact one of its size.
   (cd "$1" && sha256sum -c "$work/checksums" 2> /dev/null) | sed -n 's/: OK$//p' > "$work/wanted"
@@ -104,7 +106,7 @@ upload_backup() {
 
   # The next run replaces a file that is missing or damaged, but only in the current backup. An old backup is uploaded as
   # far as it exists.
-  missing=$(awk 'FILENAME == ARGV[1] { has[$0]; next } $4 == "kept" && !(($1 " " $2) in has) { print $1; exit }' \
+  missing=$(awk 'FILENAME == ARGV[1] { has[$0]; next } $4 == "present" && !(($1 " " $2) in has) { print $1; exit }' \
     "$work/remote" "$work/files")
   if [ -n "$missing" ] && [ "$1" = "$data" ]; then
     rm -f "$BACKUP_DIR/verified"
@@ -118,11 +120,11 @@ upload_backup() {
 }
 
 # Prints "NAME BYTES SHA256 STATE" for each file of the manifest $1, with the notes $2: the snapshots, and then the logs
-# from the oldest on. The state is kept, lost or expired.
+# from the oldest on. The state is present, lost or expired.
 files_in() {
   awk 'FILENAME == ARGV[1] { noted[$2, $3] = $1; next }
        $1 == "snapshot" || $1 == "log" {
-         print $NF, $(NF - 2), $(NF - 1), (($(NF - 1), $NF) in noted ? noted[$(NF - 1), $NF] : "kept")
+         print $NF, $(NF - 2), $(NF - 1), (($(NF - 1), $NF) in noted ? noted[$(NF - 1), $NF] : "present")
        }' "$2" "$1"
 }
 

@@ -155,9 +155,7 @@ class Cluster:
         """A stand-in for rclone's image, which also has only that program and busybox."""
         root = self.sandbox.directory("rclone")
         (root / "bin").mkdir()
-        rclone = shutil.copy(conda.programs("rclone", "rclone") / "rclone", root / "bin")
-        libraries = re.findall(r"/\S+", self.sandbox.run(["env", "--unset=LD_PRELOAD", "ldd", rclone]).stdout)
-        self.sandbox.run(["cp", "--dereference", "--parents", *libraries, root])
+        shutil.copy(conda.programs("rclone", "rclone") / "rclone", root / "bin")
         shutil.copy(required(shutil.which("busybox")), root / "bin")
         for applet in set(self.sandbox.run(["busybox", "--list"]).stdout.split()) - {"busybox"}:
             (root / "bin" / applet).symlink_to("busybox")

@@ -27,6 +27,8 @@ REGISTRY = "test.invalid"
 # Several names in a row may have to expire from the DNS cache.
 CLUSTER_PATIENCE = 5 * PATIENCE
 TIMEOUT = f"--timeout={CLUSTER_PATIENCE}s"
+# The exit code of the backup job's container `history`.
+HISTORY_CHANGED = 20
 CLAIMS = ("zk-backup", *(f"{volume}-zk-{i}" for volume in ("data", "data-log") for i in range(5)))
 # One line for each change of a pod: its name, and the ends of its container and of that container's predecessor.
 EXITS = (
@@ -216,7 +218,7 @@ class Release:
 def failed_containers(lines: str, failing_jobs: tuple[str, ...]) -> Iterator[str]:
     for line in lines.splitlines():
         for end in map(json.loads, re.findall(r"{.*?}", line)):
-            if line.startswith(failing_jobs) and end["exitCode"] in (1, 2):
+            if line.startswith(failing_jobs) and end["exitCode"] in (1, 2, HISTORY_CHANGED):
                 continue
             # The kubelet also reports an end for a container that it never started.
             if end.get("containerID") and not may_follow(end["exitCode"], signal.SIGTERM):

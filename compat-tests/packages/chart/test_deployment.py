@@ -17,7 +17,7 @@ from harness.server import ferrokeeper
 from operations.handbook.pages import HANDBOOK
 from packages.chart.cluster import NODE_ADDRESS, Cluster
 from packages.chart.helm import package, render
-from packages.chart.release import CLUSTER_PATIENCE, REGISTRY, Release, Witness, wait_until
+from packages.chart.release import CLUSTER_PATIENCE, HISTORY_CHANGED, REGISTRY, Release, Witness, wait_until
 from packages.chart.values import VALUES
 from packages.docker import Docker
 
@@ -259,7 +259,7 @@ def test_backup_restores_a_subtree_and_fills_a_new_installation(sandbox, cluster
     sandbox.run(["cp", "--archive", release.volumes / "zk-backup", new.volumes])
     new.install(1, backup=MANUAL_BACKUP)
     # The schedule may start a job before the operator has restored anything.
-    assert new.back_up_once() == {"history": 1}
+    assert new.back_up_once() == {"history": HISTORY_CHANGED}
     [fill] = commands("Fill a new installation")
     compare, clear = commands("The job reports another history")
     in_restore_pod(new, f"{compare}\n{fill}\n{clear}")
@@ -291,7 +291,7 @@ def test_upload_goes_on_while_a_changed_history_fails_the_job(sandbox, cluster, 
     )
     wait_until("the new address", lambda: address in release.exec("zk-0", "nslookup", "-type=a", name, check=False))
     for _ in range(2):
-        assert release.back_up_once() == {"history": 1, "upload": 0}
+        assert release.back_up_once() == {"history": HISTORY_CHANGED, "upload": 0}
     assert len(list(prefix.parent.iterdir())) == 2
 
     dump = release.run(FERROKEEPER, "tree", "dump", "/", "--from", prefix).stdout

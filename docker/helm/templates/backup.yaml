@@ -31,8 +31,8 @@ spec:
       # The retries span the two minutes in which a job may have a renewed certificate before the servers.
       backoffLimit: 4
       {{- if semverCompare ">=1.26.0-0" $.Capabilities.KubeVersion.Version }}
-      # Only the operator can clear a changed history, so a retry would only repeat the backup.
-      podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {containerName: history, operator: In, values: [1]}}]}
+      # 20 means a changed history. Only the operator can clear that, so a retry would only repeat the backup.
+      podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [20]}}]}
       {{- end }}
       # A pod that never starts would hold back all later backups.
       activeDeadlineSeconds: {{ .activeDeadlineSeconds | int }}
