@@ -464,7 +464,7 @@ mod tests {
     use crate::files::backup::manifest::FileState;
 
     fn plan(manifest: &Manifest, target: Target) -> Result<Plan, String> {
-        super::plan(&Contents::kept(manifest.clone()), target)
+        super::plan(&Contents::present(manifest.clone()), target)
     }
 
     fn manifest() -> Manifest {
@@ -472,7 +472,7 @@ mod tests {
             name: "version-2/any".to_owned(),
             bytes: 1,
             sha256: String::new(),
-            state: FileState::Kept,
+            state: FileState::Present,
         };
         let base = |zxid, ms| Base {
             zxid,
@@ -568,7 +568,7 @@ mod tests {
         manifest.segments[0].file.name = "version-2/log.6".to_owned();
         let found = || {
             let target = Target::Time(WallTime::from_millis(350));
-            exact_plan(dir.path(), &Contents::kept(manifest.clone()), target)
+            exact_plan(dir.path(), &Contents::present(manifest.clone()), target)
                 .map(|plan| (plan.base.zxid.0, plan.up_to.0))
         };
         let with_log = |times: [i64; 3]| {

@@ -138,7 +138,7 @@ pub(crate) fn run(arguments: &BackupArgs, environment: &Environment) -> Result<(
         text += &format!("\ndeleted: {files} ({size}) that --keep no longer needs");
     }
 
-    let contents = Contents::kept(Manifest::read(dir)?.unwrap_or_default());
+    let contents = Contents::present(Manifest::read(dir)?.unwrap_or_default());
     text += &format!("\nyou can restore {}", contents.zxids());
     if let Some(times) = contents.times() {
         text += &format!(", or {times}");

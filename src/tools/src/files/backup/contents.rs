@@ -60,7 +60,7 @@ impl Contents {
                 Check::Checksum => file.verify(dir).map(drop),
             };
             if let Err(defect) = &checked
-                && file.is_kept()
+                && file.is_present()
             {
                 defects.push(defect.to_string());
             }
@@ -76,9 +76,9 @@ impl Contents {
     }
 
     /// The contents according to the manifest alone: the files that are neither lost nor expired.
-    pub(crate) fn kept(listed: Manifest) -> Contents {
+    pub(crate) fn present(listed: Manifest) -> Contents {
         Contents {
-            usable: listed.filter(SealedFile::is_kept),
+            usable: listed.filter(SealedFile::is_present),
             listed,
             defects: Vec::new(),
         }
@@ -89,7 +89,7 @@ impl Contents {
         let usable: BTreeSet<&str> = self.usable.files().map(|file| &*file.name).collect();
         let mut manifest = self.listed;
         for file in manifest.files_mut() {
-            if file.is_kept() && !usable.contains(&*file.name) {
+            if file.is_present() && !usable.contains(&*file.name) {
                 file.state = FileState::Lost;
             }
         }
@@ -214,7 +214,7 @@ mod tests {
             name,
             bytes: 1,
             sha256: String::new(),
-            state: FileState::Kept,
+            state: FileState::Present,
         };
         let base = |zxid: i64| Base {
             zxid: Zxid(zxid),
@@ -240,7 +240,7 @@ mod tests {
         let mut manifest = manifest();
         let lost = manifest.files_mut().filter(|f| names.contains(&&*f.name));
         lost.for_each(|file| file.state = FileState::Lost);
-        Contents::kept(manifest)
+        Contents::present(manifest)
     }
 
     /// A span's first and last zxid, and its first and last time if it has any.

@@ -46,7 +46,7 @@ const NOTES: &str = "MANIFEST.notes";
 /// because a copy of the backup may still have them, and can then restore from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileState {
-    Kept,
+    Present,
     /// A run has found the file missing or damaged, and has reported that. The file expires like
     /// any other.
     Lost,
@@ -158,7 +158,7 @@ impl Manifest {
             let noted = [FileState::Lost, FileState::Expired]
                 .into_iter()
                 .find(is_noted);
-            file.state = noted.unwrap_or(FileState::Kept);
+            file.state = noted.unwrap_or(FileState::Present);
         }
     }
 
@@ -263,12 +263,12 @@ impl SealedFile {
             name,
             bytes,
             sha256,
-            state: FileState::Kept,
+            state: FileState::Present,
         })
     }
 
-    pub(crate) fn is_kept(&self) -> bool {
-        self.state == FileState::Kept
+    pub(crate) fn is_present(&self) -> bool {
+        self.state == FileState::Present
     }
 
     /// Checks that the file exists and has its size, without reading it.
@@ -303,7 +303,7 @@ impl SealedFile {
     /// The line of the notes that gives this file the state.
     fn note(&self, state: FileState) -> Option<String> {
         let word = match state {
-            FileState::Kept => return None,
+            FileState::Present => return None,
             FileState::Lost => "lost",
             FileState::Expired => "expired",
         };
@@ -385,7 +385,7 @@ fn file(bytes: &str, sha256: &str, name: &str) -> Option<SealedFile> {
         name: name.to_owned(),
         bytes: bytes.parse().ok()?,
         sha256: sha256.to_owned(),
-        state: FileState::Kept,
+        state: FileState::Present,
     })
 }
 
@@ -399,7 +399,7 @@ mod tests {
             name: name.to_owned(),
             bytes: 7,
             sha256: "ab".to_owned(),
-            state: FileState::Kept,
+            state: FileState::Present,
         }
     }
 
@@ -454,7 +454,7 @@ mod tests {
 
         read.bases[0].file.sha256 = "written-again".to_owned();
         read.apply_notes(&noted.notes());
-        assert_eq!(read.bases[0].file.state, FileState::Kept);
+        assert_eq!(read.bases[0].file.state, FileState::Present);
     }
 
     #[test]

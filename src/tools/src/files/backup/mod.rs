@@ -215,7 +215,7 @@ fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Backup
     }
 
     let mut base = None;
-    if whole || gap || !Contents::kept(run.manifest.clone()).reaches_end() {
+    if whole || gap || !Contents::present(run.manifest.clone()).reaches_end() {
         let staging = Staging::begin(dir)?;
         let last = run.manifest.last_zxid();
         let (zxid, nodes) = run.stage_snapshot(&staging)?;
@@ -257,12 +257,12 @@ struct Run<'a> {
 impl Run<'_> {
     /// Compares the directory with the manifest, and says what can no longer be restored.
     fn mark_lost_files(&mut self, check: Check) {
-        let before = Contents::kept(self.manifest.clone()).spans();
+        let before = Contents::present(self.manifest.clone()).spans();
         let found = Contents::check(self.dir, self.manifest.clone(), check);
         found.warn_of_defects();
         self.manifest = found.into_marked_manifest();
 
-        let after = Contents::kept(self.manifest.clone()).spans();
+        let after = Contents::present(self.manifest.clone()).spans();
         for loss in contents::describe_losses(&before, &after) {
             note(format!(
                 "warning: this directory can no longer restore {loss}. Check the disk, and any job that deletes old \
@@ -275,7 +275,7 @@ impl Run<'_> {
     fn check_restorable(&self) -> Result<()> {
         let found = Contents::check(self.dir, self.manifest.clone(), Check::Size);
         // A damaged file may have the right size, so the states count too.
-        let found = Contents::kept(found.into_marked_manifest());
+        let found = Contents::present(found.into_marked_manifest());
         if !found.reaches_end() {
             bail!(
                 "files of this backup are missing or damaged, and no snapshot replaces them yet. You can restore {}. \
@@ -292,8 +292,8 @@ impl Run<'_> {
         // would no longer match.
         let has = |zxid: Zxid| {
             let had = self.manifest.bases.iter().find(|base| base.zxid == zxid);
-            let kept = had.filter(|base| base.file.is_kept());
-            kept.is_some_and(|base| base.file.verify(self.dir).is_ok())
+            let present = had.filter(|base| base.file.is_present());
+            present.is_some_and(|base| base.file.verify(self.dir).is_ok())
         };
         // After a loss the snapshot must be as new as the backup. An older one could need a lost
         // log, or take the name of a lost snapshot that a bucket still has.

@@ -34,8 +34,8 @@ pub(super) struct Deleted {
 
 impl Retention {
     pub(crate) fn is_snapshot_due(self, manifest: &Manifest) -> bool {
-        let kept = manifest.bases.iter().filter(|base| base.file.is_kept());
-        let newest = kept.max_by_key(|base| base.zxid);
+        let present = manifest.bases.iter().filter(|base| base.file.is_present());
+        let newest = present.max_by_key(|base| base.zxid);
         let outdated = newest.filter(|base| base.zxid < manifest.last_zxid());
         outdated.is_some_and(|base| self.now >= base.taken_at + self.period / SNAPSHOTS_PER_PERIOD)
     }
@@ -49,11 +49,11 @@ impl Retention {
         // Files normally expire only in favour of a snapshot that still exists. A lost one counts
         // if no older one is left, because the files before it would otherwise stay in a bucket for
         // ever.
-        let kept = manifest.bases.iter().filter(|base| base.file.is_kept());
-        let first_kept = kept.map(|base| base.zxid).min()?;
+        let present = manifest.bases.iter().filter(|base| base.file.is_present());
+        let first_present = present.map(|base| base.zxid).min()?;
         let may_replace = |base: &&Base| match base.file.state {
-            FileState::Kept => true,
-            FileState::Lost => base.zxid < first_kept,
+            FileState::Present => true,
+            FileState::Lost => base.zxid < first_present,
             FileState::Expired => false,
         };
 
@@ -77,7 +77,7 @@ impl Retention {
             && let Some(mut next) = expire_before(&manifest, oldest.zxid)
         {
             // With older files, the times after a damaged snapshot can still be recovered.
-            if oldest.file.is_kept()
+            if oldest.file.is_present()
                 && let Err(why) = oldest.file.verify(dir)
             {
                 bail!(
@@ -210,7 +210,7 @@ mod tests {
             let kept = next
                 .as_ref()
                 .unwrap_or(&manifest)
-                .filter(SealedFile::is_kept);
+                .filter(SealedFile::is_present);
             assert!(
                 oldest.taken_at.as_millis() <= 400 - period_ms,
                 "{period_ms}"
@@ -261,7 +261,7 @@ mod tests {
         let snapshots = |period_ms| {
             keep(period_ms).prune(dir.path()).unwrap();
             let bases = checked(dir.path()).listed.bases.into_iter();
-            Vec::from_iter(bases.map(|base| (base.zxid.0, base.file.is_kept())))
+            Vec::from_iter(bases.map(|base| (base.zxid.0, base.file.is_present())))
         };
         for period_ms in [180, 101] {
             assert_eq!(snapshots(period_ms), [(10, false), (22, true), (30, true)]);
