@@ -156,6 +156,8 @@ class Cluster:
         root = self.sandbox.directory("rclone")
         (root / "bin").mkdir()
         shutil.copy(conda.programs("rclone", "rclone") / "rclone", root / "bin")
+        # That build needs no library, but names the dynamic loader.
+        self.sandbox.run(["cp", "--dereference", "--parents", *Path("/").glob("lib*/ld-linux*"), root])
         shutil.copy(required(shutil.which("busybox")), root / "bin")
         for applet in set(self.sandbox.run(["busybox", "--list"]).stdout.split()) - {"busybox"}:
             (root / "bin" / applet).symlink_to("busybox")
