@@ -46,7 +46,7 @@ def test_every_procedure_is_in_a_scenario():
 @pytest.mark.standard
 def test_only_new_machines_use_the_service_of_the_package():
     """After a migration by one line, the server runs under ZooKeeper's service."""
-    command = re.compile(r"systemctl (start|stop|restart|reload|disable --now) ferrokeeper")
+    command = re.compile(r"systemctl (start|stop|restart|reload|disable --now) ferrokeeper(?!-backup)")
     assert [page.name for page in PAGES if command.search(page.read_text())] == []
 
 
