@@ -112,14 +112,20 @@ def test_verify(sandbox, backup):
     assert "verified: the checksums" in succeeds(sandbox, "restore", backup.directory, "--verify")
 
 
-@pytest.mark.parametrize("pattern", ["version-2/snapshot.*", "version-2/log.*", "MANIFEST"])
-def test_corruption_is_detected_before_anything_is_restored(sandbox, backup, pattern):
-    copy = shutil.copytree(backup.directory, sandbox.path / "corrupt")
-    file = max(copy.glob(pattern))
+def flip_a_bit(file):
     content = bytearray(file.read_bytes())
     content[len(content) // 2] ^= 4
     file.write_bytes(content)
-    assert file.name in fails(sandbox, "restore", copy, "--verify")
+
+
+@pytest.mark.parametrize("pattern", ["version-2/snapshot.*", "version-2/log.*", "MANIFEST"])
+def test_corruption_is_detected_before_anything_is_restored(sandbox, backup, pattern):
+    copy = shutil.copytree(backup.directory, sandbox.path / "corrupt")
+    # An older snapshot would stand in for the newest one.
+    files = sorted(copy.glob(pattern)) if "snapshot" in pattern else [max(copy.glob(pattern))]
+    for file in files:
+        flip_a_bit(file)
+    assert files[-1].name in fails(sandbox, "restore", copy, "--verify")
     server = empty_server(sandbox)
     fails(sandbox, "restore", copy, server.config)
     assert read_tree(server.start()) == {}

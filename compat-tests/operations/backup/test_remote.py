@@ -41,6 +41,13 @@ def back_up(source, directory, *options):
     return json.loads(ferrokeeper("backup", "--server", source.connect_string, directory, *options))
 
 
+def back_up_with_warning(sandbox, source, directory, warning, *options):
+    options = (*AS_SUPER_USER, "--output", "json", *options)
+    done = sandbox.run([FERROKEEPER, "backup", "--server", source.connect_string, directory, *options])
+    assert warning in done.stderr
+    return json.loads(done.stdout)
+
+
 def refusal(sandbox, server):
     return fails(sandbox, "backup", "--server", server.connect_string, "backup", *AS_SUPER_USER)
 
@@ -156,7 +163,7 @@ def test_rotate_keeps_each_history(sandbox, start_server):
         command = [FERROKEEPER, "backup", "--server", server.connect_string, "backup", "--rotate", *AS_SUPER_USER]
         assert ("may have lost its data" in sandbox.run(command).stderr) == (path != "/a")
         server.connect(SESSION_MS).create(path, b"")
-        assert back_up(server, sandbox.path / "backup", "--rotate")["snapshot"] is None
+        assert json.loads(sandbox.run([*command, "--output", "json"]).stdout)["snapshot"] is None
     trees = {each.name: list(restored_tree(sandbox, each)) for each in list(sandbox.path.glob("backup*"))}
     assert trees == {"backup.1": ["/a"], "backup.2": ["/b"], "backup": ["/c"]}
 
@@ -166,15 +173,26 @@ def test_changed_history_is_reported_until_it_is_cleared(sandbox, server, start_
     assert not back_up(server, directory)["history_changed"]
     other = start_server(WITH_SUPER_USER, "ferrokeeper")
     assert "may have lost its data" in refusal(sandbox, other)
-    assert back_up(other, directory, "--rotate")["history_changed"]
+    assert back_up_with_warning(sandbox, other, directory, "HISTORY_CHANGED", "--rotate")["history_changed"]
 
     # A job that deletes old files finds the marker new.
     marker = sandbox.path / "backup.1/HISTORY_CHANGED"
     os.utime(marker, (0, 0))
-    assert back_up(other, directory)["history_changed"]
+    assert back_up_with_warning(sandbox, other, directory, "HISTORY_CHANGED")["history_changed"]
     assert marker.stat().st_mtime > 0
     marker.unlink()
     assert not back_up(other, directory)["history_changed"]
+
+
+def test_older_snapshot_stands_in_for_a_damaged_one(sandbox, server):
+    directory = sandbox.path / "backup"
+    back_up(server, directory)
+    server.connect(SESSION_MS).create("/a", b"1")
+    zxid = back_up(server, directory, "--full")["snapshot"]["zxid"]
+    newest = directory / f"version-2/snapshot.{zxid.removeprefix('0x')}"
+    newest.write_bytes(bytes(newest.stat().st_size))
+    assert newest.name in fails(sandbox, "restore", directory, "--verify")
+    assert restored_tree(sandbox, directory) == {"/a": b"1"}
 
 
 def test_json_has_the_restorable_range(sandbox, server):
@@ -188,7 +206,7 @@ def test_json_has_the_restorable_range(sandbox, server):
     assert restored_tree(sandbox, directory, "--time", span["until_unix_ms"]) == {"/a": b"1"}
 
     next(directory.glob("version-2/snapshot.*")).unlink()
-    repaired = back_up(server, directory)
+    repaired = back_up_with_warning(sandbox, server, directory, "can no longer restore any zxid")
     assert [span["first_zxid"] for span in repaired["restorable"]] == [repaired["snapshot"]["zxid"]]
 
 
