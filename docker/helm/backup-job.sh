@@ -187,11 +187,15 @@ list() {
 }
 
 # Deletes the snapshots and logs that the manifest no longer needs, if the oldest snapshot that it does need is there.
-# A file that only the directory has lost stays in the bucket until it expires.
+# A file that only the directory has lost stays in the bucket until it expires. So does a file that the manifest has
+# never listed, such as one from an interrupted upload before the directory was set back.
 delete_expired() {
-  awk 'FILENAME == ARGV[1] { if ($4 != "expired") { needed[$1]; if (oldest == "") oldest = $1 " " $2 }; next }
+  awk 'function zxid(file) { sub(/ .*/, "", file); sub(/.*\./, "", file); return sprintf("x%16s", file) }
+       FILENAME == ARGV[1] { state[$1] = $4; if ($4 != "expired" && oldest == "") oldest = $1 " " $2; next }
        $0 == oldest { has_oldest = 1 }
-       $1 ~ /^version-2\/(snapshot|log)\.[0-9a-f]+$/ && !($1 in needed) { expired = expired $1 "\n" }
+       $1 ~ /^version-2\/(snapshot|log)\.[0-9a-f]+$/ && ($1 in state ? state[$1] == "expired" : zxid($1) < zxid(oldest)) {
+         expired = expired $1 "\n"
+       }
        END { if (has_oldest) printf "%s", expired }' "$work/files" "$work/remote" > "$work/expired"
   if [ -s "$work/expired" ]; then
     rclone delete --files-from "$work/expired" "$prefix"

@@ -67,6 +67,20 @@ def test_damaged_file_is_not_uploaded(job, start_server):
     assert job.trees() == [{"/a": b""}]
 
 
+def test_unlisted_file_stays_in_the_bucket_unless_it_is_older_than_the_backup(job, start_server):
+    server = server_with(start_server, "/a")
+    server.stop()
+    server.start().wait_first_snapshot()
+    assert job.run(server).returncode == 0
+    [files] = job.bucket.glob("*/version-2")
+    older, newer = files / "log.0", files / "log.100000"
+    older.touch()
+    newer.touch()
+
+    assert job.run(server).returncode == 0
+    assert (older.exists(), newer.exists()) == (False, True)
+
+
 def test_old_history_of_a_linked_directory_is_reported_and_uploaded(job, sandbox, start_server):
     (job.home / "data").symlink_to(sandbox.directory("elsewhere"))
     assert job.run(server_with(start_server, "/old"), BACKUP_REMOTE="").returncode == 0
