@@ -354,3 +354,18 @@ def test_server_goes_on_after_sighup_and_sigquit(sandbox):
     server.wait_log('"checkpoint": ')
     assert connection.exists("/")
     assert server.stop() == 0
+
+
+@pytest.mark.extended
+def test_long_installation_of_a_snapshot_is_no_slow_disk(start_ensemble):
+    ensemble = start_ensemble(THREE, settings={"initLimit": 1000, "syncLimit": 1000})
+    session, member = ensemble.leader().session(), ensemble.followers()[0]
+    member.stop()
+    member.wipe()
+    for number in range(100):
+        session.create(f"/{number}", bytes(1_000_000))
+
+    # The installation has an fsync for every 4 MiB, and so takes over 7 s.
+    member.set_disk_faults(slow_ms=300)
+    member.start()
+    assert "a write to the log has been waiting" not in member.log()

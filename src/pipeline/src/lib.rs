@@ -112,7 +112,7 @@ pub use crate::forward::ServingPeriod;
 use crate::handlers::SaslHandler;
 pub use crate::handlers::{AdminRequest, Administration};
 pub use crate::intake::Received;
-pub use crate::prep::LogJob;
+pub use crate::prep::{JobLength, LogJob};
 pub use crate::replica::{LogBacklog, Replica, Validity};
 pub use crate::roles::{Clients, NewRole};
 pub use crate::session_tracker::SessionTracker;

@@ -16,7 +16,7 @@ use storage::StorageError;
 
 use crate::forward::{ServingPeriod, Synced};
 use crate::intake::{handshake, resend};
-use crate::prep::LogJob;
+use crate::prep::{JobLength, LogJob};
 use crate::roles::NewRole;
 use crate::session_tracker::SessionTracker;
 use crate::stages::Stages;
@@ -87,7 +87,7 @@ pub trait Replica: Send + Sync {
     fn deliver(&self, up_to: Zxid) -> Result<(), StorageError>;
 
     /// Has the log writer run a job, in order with the appends.
-    fn log_job(&self, job: LogJob);
+    fn log_job(&self, length: JobLength, job: LogJob);
 
     /// Forgets the proposals after `zxid`, because the log is going to be truncated there.
     fn truncate_after(&self, zxid: Zxid);
@@ -294,8 +294,8 @@ impl Replica for Stages {
         self.connections.limits.admission.set_window(bytes);
     }
 
-    fn log_job(&self, job: LogJob) {
-        self.sync.log_job(job);
+    fn log_job(&self, length: JobLength, job: LogJob) {
+        self.sync.log_job(length, job);
     }
 
     fn truncate_after(&self, zxid: Zxid) {

@@ -14,7 +14,7 @@ use context::{Context, Role};
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
-use pipeline::{Clients, NewRole, Pipeline};
+use pipeline::{Clients, JobLength, NewRole, Pipeline};
 use storage::quarantine::Reason;
 use storage::{Install, Log, StateStore, StorageError};
 
@@ -71,27 +71,30 @@ pub fn restore(
 
     replica.set_role(NewRole::Looking(Clients::Close));
     let (done, outcome) = sync_channel(1);
-    replica.log_job(Box::new(move |log| {
-        let seen = await_applied(&context, log);
-        // So after a crash at any point, a restart finds either the old tree or one that accepts
-        // the old clients.
-        if seen > new.applied_zxid() {
-            begin_epoch(&mut new, &context.rules, seen.epoch().next());
-        }
-
-        let install = match prepare(&state, &new, seen) {
-            Ok(install) => install,
-            Err(e) => {
-                let _ = done.send(Err(RestoreError::BeforeSwitch(e)));
-                return Ok(());
+    replica.log_job(
+        JobLength::WholeTree,
+        Box::new(move |log| {
+            let seen = await_applied(&context, log);
+            // So after a crash at any point, a restart finds either the old tree or one that accepts
+            // the old clients.
+            if seen > new.applied_zxid() {
+                begin_epoch(&mut new, &context.rules, seen.epoch().next());
             }
-        };
 
-        let result = checkpoint::replace::install(&context, &state, new, install, log);
-        let failure = |e: &StorageError| RestoreError::InSwitch(e.to_string());
-        let _ = done.send(result.as_ref().copied().map_err(failure));
-        result
-    }));
+            let install = match prepare(&state, &new, seen) {
+                Ok(install) => install,
+                Err(e) => {
+                    let _ = done.send(Err(RestoreError::BeforeSwitch(e)));
+                    return Ok(());
+                }
+            };
+
+            let result = checkpoint::replace::install(&context, &state, new, install, log);
+            let failure = |e: &StorageError| RestoreError::InSwitch(e.to_string());
+            let _ = done.send(result.as_ref().copied().map_err(failure));
+            result
+        }),
+    );
 
     let result = outcome.recv().map_err(|_| RestoreError::Stopping)?;
     // After a failure in the switch a restart may find either tree, so the old one must not be
@@ -196,11 +199,14 @@ mod tests {
             let pipeline = rig.pipeline.clone();
             let (tell, told) = channel();
             // This job continues once the restore is queued for the log.
-            rig.pipeline.replica().log_job(Box::new(move |_| {
-                wait_until(|| pipeline.has_queued_log_job());
-                tell.send(pipeline.remove_outdated("/container")).unwrap();
-                Ok(())
-            }));
+            rig.pipeline.replica().log_job(
+                JobLength::Short,
+                Box::new(move |_| {
+                    wait_until(|| pipeline.has_queued_log_job());
+                    tell.send(pipeline.remove_outdated("/container")).unwrap();
+                    Ok(())
+                }),
+            );
             restore(&rig.pipeline, other, Arc::new(state)).unwrap();
             assert!(!told.recv().unwrap(), "there is nobody to ask");
             assert_eq!(rig.pipeline.role(), Role::Standalone);
@@ -236,15 +242,21 @@ mod tests {
             let (found, finds) = channel();
             // Block writes until the restore returns: the disk then holds what a restart would
             // find.
-            rig.pipeline.replica().log_job(Box::new(move |_| {
-                wait_until(|| pipeline.has_queued_log_job());
-                pipeline.replica().log_job(Box::new(move |log| {
-                    is_restored.recv().unwrap();
-                    found.send(log.last_zxid()).unwrap();
+            rig.pipeline.replica().log_job(
+                JobLength::Short,
+                Box::new(move |_| {
+                    wait_until(|| pipeline.has_queued_log_job());
+                    pipeline.replica().log_job(
+                        JobLength::Short,
+                        Box::new(move |log| {
+                            is_restored.recv().unwrap();
+                            found.send(log.last_zxid()).unwrap();
+                            Ok(())
+                        }),
+                    );
                     Ok(())
-                }));
-                Ok(())
-            }));
+                }),
+            );
             restore(&rig.pipeline, earlier, Arc::new(state)).unwrap();
             restored.send(()).unwrap();
             assert!(finds.recv().unwrap() > seen);
@@ -300,12 +312,15 @@ mod tests {
             let _stop = Stop(&rig.pipeline);
             let pipeline = rig.pipeline.clone();
             let (started, has_started) = channel();
-            rig.pipeline.replica().log_job(Box::new(move |_| {
-                started.send(()).unwrap();
-                wait_until(|| pipeline.has_queued_log_job());
-                std::fs::create_dir(snapshot).unwrap();
-                Ok(())
-            }));
+            rig.pipeline.replica().log_job(
+                JobLength::Short,
+                Box::new(move |_| {
+                    started.send(()).unwrap();
+                    wait_until(|| pipeline.has_queued_log_job());
+                    std::fs::create_dir(snapshot).unwrap();
+                    Ok(())
+                }),
+            );
             has_started.recv().unwrap();
             let restored = restore(&rig.pipeline, other, Arc::new(state));
             assert!(restored.unwrap_err().to_string().contains("Is a directory"));

@@ -26,7 +26,7 @@ use connection::flow::admission::Admission;
 use context::Context;
 use datatree::ops::Write;
 use datatree::ops::members::Members;
-pub use queue::LogJob;
+pub use queue::{JobLength, LogJob};
 pub(crate) use queue::{Queue, Sealed};
 pub(crate) use validation::{Prep, WriteRequest};
 

@@ -21,6 +21,15 @@ const PROPOSAL_INTERVAL: Duration = Duration::from_millis(2);
 /// A job that the log writer runs, in order with the writes.
 pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
 
+/// Whether the duration of a [`LogJob`] says anything about the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobLength {
+    /// A few small writes, such as a truncation. If they take long, the disk is slow.
+    Short,
+    /// Work on the whole tree, such as the installation of a snapshot, which takes long on any disk.
+    WholeTree,
+}
+
 #[derive(Default)]
 pub(crate) struct Queue {
     /// `None` unless this server is leader or standalone.
@@ -43,7 +52,7 @@ pub(crate) struct Queue {
 /// Work that precedes the open group.
 pub(crate) enum Sealed {
     Group(Group),
-    Job(LogJob),
+    Job(LogJob, JobLength),
 }
 
 impl Queue {
@@ -111,9 +120,9 @@ impl Queue {
     }
 
     /// Queues a job behind all proposals so far.
-    pub(crate) fn push_job(&mut self, job: LogJob) {
+    pub(crate) fn push_job(&mut self, job: LogJob, length: JobLength) {
         self.seal();
-        self.sealed.push_back(Sealed::Job(job));
+        self.sealed.push_back(Sealed::Job(job, length));
     }
 
     /// Closes the group of proposals so far, so that other work can queue behind the group.

@@ -45,7 +45,7 @@ impl DiskTimer {
         self.writing_since_us.store(0, Ordering::Relaxed);
     }
 
-    pub(super) fn writing_since(&self) -> Option<Duration> {
+    pub(crate) fn writing_since(&self) -> Option<Duration> {
         let since_us = self.writing_since_us.load(Ordering::Relaxed);
         (since_us != 0).then(|| Duration::from_micros(since_us))
     }

@@ -25,7 +25,7 @@ use telemetry::slow_log::STALL_FRACTION;
 
 use crate::commit::CommitProcessor;
 use crate::group::Group;
-use crate::prep::{LogJob, PrepProcessor, Queue, Sealed, Wake};
+use crate::prep::{JobLength, LogJob, PrepProcessor, Queue, Sealed, Wake};
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients
 /// may have gone unread.
@@ -142,9 +142,9 @@ impl SyncProcessor {
     }
 
     /// Queues a job to run after everything appended so far, and before everything appended later.
-    pub(crate) fn log_job(&self, job: LogJob) {
+    pub(crate) fn log_job(&self, length: JobLength, job: LogJob) {
         let mut queue = self.prep.queue();
-        queue.push_job(job);
+        queue.push_job(job, length);
         self.has_work.notify_one();
     }
 
@@ -275,7 +275,8 @@ impl SyncProcessor {
     /// order. After an error the log is unavailable to all writers.
     fn write_or_fail(&self, log: &mut Option<Log>) -> Result<(), StorageError> {
         let written = match (self.take_next(), log.as_mut()) {
-            (Some(Sealed::Job(job)), Some(log)) => self.timed(|| job(log)).0,
+            (Some(Sealed::Job(job, JobLength::Short)), Some(log)) => self.timed(|| job(log)).0,
+            (Some(Sealed::Job(job, JobLength::WholeTree)), Some(log)) => job(log),
             (Some(Sealed::Group(group)), Some(log)) => self.write(log, group),
             (None, Some(log)) if !self.disk.is_inline() => {
                 self.poll_free_space(log);

@@ -24,10 +24,13 @@ fn leader_proposes_and_responds_while_its_log_is_stalled() {
     for (xid, path) in (1..).zip(["/a", "/b", "/c", "/d"]) {
         if xid == 3 {
             let before = zxids[1];
-            leader.pipeline().stages.sync.log_job(Box::new(move |log| {
-                assert_eq!(log.last_zxid(), before);
-                Ok(())
-            }));
+            leader.pipeline().stages.sync.log_job(
+                JobLength::Short,
+                Box::new(move |log| {
+                    assert_eq!(log.last_zxid(), before);
+                    Ok(())
+                }),
+            );
         }
         leader.rig.send(&peer, &create(xid, path, 0));
         let proposal = leader.told.proposed.lock().pop().unwrap();

@@ -32,6 +32,25 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     zxids
 }
 
+#[test]
+fn work_on_the_whole_tree_is_not_timed_as_a_write() {
+    for (length, is_timed) in [(JobLength::Short, true), (JobLength::WholeTree, false)] {
+        let rig = Rig::of(settings());
+        let pipeline = rig.pipeline.clone();
+        let (report, reported) = std::sync::mpsc::channel();
+        let job = move |_: &mut Log| {
+            report
+                .send(pipeline.stages.sync.disk.writing_since())
+                .unwrap();
+            Ok(())
+        };
+        with_disk(&rig, || {
+            rig.pipeline.stages.sync.log_job(length, Box::new(job))
+        });
+        assert_eq!(reported.recv().unwrap().is_some(), is_timed);
+    }
+}
+
 /// So long that another limit always ends the wait.
 const FOR_EVER: Duration = Duration::from_hours(1);
 
@@ -151,11 +170,14 @@ fn queued_jobs_do_not_run_after_log_error() {
     let mut held = Some(log);
     let place = dir.path().to_owned();
     let fails = move |_: &mut Log| Err(storage::StorageError::Poisoned { place });
-    rig.pipeline.stages.sync.log_job(Box::new(fails));
     rig.pipeline
         .stages
         .sync
-        .log_job(Box::new(|_| panic!("it got a log that failed")));
+        .log_job(JobLength::Short, Box::new(fails));
+    rig.pipeline.stages.sync.log_job(
+        JobLength::Short,
+        Box::new(|_| panic!("it got a log that failed")),
+    );
     assert!(rig.pipeline.stages.sync.write_one(&mut held).is_err());
     assert!(held.is_none());
     rig.pipeline.stages.sync.write_one(&mut held).unwrap();

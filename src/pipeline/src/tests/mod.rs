@@ -44,7 +44,7 @@ use proto::client::{
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text};
 
 use crate::testing::*;
-use crate::{Pipeline, Replica, Validity};
+use crate::{JobLength, Pipeline, Replica, Validity};
 
 /// After every deadline.
 const FAR_FUTURE: SessionTime = SessionTime::from_millis(i64::MAX / 2);

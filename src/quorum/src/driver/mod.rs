@@ -31,7 +31,7 @@ pub(crate) use combining_lock::CombiningLock;
 pub(crate) use feed::{DriverHandle, Task};
 use order::ZxidOrder;
 pub(crate) use outbox::{Deferred, Outbox};
-use pipeline::Pipeline;
+use pipeline::{JobLength, Pipeline};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
 use telemetry::metrics::DetailedSummary;
 use zab::{Input, Mark, Output, Peer, Status, Write};
@@ -334,7 +334,11 @@ impl QuorumPeer {
         }
 
         let member = self.feed.member();
-        core.outbox.log_job(move |log| {
+        let length = match write {
+            Write::Snapshot { .. } | Write::DropSnapshot(_) => JobLength::WholeTree,
+            _ => JobLength::Short,
+        };
+        core.outbox.log_job(length, move |log| {
             let mark = write.mark();
             let verdict = || member.core.lock().peer.tree_verdict();
             match write {

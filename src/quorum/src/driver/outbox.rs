@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, Zxid};
 use net::quorum::{Chunks, Link};
-use pipeline::{Pipeline, Replica, ServingPeriod};
+use pipeline::{JobLength, Pipeline, Replica, ServingPeriod};
 use proto::quorum::QuorumPacket;
 use storage::{Log, StorageError};
 use tokio::sync::oneshot;
@@ -98,10 +98,11 @@ impl Outbox {
     /// Queues a job for the log writer, after the earlier appends.
     pub(crate) fn log_job(
         &mut self,
+        length: JobLength,
         job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
     ) {
         self.submit_appends();
-        self.replica.log_job(Box::new(job));
+        self.replica.log_job(length, Box::new(job));
     }
 
     pub(crate) fn defer(&mut self, action: Deferred) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use base::ids::{Epoch, LinkId, ServerId};
 use datatree::ops::members::Members;
 use net::election::ElectionInbox;
-use pipeline::{Clients, NewRole, ServingPeriod};
+use pipeline::{Clients, JobLength, NewRole, ServingPeriod};
 use proto::membership::Membership;
 use storage::Epochs;
 use tokio::sync::oneshot;
@@ -117,8 +117,9 @@ impl QuorumPeer {
     /// after [`QuorumPeer::disk_is_ready`].
     pub(crate) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
         if self.settings.observes_lazily {
-            core.outbox
-                .log_job(move |log| log.set_sync_on_append(sync_on_append));
+            core.outbox.log_job(JobLength::Short, move |log| {
+                log.set_sync_on_append(sync_on_append)
+            });
         }
     }
 
@@ -128,10 +129,13 @@ impl QuorumPeer {
     pub(crate) async fn disk_is_ready(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = oneshot::channel();
-            self.replica.log_job(Box::new(move |_| {
-                let _ = done.send(());
-                Ok(())
-            }));
+            self.replica.log_job(
+                JobLength::Short,
+                Box::new(move |_| {
+                    let _ = done.send(());
+                    Ok(())
+                }),
+            );
             // An error means that the disk thread has exited, and the process is about to.
             let _ = ready.await;
         }

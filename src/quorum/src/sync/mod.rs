@@ -25,7 +25,7 @@ use checkpoint::replace;
 use config::Config;
 use context::Context;
 use datatree::tree::Tree;
-use pipeline::{Clients, NewRole, Pipeline, Replica};
+use pipeline::{Clients, JobLength, NewRole, Pipeline, Replica};
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
@@ -103,7 +103,7 @@ impl Synchroniser {
         self.received_nodes.store(0, Ordering::Relaxed);
 
         let sync = self.clone();
-        outbox.log_job(move |_| {
+        outbox.log_job(JobLength::WholeTree, move |_| {
             replace::release_tree(&sync.context, &sync.records.state, delivered);
             // A connection attempt of an earlier role may have brought this link up before that
             // role's last action.

@@ -21,6 +21,7 @@ use context::settings::{rules, settings};
 use leases::SessionTable;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks};
+use pipeline::JobLength;
 use proto::election::{Notification, PeerState};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket, Touch};
 use proto::txn::{ErrorTxn, SetDataTxn, TxnHeader};
@@ -896,10 +897,13 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     follower.say(&[info]).await;
     follower.hears().await;
     let (release, hang) = std::sync::mpsc::channel::<()>();
-    replica.log_job(Box::new(move |_| {
-        let _ = hang.recv();
-        Ok(())
-    }));
+    replica.log_job(
+        JobLength::Short,
+        Box::new(move |_| {
+            let _ = hang.recv();
+            Ok(())
+        }),
+    );
     let bytes_max = driver::inputs::JOINING_BYTES_MAX;
     let mut packets = vec![QuorumPacket::new(PacketKind::DIFF, Zxid::ZERO)];
     let txns = 48;

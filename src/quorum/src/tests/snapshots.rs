@@ -92,10 +92,13 @@ async fn read_only_mode_waits_for_the_old_tree() {
     let mut follower = receiving(Zxid::new(NEXT_EPOCH, 7)).await;
     let member = follower.member.clone();
     let (release, hang) = std::sync::mpsc::channel::<()>();
-    member.replica.log_job(Box::new(move |_| {
-        let _ = hang.recv();
-        Ok(())
-    }));
+    member.replica.log_job(
+        JobLength::Short,
+        Box::new(move |_| {
+            let _ = hang.recv();
+            Ok(())
+        }),
+    );
     follower.leader.shutdown().await.unwrap();
     until(|| member.core.lock().peer.status() == Status::Looking).await;
 
