@@ -88,13 +88,16 @@ fn state(c: &mut Criterion) {
             batch.put_acl(id, &encoded(&Vec::from_iter(list.iter().map(acl::to_wire))));
         }
         while tree.take_nodes(&mut image, usize::MAX, |path, node| {
-            batch.put_node(path, node)
+            batch.put_node(path, node);
+            true
         }) {}
         let mut checkpoint = store
             .state
             .begin(batch.zxid(), 0)
             .expect("the disk is healthy");
-        checkpoint.put(&mut batch).expect("the disk is healthy");
+        checkpoint
+            .put(&mut batch, || storage::Urgency::Urgent)
+            .expect("the disk is healthy");
         checkpoint.finish().expect("the disk is healthy");
     };
     save();

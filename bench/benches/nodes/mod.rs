@@ -45,6 +45,6 @@ pub(crate) fn filled() -> (Tree, Vec<String>) {
     }
     // Drains the changes as a checkpoint would, to resemble a server that has run for a while.
     let mut image = tree.begin_image();
-    while tree.take_nodes(&mut image, usize::MAX, |_, _| ()) {}
+    while tree.take_nodes(&mut image, usize::MAX, |_, _| true) {}
     (tree, leaves)
 }

@@ -17,6 +17,9 @@
 //! checkpoint that is due writes a new state. So under sustained writes snapshots and checkpoints
 //! take turns, and nothing is compacted.
 //!
+//! Both give way to requests: to their threads by [`Pace`], and to their fsyncs by
+//! [`storage::PacedFile`].
+//!
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
 //! A task that fails is logged and tried again, and the other tasks go on. Only a failure of the
@@ -26,6 +29,7 @@
 #![forbid(unsafe_code)]
 
 mod failures;
+mod jitter;
 mod log_age;
 pub mod recovery;
 pub mod replace;
@@ -47,10 +51,11 @@ use context::Context;
 use datatree::ops::encoded;
 use datatree::tree::changes::Image;
 use failures::{Failures, Task};
+use jitter::Jitter;
 use snapshots::Snapshots;
 pub use snapshots::{AfterSnapshot, Policy};
 use storage::{
-    Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError,
+    Checkpoint, CheckpointBatch, LogHandle, Purge, StateStore, StorageError, Urgency,
     lower_background_priority, release_memory, warn_or_exit,
 };
 use telemetry::alarms::{Alarm, AlarmKind, Alarms};
@@ -65,7 +70,7 @@ const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
 const FEW_TXNS: i64 = 10_000;
 const FEW_TXNS_FACTOR: u64 = 32;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
-/// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
+/// A checkpoint is also due after this long without writes, and otherwise after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_mins(1);
 /// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST`
@@ -85,13 +90,14 @@ const MARKED_AT_ONCE: u32 = 4096;
 const LOG_POLL: Duration = Duration::from_millis(5);
 /// Znodes copied per acquisition of the tree's lock.
 const NODES_AT_ONCE: usize = 64;
-/// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept
+/// Bounds on the size of a table, which is sorted and built in memory. The buffer is kept
 /// until the server is idle. Every table is compacted with the others later, so larger checkpoints
 /// use larger tables.
 const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
 /// Within those bounds, a table is 1/`TABLE_PART` of the tree's size.
 const TABLE_PART: u64 = 16;
-/// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account.
+/// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account, because the
+/// buffer and the finished table are in memory together.
 const TABLE_MEMORY_PART: usize = 4;
 /// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory
 /// account.
@@ -151,6 +157,14 @@ impl StopReceiver {
         self.is_stopping
             .update(|was| was || self.receiver.try_recv().is_ok());
         self.is_stopping.get()
+    }
+
+    fn urgency(&self) -> Urgency {
+        if self.is_stopping() {
+            Urgency::Urgent
+        } else {
+            Urgency::Background
+        }
     }
 }
 
@@ -273,7 +287,7 @@ impl Checkpointer<'_> {
         self.state.files().set_tree_bytes(tree_bytes);
     }
 
-    fn is_due(&self, due: &Due) -> bool {
+    fn is_due(&self, due: &Due, jitter: Jitter) -> bool {
         let requested = &self.checkpoints.wants_checkpoint;
         if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
             return true;
@@ -287,12 +301,12 @@ impl Checkpointer<'_> {
         // A new epoch counts as many transactions.
         let txns = tree.applied_zxid().0 - replayed_after.0;
         let is_new = tree.applied_zxid() > marker || tree.change_count() > 0;
-        let log_bytes = log_bytes_max(tree.stored_bytes(), txns);
+        let log_bytes = jitter.raise(log_bytes_max(tree.stored_bytes(), txns));
         let holds_much =
             tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART;
         drop(tree);
 
-        let is_over_limit = behind >= log_bytes || due.by_age || holds_much;
+        let is_over_limit = behind >= log_bytes || due.is_by_age(jitter) || holds_much;
         is_new && is_over_limit && !self.state.is_behind()
     }
 
@@ -373,7 +387,7 @@ impl Checkpointer<'_> {
         let began = Instant::now();
         if self.state.is_superseded() {
             hooks::reached("superseded state");
-            self.state.start_over();
+            self.state.close();
         }
 
         let (mut image, installs) = self.begin_image(&mut pace)?;
@@ -440,6 +454,7 @@ impl Checkpointer<'_> {
             checkpoint: self.state.begin(zxid, installs)?,
             batch,
             table_bytes,
+            stop: pace.stop,
         };
 
         for path in &image.removed {
@@ -468,10 +483,11 @@ impl Checkpointer<'_> {
                     return Ok(false);
                 }
                 let more = tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
-                    writer.batch.put_node(path, node);
+                    writer.batch.try_put_node(path, node)
                 });
                 (more, tree.has_saved_nodes())
             };
+            let took = began.elapsed();
 
             writer.write_if_full()?;
             if !more {
@@ -480,7 +496,7 @@ impl Checkpointer<'_> {
 
             // Copies of changed znodes pile up in memory while the checkpoint sleeps.
             if !is_behind {
-                pace.rest(began.elapsed());
+                pace.rest(took);
             }
         }
     }
@@ -499,7 +515,7 @@ impl Checkpointer<'_> {
         loop {
             let tree = self.context.tree.read();
             if self.context.installs() != installs
-                || !tree.take_nodes(image, NODES_AT_ONCE, |_, _| {})
+                || !tree.take_nodes(image, NODES_AT_ONCE, |_, _| true)
             {
                 return;
             }
@@ -569,7 +585,12 @@ impl<'a> Worker<'a> {
             self.snapshots.free_space();
         }
 
+        let snapshot = state.files().newest_snapshot();
         self.snapshots.advance(&mut self.batch)?;
+        // A snapshot shortens the replay as much as a checkpoint does.
+        if state.files().newest_snapshot() != snapshot {
+            self.due.since = Instant::now();
+        }
         self.due.look(log);
 
         let began = Instant::now();
@@ -586,7 +607,7 @@ impl<'a> Worker<'a> {
                 self.retry_at = retry_time(began);
             }
             checkpointer.skip_changes();
-        } else if is_last || checkpointer.is_due(&self.due) {
+        } else if is_last || checkpointer.is_due(&self.due, self.snapshots.jitter) {
             let was_empty = state.is_empty();
             let installs = checkpointer.context.installs();
             match checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop)) {
@@ -638,11 +659,11 @@ fn log_bytes_max(tree_bytes: u64, txns: i64) -> u64 {
 
 /// Tracks whether a checkpoint is due.
 struct Due {
+    /// When the last checkpoint or snapshot ended.
     since: Instant,
     /// When the log was last seen to grow.
     grew: Instant,
     log_bytes: u64,
-    by_age: bool,
 }
 
 impl Due {
@@ -652,7 +673,6 @@ impl Due {
             since: now,
             grew: now,
             log_bytes: log.appended_bytes(),
-            by_age: false,
         }
     }
 
@@ -663,7 +683,10 @@ impl Due {
             self.log_bytes = log_bytes;
             self.grew = now;
         }
-        self.by_age = self.is_at_rest() || now - self.since >= AGE_MAX;
+    }
+
+    fn is_by_age(&self, jitter: Jitter) -> bool {
+        self.is_at_rest() || self.since.elapsed() >= jitter.extend(AGE_MAX)
     }
 
     fn next_look(&self) -> Duration {
@@ -679,7 +702,7 @@ impl Due {
     }
 }
 
-/// Slows background work down, because requests have priority. Sleeps as long as the work took,
+/// Leaves the CPU and the tree's lock to requests. Sleeps as long as the work in memory took,
 /// until `RESTING_MAX` has passed or the server stops.
 struct Pace<'a> {
     worked: Duration,
@@ -709,6 +732,7 @@ struct Writer<'a> {
     checkpoint: Checkpoint<'a>,
     batch: &'a mut CheckpointBatch,
     table_bytes: usize,
+    stop: &'a StopReceiver,
 }
 
 fn table_bytes(tree_bytes: u64) -> usize {
@@ -722,14 +746,14 @@ impl Writer<'_> {
 
     fn write_if_full(&mut self) -> Result<(), StorageError> {
         if self.batch.size_bytes() >= self.table_bytes {
-            self.checkpoint.put(self.batch)?;
+            self.checkpoint.put(self.batch, || self.stop.urgency())?;
         }
         Ok(())
     }
 
     fn finish(mut self) -> Result<bool, StorageError> {
         if !self.batch.is_empty() {
-            self.checkpoint.put(self.batch)?;
+            self.checkpoint.put(self.batch, || self.stop.urgency())?;
         }
         self.checkpoint.finish()
     }

@@ -9,16 +9,19 @@ use base::ids::Zxid;
 use base::time::WallTime;
 use storage::snapshot::SnapshotWriter;
 use storage::{
-    CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError, warn_or_exit,
+    CheckpointBatch, Files, LostFile, Purge, StagedSnapshot, StorageError, Urgency, warn_or_exit,
 };
 
 use super::failures::{Failures, Task};
+use super::jitter::Jitter;
 use super::log_age::Ages;
 use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
+/// The daily snapshot is due after this long. Jitter applies only to the last part.
 const AGE_MAX: Duration = Duration::from_hours(24);
+const AGE_JITTERED: Duration = Duration::from_hours(1);
 /// Bytes per acquisition of the tree's lock, and per write.
 const PIECE_BYTES: usize = 8 << 10;
 const WRITE_BYTES: usize = 256 << 10;
@@ -63,6 +66,7 @@ pub(super) struct Snapshots<'a> {
     stop: &'a StopReceiver,
     policy: Policy,
     ages: Ages,
+    pub(super) jitter: Jitter,
     /// When the daily snapshot is due: a day after the first write that no snapshot covers. Uses
     /// the monotonic clock, because each such snapshot purges, and a wrong wall clock would erase
     /// the history.
@@ -79,13 +83,15 @@ impl<'a> Snapshots<'a> {
         stop: &'a StopReceiver,
         policy: Policy,
     ) -> Self {
+        let jitter = Jitter::draw(checkpointer.context.role());
         Snapshots {
             checkpointer,
             files: checkpointer.state.files(),
             stop,
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
-            daily_at: Instant::now() + AGE_MAX,
+            jitter,
+            daily_at: Instant::now() + day(jitter),
             rests_until: Instant::now(),
             retry_at: Instant::now(),
             failures: Failures::new(&checkpointer.context.alarms),
@@ -116,16 +122,15 @@ impl<'a> Snapshots<'a> {
 
         // A snapshot is urgent if there is none, or if none covers the lost file.
         let needed = Some(lost.as_ref().map_or(Zxid::ZERO, |lost| lost.last));
-        let is_urgent = self.files.newest_snapshot() < needed;
-        let due = if is_urgent {
-            Some(AfterSnapshot::Purge)
+        let (urgency, due) = if self.files.newest_snapshot() < needed {
+            (Urgency::Urgent, Some(AfterSnapshot::Purge))
         } else {
-            self.due()
+            (Urgency::Background, self.due())
         };
 
         if due.is_some() || self.is_first_due() {
             let began = Instant::now();
-            let written = self.write(batch, is_urgent, log_generation);
+            let written = self.write(batch, urgency, log_generation);
             match &written {
                 Ok(_) => self.failures.clear(Task::Snapshot),
                 Err(error) => self.failures.record(Task::Snapshot, error, Instant::now()),
@@ -254,7 +259,7 @@ impl<'a> Snapshots<'a> {
         let requested = checkpoints.requested_snapshot.lock().take();
         let newest = self.files.newest_snapshot().unwrap_or_default();
         if self.applied() <= newest || self.stop.is_stopping() {
-            self.daily_at = Instant::now() + AGE_MAX;
+            self.daily_at = Instant::now() + day(self.jitter);
             return None;
         }
 
@@ -266,13 +271,16 @@ impl<'a> Snapshots<'a> {
             || self
                 .policy
                 .snapshot_txns
-                .is_some_and(|txns| log.txns_after(newest) >= txns)
+                .is_some_and(|txns| log.txns_after(newest) >= self.jitter.raise(txns))
             || self
                 .policy
                 .snapshot_log_bytes
-                .is_some_and(|limit| bytes >= limit);
+                .is_some_and(|limit| bytes >= self.jitter.raise(limit));
 
-        let is_regular = bytes >= LOG_BYTES.max(2 * self.files.tree_bytes())
+        let is_regular = bytes
+            >= self
+                .jitter
+                .raise(LOG_BYTES.max(2 * self.files.tree_bytes()))
             || self.files.needs_snapshot_for_space(newest, bytes)
             || (is_scheduled && self.rests_until <= Instant::now());
         is_regular.then_some(AfterSnapshot::Purge).or(requested)
@@ -282,13 +290,13 @@ impl<'a> Snapshots<'a> {
     fn write(
         &mut self,
         batch: &mut CheckpointBatch,
-        is_urgent: bool,
+        urgency: Urgency,
         log_generation: u64,
     ) -> Result<bool, StorageError> {
         let began = Instant::now();
         let installs = self.checkpointer.context.installs();
-        let mut staged = self.files.begin_snapshot()?;
-        let Some(zxid) = self.copy_tree(&mut staged, is_urgent)? else {
+        let mut staged = self.files.begin_snapshot(urgency)?;
+        let Some(zxid) = self.copy_tree(&mut staged, urgency)? else {
             return Ok(false);
         };
 
@@ -305,7 +313,8 @@ impl<'a> Snapshots<'a> {
         self.files.add_snapshot(staged, zxid, log_generation)?;
 
         let took = began.elapsed();
-        self.daily_at = began + AGE_MAX;
+        self.jitter = Jitter::draw(self.checkpointer.context.role());
+        self.daily_at = began + day(self.jitter);
         self.rests_until = Instant::now() + took * REST_FACTOR;
         tracing::info!("Snapshot taken in {} ms, at zxid {zxid}", took.as_millis());
         Ok(true)
@@ -315,7 +324,7 @@ impl<'a> Snapshots<'a> {
     fn copy_tree(
         &self,
         staged: &mut StagedSnapshot,
-        is_urgent: bool,
+        urgency: Urgency,
     ) -> Result<Option<Zxid>, StorageError> {
         let context = self.checkpointer.context;
         let first = context.tree.read();
@@ -336,6 +345,7 @@ impl<'a> Snapshots<'a> {
             let end = tree.applied_zxid();
             drop(tree);
             hooks::charge(|| PIECE_TIME);
+            let took = began.elapsed();
 
             if !more || bytes.len() >= WRITE_BYTES {
                 staged.write(&bytes)?;
@@ -347,11 +357,11 @@ impl<'a> Snapshots<'a> {
                 // log.
                 return Ok(self.checkpointer.await_log(end, installs).then_some(zxid));
             }
-            if !is_urgent {
+            if urgency == Urgency::Background {
                 if self.stop.is_stopping() {
                     return Ok(None);
                 }
-                pace.rest(began.elapsed());
+                pace.rest(took);
             }
         }
     }
@@ -412,4 +422,9 @@ impl<'a> Snapshots<'a> {
     fn applied(&self) -> Zxid {
         self.checkpointer.context.tree.read().applied_zxid()
     }
+}
+
+/// The time until the daily snapshot.
+fn day(jitter: Jitter) -> Duration {
+    AGE_MAX - AGE_JITTERED + jitter.extend(AGE_JITTERED)
 }

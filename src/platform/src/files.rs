@@ -46,6 +46,27 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     file.flush()
 }
 
+/// Sends the changed data of a file to the disk, and waits until that has arrived. Unlike an fsync,
+/// this makes nothing durable. An error is as serious, and a later fsync will not report it again.
+#[cfg(linux)]
+pub fn write_back(file: &File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the descriptor is open, and the call takes only integers.
+    match nix::errno::Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })
+    {
+        // A sandbox may lack or forbid this system call.
+        Err(nix::Error::ENOSYS | nix::Error::EPERM) => file.sync_data(),
+        result => Ok(result.map(drop)?),
+    }
+}
+
+#[cfg(not(linux))]
+pub fn write_back(file: &File) -> io::Result<()> {
+    file.sync_data()
+}
+
 /// Drops the first `len` bytes of a file from the page cache. Only a hint.
 pub fn evict(file: &File, len: u64) {
     if len > 0 {

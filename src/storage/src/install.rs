@@ -28,6 +28,7 @@ use crate::disk::layout::Directory;
 use crate::disk::mark::{self, AckMark};
 use crate::disk::stop_mark::StopMark;
 use crate::disk::{layout, quarantine};
+use crate::files::pace::Urgency;
 use crate::files::{Files, SharedFiles, StagedSnapshot};
 use crate::quarantine::Reason;
 use crate::snapshot::SnapshotWriter;
@@ -91,7 +92,7 @@ impl Install {
         Ok(Install {
             files: files.clone(),
             zxid: tree.applied_zxid(),
-            staged: StagedSnapshot::create(files, "next-install.tmp")?,
+            staged: StagedSnapshot::create(files, "next-install.tmp", Urgency::Urgent)?,
             keeps_history: false,
             is_final: false,
         })

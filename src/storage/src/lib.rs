@@ -47,6 +47,9 @@
 //! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a
 //! remote backup needs an exact snapshot, and reads the state (`snapshot/state.rs`).
 //!
+//! **Pacing** (`files/pace.rs`). Snapshots, checkpoints and compactions write in small steps, with
+//! rests between them, so that an fsync of the log never waits behind much of their data.
+//!
 //! **Lost files** (`files/mod.rs`). Every two seconds and at a clean stop, the server writes
 //! vanished files again. The snapshot and the log that a start has skipped are verified in the
 //! background, and a new snapshot supersedes a damaged part.
@@ -96,6 +99,7 @@ pub use error::{
     DirectoryKind, RecordError, StorageError, fatal, restart_after_damage, warn_or_exit,
 };
 pub use files::load::{replay, tree_at};
+pub use files::pace::{PacedFile, Urgency};
 pub use files::{Files, LastRepair, Repairs, StagedSnapshot};
 pub use install::Install;
 pub use log::{Log, LogHandle, LogReader, LostFile, Purge, Runs};

@@ -11,7 +11,7 @@ use base::ids::Zxid;
 
 use crate::disk::budget;
 use crate::java::{JavaError, VERSION_DIR};
-use crate::{CheckpointBatch, Log, StateStore, Storage, StorageConfig, StorageError};
+use crate::{CheckpointBatch, Log, StateStore, Storage, StorageConfig, StorageError, Urgency};
 
 const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 
@@ -113,7 +113,7 @@ impl StateStore {
         mut batch: CheckpointBatch,
     ) -> Result<bool, StorageError> {
         let mut checkpoint = self.begin(batch.zxid(), installs)?;
-        checkpoint.put(&mut batch)?;
+        checkpoint.put(&mut batch, || Urgency::Urgent)?;
         checkpoint.finish()
     }
 }

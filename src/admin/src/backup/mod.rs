@@ -15,14 +15,17 @@ use datatree::tree::Tree;
 use net::http::Body;
 use pipeline::Pipeline;
 use storage::snapshot::{Limits, SnapshotReader, StateWriter};
-use storage::{StateStore, StateView, StorageConfig};
+use storage::{PacedFile, StateStore, StateView, StorageConfig, Urgency};
 use tokio::sync::{Mutex, MutexGuard};
 
 use self::restore::restore;
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
-const CHECKPOINT_WAIT_MAX: Duration = Duration::from_mins(2);
+const WAIT_MAX: Duration = Duration::from_mins(2);
+/// A wait for a checkpoint or a snapshot gets extra time for writing the tree at this rate, which a
+/// slow volume reaches with pacing.
+const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Backup {
@@ -55,6 +58,8 @@ impl Backup {
     pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();
+        let writing_time =
+            Duration::from_secs(self.state.files().tree_bytes() / BYTES_PER_SECOND_MIN);
 
         if streaming {
             if !self.state.is_supported() {
@@ -64,7 +69,9 @@ impl Backup {
 
             self.checkpoints.request_checkpoint();
             let is_current = || !self.state.is_empty() && self.state.durable_zxid() >= wanted;
-            wait_for(|| (is_current() || !self.state.fits()).then_some(()))?;
+            wait_for(writing_time, || {
+                (is_current() || !self.state.fits()).then_some(())
+            })?;
             return if is_current() {
                 self.write_file()
             } else {
@@ -85,7 +92,7 @@ impl Backup {
             _ => AfterSnapshot::Purge,
         };
         self.checkpoints.request_snapshot(after);
-        let zxid = wait_for(|| {
+        let zxid = wait_for(writing_time, || {
             self.state
                 .files()
                 .newest_snapshot()
@@ -123,13 +130,14 @@ impl Backup {
         // Unlink the open file, so that the space is freed on close whatever happens next.
         fs::remove_file(&path)?;
 
+        let file = PacedFile::new(file, self.state.files(), Urgency::Background);
         let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
-        let view = wait_for(|| StateView::open(&self.storage).ok())?;
+        let view = wait_for(Duration::ZERO, || StateView::open(&self.storage).ok())?;
         view.restore(&mut writer).map_err(io::Error::other)?;
 
         let nodes = writer.node_count();
         let (zxid, file) = writer.finish()?;
-        let mut file = file.into_inner()?;
+        let mut file = file.into_inner()?.into_inner();
         let bytes = file.stream_position()?;
         file.rewind()?;
 
@@ -202,9 +210,9 @@ impl Backup {
 }
 
 /// Polls until the checkpoint thread has done its work.
-pub(crate) fn wait_for<T>(poll: impl Fn() -> Option<T>) -> io::Result<T> {
+pub(crate) fn wait_for<T>(extra_time: Duration, poll: impl Fn() -> Option<T>) -> io::Result<T> {
     let began = Instant::now();
-    while began.elapsed() < CHECKPOINT_WAIT_MAX {
+    while began.elapsed() < WAIT_MAX + extra_time {
         if let Some(done) = poll() {
             return Ok(done);
         }

@@ -172,8 +172,10 @@ fn position(status: &Status) -> Result<Position, AdminError> {
     drop(tree);
 
     // A member's tree may be ahead of its log.
-    crate::backup::wait_for(|| (status.log.last_zxid() >= applied).then_some(()))
-        .map_err(refused)?;
+    crate::backup::wait_for(Duration::ZERO, || {
+        (status.log.last_zxid() >= applied).then_some(())
+    })
+    .map_err(refused)?;
 
     Ok(Position {
         identity: identity.map_or(0, |id| id.0 as i64),

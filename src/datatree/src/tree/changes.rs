@@ -16,7 +16,7 @@ use super::stored::StoredNode;
 use super::{NodeId, Set, Tree};
 
 /// [`Tree::take_nodes`] returns early once it has visited this many bytes of paths and data. That
-/// bounds the time under the lock, and the growth of the checkpoint's buffer.
+/// bounds the time under the lock.
 const TAKEN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -175,49 +175,54 @@ impl Tree {
         }
     }
 
-    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. Returns
-    /// `false` after the last node.
+    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. If that
+    /// returns `false`, the call ends, and the node is left for the next call. Returns `false` after
+    /// the last node.
     pub fn take_nodes(
         &self,
         image: &mut Image,
         count: usize,
-        mut visit: impl FnMut(&str, &StoredNode<'_>),
+        mut visit: impl FnMut(&str, &StoredNode<'_>) -> bool,
     ) -> bool {
         let changes = &self.changes;
         let mut bytes = 0;
         let mut copies = changes.saved.lock();
-        while bytes < TAKEN_BYTES_MAX
-            && let Some(saved) = copies.pop()
-        {
+        let mut is_accepted = |saved: &mut Saved| {
             let data = saved.data.as_deref();
-            visit(&saved.path, &StoredNode { data, ..saved.rest });
+            visit(&saved.path, &StoredNode { data, ..saved.rest })
+        };
+        while bytes < TAKEN_BYTES_MAX
+            && let Some(saved) = copies.pop_if(&mut is_accepted)
+        {
             bytes += saved.memory_bytes();
         }
         changes.image_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if !copies.is_empty() {
+            return true;
+        }
 
         let mut path = String::new();
         let end = image.nodes.len().min(image.taken.saturating_add(count));
-        while image.taken < end && bytes < TAKEN_BYTES_MAX {
+        while image.taken < end {
             let next = image.nodes.piece(image.taken, end - image.taken);
             if self.is_large() {
                 self.fetch_nodes(next);
             }
             for &id in next {
-                image.taken += 1;
                 let node = self.slab.get(id);
                 if node.is_live() && node.has_changed(image.generation) {
                     self.path_into(id, &mut path);
-                    visit(&path, &StoredNode::of(node));
+                    if bytes >= TAKEN_BYTES_MAX || !visit(&path, &StoredNode::of(node)) {
+                        return true;
+                    }
                     node.set_taken(image.generation);
                     bytes += path.len() + node.data_len();
-                    if bytes >= TAKEN_BYTES_MAX {
-                        break;
-                    }
                 }
+                image.taken += 1;
             }
         }
 
-        let more = image.taken < image.nodes.len() || !copies.is_empty();
+        let more = image.taken < image.nodes.len();
         if !more {
             *copies = Vec::new();
             changes.image_bytes.store(0, Ordering::Relaxed);
@@ -332,12 +337,17 @@ mod tests {
 
         fn take(&mut self, tree: &Tree, count: usize) -> bool {
             let nodes = &mut self.nodes;
+            let full_at = nodes.len() + 2;
             tree.take_nodes(&mut self.image, count, |path, node| {
+                if nodes.len() == full_at {
+                    return false;
+                }
                 let data = node.data.unwrap_or_default().to_vec();
                 nodes.push((
                     path.to_owned(),
                     (data, node.stat.version, node.stat.cversion),
                 ));
+                true
             })
         }
 

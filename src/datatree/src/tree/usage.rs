@@ -114,7 +114,7 @@ mod tests {
 
     fn checkpoint(tree: &mut Tree) {
         let mut image = tree.begin_image();
-        while tree.take_nodes(&mut image, usize::MAX, |_, _| {}) {}
+        while tree.take_nodes(&mut image, usize::MAX, |_, _| true) {}
     }
 
     #[test]
@@ -173,9 +173,12 @@ mod tests {
         ids.into_iter().for_each(|id| tree.delete(id, Zxid(2)));
         assert!(tree.content_bytes() == empty && tree.memory_bytes() > 5 << 20);
         let mut taken = 0;
-        assert!(tree.take_nodes(&mut image, usize::MAX, |_, _| taken += 1));
+        assert!(tree.take_nodes(&mut image, usize::MAX, |_, _| {
+            taken += 1;
+            true
+        }));
         assert_eq!(taken, 1, "large znodes are taken one at a time");
-        while tree.take_nodes(&mut image, usize::MAX, |_, _| {}) {}
+        while tree.take_nodes(&mut image, usize::MAX, |_, _| true) {}
         assert!(
             tree.checkpoint_bytes() > 0,
             "the deletes are not stored yet"
@@ -217,7 +220,10 @@ mod tests {
         assert!(ids.iter().all(|id| tree.live_node(*id).is_none()));
         tree.fetch_nodes(&ids);
         let mut taken = 0;
-        while tree.take_nodes(&mut image, 1000, |_, _| taken += 1) {}
+        while tree.take_nodes(&mut image, 1000, |_, _| {
+            taken += 1;
+            true
+        }) {}
         assert_eq!(taken, 20_001);
         let mut visited = Vec::new();
         cursor.advance(&tree, |path, _| {

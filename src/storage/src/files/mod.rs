@@ -5,9 +5,10 @@
 //! does nothing if that generation has ended.
 
 pub(crate) mod load;
+pub(crate) mod pace;
 mod repairs;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use base::atomic_file;
 use base::atomics::{AtomicBool, AtomicU64, Ordering};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank};
+use pace::{PacedFile, Urgency};
 pub use repairs::{LastRepair, Repairs};
 
 use crate::disk::budget::DiskBudget;
@@ -27,8 +29,6 @@ use crate::quarantine::Reason;
 use crate::repair::{Damage, HistoryWithoutLog};
 use crate::{Epochs, LogHandle, LostFile, StorageConfig, StorageError, java};
 
-/// A snapshot is synced in steps, because one large sync would delay the log's syncs.
-const SYNC_BYTES: u64 = 2 << 20;
 /// The least space that a snapshot must free to be worth writing, however full the disk is.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
@@ -129,7 +129,7 @@ impl Files {
 
     /// Begins a snapshot of the live tree, and a new file of the log. Further attempts after a
     /// failure share that file.
-    pub fn begin_snapshot(&self) -> Result<StagedSnapshot, StorageError> {
+    pub fn begin_snapshot(&self, urgency: Urgency) -> Result<StagedSnapshot, StorageError> {
         if !self.data_disk().has_space_for(self.tree_bytes()) {
             return Err(StorageError::NoSpace {
                 place: self.0.layout.data.files.clone(),
@@ -137,7 +137,7 @@ impl Files {
             });
         }
 
-        let staged = StagedSnapshot::create(self, "next-snapshot.tmp")?;
+        let staged = StagedSnapshot::create(self, "next-snapshot.tmp", urgency)?;
         // An append that cannot create its file stops the server, so the log stays in the open file
         // while that is likely.
         if self.0.layout.log.is_writable() && !self.0.has_rolled_log.swap(true, Ordering::Relaxed) {
@@ -373,12 +373,16 @@ impl Files {
 pub struct StagedSnapshot {
     files: Files,
     path: PathBuf,
-    file: File,
+    file: PacedFile,
     bytes: u64,
 }
 
 impl StagedSnapshot {
-    pub(crate) fn create(files: &Files, name: &str) -> Result<StagedSnapshot, StorageError> {
+    pub(crate) fn create(
+        files: &Files,
+        name: &str,
+        urgency: Urgency,
+    ) -> Result<StagedSnapshot, StorageError> {
         let dir = &files.0.layout.data;
         let created = dir.create_staged(name);
         let (path, file) =
@@ -386,23 +390,17 @@ impl StagedSnapshot {
         Ok(StagedSnapshot {
             files: files.clone(),
             path,
-            file,
+            file: PacedFile::new(file, files, urgency),
             bytes: 0,
         })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        let steps = self.bytes / SYNC_BYTES;
         self.bytes += bytes.len() as u64;
         self.files
             .reserve(self.files.tree_bytes().saturating_sub(self.bytes));
 
-        self.file.write_all(bytes).map_err(|e| self.failed(e))?;
-        if self.bytes / SYNC_BYTES > steps {
-            self.file.sync_data().map_err(|e| self.failed(e))?;
-            platform::files::evict(&self.file, self.bytes);
-        }
-        Ok(())
+        self.file.write_all(bytes).map_err(|e| self.failed(e))
     }
 
     /// Durably renames the snapshot into `version-2`, and returns its path.

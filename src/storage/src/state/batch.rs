@@ -25,6 +25,8 @@ pub struct CheckpointBatch {
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` whose pages are already faulted in.
     resident: usize,
+    /// The size of the last node that [`CheckpointBatch::try_put_node`] has refused.
+    refused_bytes: usize,
     changes: Vec<KeyChange>,
 }
 
@@ -52,13 +54,12 @@ impl CheckpointBatch {
         self.zxid = zxid;
     }
 
-    /// Reserves and pre-faults memory for `nodes` more nodes. When the buffer grows, it is sized
-    /// for a table of `table_bytes`. This keeps reallocation and page faults out of the tree lock,
-    /// unless the nodes are large.
+    /// Reserves and pre-faults memory for `nodes` more nodes of a usual size, and at least for the
+    /// node that was last refused. When the buffer grows, it is sized for a table of `table_bytes`.
     pub fn preallocate(&mut self, nodes: usize, table_bytes: usize) {
         self.changes.reserve(nodes);
         let len = self.bytes.len();
-        let wanted = nodes * NODE_BYTES;
+        let wanted = std::mem::take(&mut self.refused_bytes).max(nodes * NODE_BYTES);
         if self.bytes.capacity() - len < wanted {
             let more = wanted + table_bytes.saturating_sub(len);
             self.bytes.reserve_exact(more);
@@ -96,6 +97,22 @@ impl CheckpointBatch {
 
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + self.changes.capacity() * size_of::<KeyChange>()
+    }
+
+    /// Adds a node if that needs no more than the preallocated memory. This keeps reallocation and
+    /// page faults out of the tree's lock. After `false`, release the lock, preallocate, and retry.
+    pub fn try_put_node(&mut self, path: &str, node: &StoredNode<'_>) -> bool {
+        let key_bytes = size_of_val(&NODE) + path.len();
+        let bytes = key_bytes + record::FIELD_BYTES_MAX + node.data.map_or(0, <[u8]>::len);
+        let fits = self.bytes.len() + bytes <= self.resident
+            && self.changes.len() < self.changes.capacity();
+
+        if fits {
+            self.put_node(path, node);
+        } else {
+            self.refused_bytes = bytes;
+        }
+        fits
     }
 
     pub fn put_node(&mut self, path: &str, node: &StoredNode<'_>) {

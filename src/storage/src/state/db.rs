@@ -1,13 +1,22 @@
 //! The options and metrics of the state's RocksDB instance.
 
+use std::ffi::CStr;
+use std::time::Instant;
+
+use rocksdb::compaction_filter::{CompactionFilter, Decision};
+use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::properties::{self, PropName};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompactionStyle, DBCompressionType, LogLevel, Options,
     UniversalCompactOptions,
 };
 
-/// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
-const BYTES_PER_SECOND: i64 = 40 << 20;
+use crate::Files;
+use crate::files::pace::{Pacer, STEP_BYTES, Urgency};
+
+/// A compaction rests after this much data. RocksDB waits for one step only when it begins the next,
+/// so it takes several steps to see how slow the disk is.
+const COMPACTED_BYTES_PER_REST: u64 = 4 * STEP_BYTES;
 /// The number of tables that triggers a compaction.
 const COMPACTION_TRIGGER_TABLES: i32 = 12;
 /// Size amplification limit: all tables are compacted once the newer ones reach this percentage of
@@ -38,10 +47,7 @@ pub(super) fn options() -> Options {
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_TABLES);
     options.set_level_zero_stop_writes_trigger(1 << 20);
     options.set_target_file_size_base(16 << 20);
-    options.set_ratelimiter(BYTES_PER_SECOND, 100_000, 10);
     options.set_paranoid_checks(true);
-    // Sync tables incrementally. One large sync at the end of a table would delay the log's syncs.
-    options.set_bytes_per_sync(1 << 20);
     // The rest minimises RocksDB's threads, files and log output.
     options.set_max_background_jobs(2);
     options.set_max_open_files(64);
@@ -55,6 +61,63 @@ pub(super) fn options() -> Options {
     options.set_skip_stats_update_on_db_open(true);
     options.set_table_cache_num_shard_bits(0);
     options
+}
+
+/// The options of a server's own instance, whose compactions are paced. RocksDB writes those tables
+/// itself, so these options make it take the same steps as a `PacedFile`.
+pub(super) fn paced_options(files: &Files) -> Options {
+    // Each step waits for the one before. The binding has no setter for this option.
+    let mut options = options()
+        .get_options_from_string("strict_bytes_per_sync=true")
+        .expect("RocksDB knows this option");
+    options.set_bytes_per_sync(STEP_BYTES);
+    options.set_writable_file_max_buffer_size(STEP_BYTES);
+    options.set_compaction_readahead_size(STEP_BYTES as usize);
+    options.set_compaction_filter_factory(PacedCompactions(files.clone()));
+    options
+}
+
+struct PacedCompactions(Files);
+
+impl CompactionFilterFactory for PacedCompactions {
+    type Filter = PacedCompaction;
+
+    fn create(&mut self, _: CompactionFilterContext) -> PacedCompaction {
+        PacedCompaction {
+            pacer: Pacer::new(&self.0),
+            bytes: 0,
+            resumed_at: Instant::now(),
+        }
+    }
+
+    fn name(&self) -> &CStr {
+        c"pacing"
+    }
+}
+
+/// A filter that keeps every key. It exists to take the rests, on the thread of the compaction.
+struct PacedCompaction {
+    pacer: Pacer,
+    /// The data since the last rest.
+    bytes: u64,
+    resumed_at: Instant,
+}
+
+impl CompactionFilter for PacedCompaction {
+    fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> Decision {
+        self.bytes += (key.len() + value.len()) as u64;
+        if self.bytes >= COMPACTED_BYTES_PER_REST {
+            let bytes = std::mem::take(&mut self.bytes);
+            self.pacer
+                .end_step(bytes, self.resumed_at.elapsed(), Urgency::Background);
+            self.resumed_at = Instant::now();
+        }
+        Decision::Keep
+    }
+
+    fn name(&self) -> &CStr {
+        c"pacing"
+    }
 }
 
 /// Reads a numeric property, or returns 0 if RocksDB does not report it.

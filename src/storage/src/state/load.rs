@@ -256,7 +256,7 @@ mod tests {
         let store = storage.state.store.read();
         let mut reports = Vec::new();
         let report = |nodes, percent| reports.push((nodes, percent));
-        let state = (store.db.get().unwrap(), dir.path());
+        let state = (store.get().unwrap(), dir.path());
         restore_entries(state, &mut Accept(NODES), Duration::ZERO, report).unwrap();
         assert!(reports.len() > 2 * QUEUED_BATCHES_MAX, "{reports:?}");
         assert_eq!(reports.last().unwrap().0, NODES);

@@ -12,7 +12,8 @@
 //!
 //! `version-2` has all data without the state. So a state that is damaged, outdated or short of
 //! disk space is simply discarded, and a later checkpoint writes the whole tree. That is also
-//! cheaper than compacting a state of which most has changed: see [`StateStore::start_over`].
+//! cheaper than compacting a state of which most has changed. A new state has each key once, and a
+//! snapshot may soon supersede it, so compaction begins only when a checkpoint adds to that state.
 
 mod batch;
 mod db;
@@ -20,12 +21,14 @@ mod load;
 mod manifest;
 mod record;
 
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use base::atomic_file;
-use base::atomics::{AtomicBool, Ordering};
+use base::atomics::{AtomicBool, AtomicU64, Ordering};
 use base::ids::Zxid;
 use base::locks::{Mutex, Rank, RwLock};
 pub use batch::CheckpointBatch;
@@ -33,12 +36,14 @@ use batch::MARKER;
 use datatree::tree::Tree;
 pub use db::DbMetrics;
 use load::TreeBuilder;
+use platform::files::MemoryFile;
 use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties};
 
 use crate::disk::file_system::FileSystem;
 use crate::disk::layout::Directory;
 use crate::disk::mark;
 use crate::error::unless_damaged;
+use crate::files::pace::{PacedFile, STEP_BYTES, Urgency};
 use crate::{
     Files, LogHandle, PROGRESS_INTERVAL, StateVisitor, StorageConfig, StorageError, java, os,
 };
@@ -111,11 +116,14 @@ impl StateMarker {
 
 /// The state of a running server: the tree in RocksDB.
 pub struct StateStore {
-    /// Checkpoints hold the lock for reading while they write to the database.
-    store: RwLock<Database>,
+    /// The RocksDB instance. The checkpoint thread opens it, so that a start needs no disk space,
+    /// and holds the lock for reading while it writes.
+    store: RwLock<OnceLock<DB>>,
+    /// How often the tree was replaced in this process: by a snapshot, or by a placeholder for one.
+    installs: AtomicU64,
     /// The zxid of the last durable checkpoint. `None` while the state is empty.
     marker: Mutex<Option<Zxid>>,
-    /// Compaction is off, from [`StateStore::start_over`] until a checkpoint adds to the new state.
+    /// Compaction is off, because the state is new, and no checkpoint has added to it yet.
     defers_compaction: AtomicBool,
     compactions: Mutex<Compactions>,
     options: Options,
@@ -124,14 +132,6 @@ pub struct StateStore {
     tables_dir: PathBuf,
     files: Files,
     file_system: FileSystem,
-}
-
-#[derive(Default)]
-struct Database {
-    /// The RocksDB instance. The checkpoint thread opens it, so that a start needs no disk space.
-    db: OnceLock<DB>,
-    /// How often the tree was replaced in this process: by a snapshot, or by a placeholder for one.
-    installs: u64,
 }
 
 /// What [`StateStore::take_compaction_result`] remembers, because RocksDB reports no compaction.
@@ -147,11 +147,12 @@ impl StateStore {
     pub(super) fn new(files: &Files, marker: Option<Zxid>) -> Result<StateStore, StorageError> {
         let data = &files.0.layout.data;
         Ok(StateStore {
-            store: Rank::Store.rw_lock(Database::default()),
+            store: Rank::Store.rw_lock(OnceLock::new()),
+            installs: AtomicU64::new(0),
             marker: Mutex::new(marker),
             defers_compaction: AtomicBool::new(false),
             compactions: Mutex::default(),
-            options: db::options(),
+            options: db::paced_options(files),
             dir: data.db(),
             tables_dir: data.own.join("tables"),
             files: files.clone(),
@@ -174,11 +175,11 @@ impl StateStore {
     }
 
     pub fn metrics(&self) -> DbMetrics {
-        db::metrics(self.store.read().db.get())
+        db::metrics(self.store.read().get())
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.store.read().db.get().map_or(0, db::memory_bytes)
+        self.store.read().get().map_or(0, db::memory_bytes)
     }
 
     /// Bytes of the log that the state lacks.
@@ -273,7 +274,7 @@ impl StateStore {
     /// ended.
     pub fn take_compaction_result(&self) -> Option<Result<(), StorageError>> {
         let store = self.store.read();
-        let tables = store.db.get().and_then(|db| db.live_files().ok());
+        let tables = store.get().and_then(|db| db.live_files().ok());
 
         let mut compactions = self.compactions.lock();
         if mem::take(&mut compactions.has_failed) {
@@ -289,7 +290,7 @@ impl StateStore {
     /// nothing.
     pub fn begin(&self, zxid: Zxid, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
         let store = self.store.read();
-        if store.installs == installs {
+        if !self.was_replaced_since(installs) {
             let marker = self.durable_zxid();
             assert!(
                 zxid >= marker && zxid <= self.log().last_zxid(),
@@ -316,7 +317,13 @@ impl StateStore {
     /// Makes a checkpoint in progress write nothing, because its tree is being replaced. On return,
     /// the state does not change until the next checkpoint begins.
     pub fn abandon_checkpoint(&self) {
-        self.store.write().installs += 1;
+        // The count changes first, so that the checkpoint gives up its table and releases the lock.
+        self.installs.fetch_add(1, Ordering::Relaxed);
+        drop(self.store.write());
+    }
+
+    pub(crate) fn was_replaced_since(&self, installs: u64) -> bool {
+        self.installs.load(Ordering::Relaxed) != installs
     }
 
     /// Makes the state count as empty, but leaves the last checkpoint on disk until a new one
@@ -325,9 +332,8 @@ impl StateStore {
         self.close_locked(&mut self.store.write());
     }
 
-    fn close_locked(&self, store: &mut Database) {
+    fn close_locked(&self, store: &mut OnceLock<DB>) {
         let has_failed = store
-            .db
             .take()
             .is_some_and(|db| db::has_failed_compaction(&db));
         *self.marker.lock() = None;
@@ -342,13 +348,6 @@ impl StateStore {
         !self.is_empty()
             && self.files.is_complete()
             && self.files.newest_snapshot() > Some(self.durable_zxid())
-    }
-
-    /// Makes the next checkpoint replace the state. The new tables have each key once, and are
-    /// likely to be replaced too, so they are not compacted until a checkpoint adds to them.
-    pub fn start_over(&self) {
-        self.close();
-        self.defers_compaction.store(true, Ordering::Relaxed);
     }
 
     /// Whether deleting the files would free much space, and enough for a snapshot.
@@ -399,8 +398,8 @@ impl StateStore {
         Ok(tree)
     }
 
-    fn open<'a>(&self, store: &'a Database) -> Result<&'a DB, StorageError> {
-        if let Some(db) = store.db.get() {
+    fn open<'a>(&self, store: &'a OnceLock<DB>) -> Result<&'a DB, StorageError> {
+        if let Some(db) = store.get() {
             return Ok(db);
         }
 
@@ -417,20 +416,21 @@ impl StateStore {
         manifest::check(&self.dir)?;
         let mut options = self.options.clone();
         options.create_if_missing(self.is_empty());
-        options.set_disable_auto_compactions(self.defers_compaction.load(Ordering::Relaxed));
+        options.set_disable_auto_compactions(self.is_empty());
+        self.defers_compaction
+            .store(self.is_empty(), Ordering::Relaxed);
         let db = DB::open(&options, &self.dir)
             .map_err(|e| failed("opening the state", &self.dir, &e))?;
 
         if !self.is_empty() && StateMarker::read(&db, &self.dir)?.zxid != self.durable_zxid() {
             return Err(damaged(&self.dir, "its marker has changed"));
         }
-        Ok(store.db.get_or_init(|| db))
+        Ok(store.get_or_init(|| db))
     }
 
     fn property(&self, name: &properties::PropName) -> u64 {
         self.store
             .read()
-            .db
             .get()
             .map_or(0, |db| db::property(db, name))
     }
@@ -517,8 +517,12 @@ pub struct Checkpoint<'a> {
 impl Checkpoint<'_> {
     /// Writes `batch` as one table and clears the batch. If several batches contain a key, the last
     /// one wins. Tables that do not overlap are never compacted. Fails if the table would use space
-    /// that the log or a snapshot needs.
-    pub fn put(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
+    /// that the log or a snapshot needs. `urgency` is asked before each step.
+    pub fn put(
+        &mut self,
+        batch: &mut CheckpointBatch,
+        urgency: impl Fn() -> Urgency,
+    ) -> Result<(), StorageError> {
         let state = self.state;
         assert_eq!(
             batch.zxid(),
@@ -526,8 +530,8 @@ impl Checkpoint<'_> {
             "the batch belongs to another checkpoint"
         );
 
-        let store = state.store.read();
-        if store.installs == self.installs {
+        let _store = state.store.read();
+        if !state.was_replaced_since(self.installs) {
             batch.sort();
             let table = state.tables_dir.join(self.tables.len().to_string());
             if state.files.spare_bytes() < batch.size_bytes() as u64 {
@@ -539,8 +543,7 @@ impl Checkpoint<'_> {
             // The marker is ingested in one atomic step with all tables, so it never describes a
             // part of them.
             let marker = self.tables.is_empty().then_some(self.marker);
-            write_table(batch, marker, &state.options, &table)
-                .map_err(|e| failed("writing a table of the state", &state.dir, &e))?;
+            self.write_table(batch, marker, &table, urgency)?;
             self.tables.push(table);
         }
 
@@ -548,18 +551,64 @@ impl Checkpoint<'_> {
         Ok(())
     }
 
+    /// RocksDB would write the table at once, and drop it from the page cache. So RocksDB builds the
+    /// table in memory, where the system allows that, and a paced copy goes to the disk.
+    fn write_table(
+        &self,
+        batch: &CheckpointBatch,
+        marker: Option<StateMarker>,
+        table: &Path,
+        urgency: impl Fn() -> Urgency,
+    ) -> Result<(), StorageError> {
+        const DOING: &str = "writing a table of the state";
+        let StateStore { options, dir, .. } = self.state;
+        let build = |path: &Path| {
+            build_table(batch, marker, options, path).map_err(|e| failed(DOING, dir, &e))
+        };
+
+        let memory = MemoryFile::create(c"table").unwrap_or_default();
+        let path = memory.as_ref().map(|memory| PathBuf::from(memory.path()));
+        let Some(built) = path.filter(|path| path.exists()) else {
+            return build(table);
+        };
+
+        build(&built)?;
+        self.copy_table(&built, table, urgency)
+            .map_err(|e| StorageError::io(DOING, dir, e))
+    }
+
+    /// Durably copies a table. Ends early if the tree is replaced, because [`Checkpoint::finish`]
+    /// then uses no table.
+    fn copy_table(&self, from: &Path, to: &Path, urgency: impl Fn() -> Urgency) -> io::Result<()> {
+        let mut source = BufReader::with_capacity(STEP_BYTES as usize, File::open(from)?);
+        let mut copy = PacedFile::new(File::create(to)?, &self.state.files, urgency());
+
+        while !self.state.was_replaced_since(self.installs) {
+            let bytes = source.fill_buf()?;
+            if bytes.is_empty() {
+                return copy.sync_all();
+            }
+            copy.urgency = urgency();
+            let written = copy.write(bytes)?;
+            source.consume(written);
+        }
+        Ok(())
+    }
+
     /// Atomically and durably applies the checkpoint. Returns `false` if the tree has since been
     /// replaced.
     pub fn finish(mut self) -> Result<bool, StorageError> {
         if self.tables.is_empty() {
-            self.put(&mut CheckpointBatch::new(self.marker.zxid))?;
+            self.put(&mut CheckpointBatch::new(self.marker.zxid), || {
+                Urgency::Urgent
+            })?;
         }
 
         let state = self.state;
         // Otherwise a power failure could leave the state ahead of the log.
         state.log().sync()?;
         let store = state.store.read();
-        if store.installs != self.installs {
+        if state.was_replaced_since(self.installs) {
             return Ok(false);
         }
 
@@ -591,7 +640,7 @@ impl Drop for Checkpoint<'_> {
     }
 }
 
-fn write_table(
+fn build_table(
     batch: &CheckpointBatch,
     marker: Option<StateMarker>,
     options: &Options,

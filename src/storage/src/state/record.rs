@@ -18,6 +18,9 @@ const HAS_VERSION: u8 = 32;
 const HAS_CVERSION: u8 = 64;
 const HAS_AVERSION: u8 = 128;
 
+/// Upper bound on the size of a record without its data: the flags, the owner, and nine varints.
+pub(super) const FIELD_BYTES_MAX: usize = 1 + 8 + 9 * 10;
+
 /// Appends the node to `out`.
 pub(super) fn encode(node: &StoredNode<'_>, out: &mut Vec<u8>) {
     let stat = &node.stat;

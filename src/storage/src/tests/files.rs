@@ -223,7 +223,7 @@ fn attempts_at_one_snapshot_begin_one_log_file() {
     let mut storage = server.open();
     for zxid in 1..=4 {
         storage.append([zxid]);
-        drop(storage.files.begin_snapshot().unwrap());
+        drop(storage.files.begin_snapshot(Urgency::Background).unwrap());
     }
     for zxid in [4, 5] {
         storage.snapshot(zxid, zxid);

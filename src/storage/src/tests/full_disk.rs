@@ -193,7 +193,7 @@ fn space_of_the_next_snapshot_is_kept_from_writes_and_from_the_state() {
                 .spare_bytes()
                 > 0;
             let found = [
-                storage.files.begin_snapshot().is_ok(),
+                storage.files.begin_snapshot(Urgency::Background).is_ok(),
                 takes_writes,
                 storage.state.fits(),
             ];

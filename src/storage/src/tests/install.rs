@@ -53,7 +53,9 @@ fn background_work_on_a_tree_that_was_replaced_is_dropped() {
     let generation = storage.generation();
     let staged = storage.staged(&old);
     let mut checkpoint = storage.state.begin(Zxid(3), 0).unwrap();
-    checkpoint.put(&mut batch_of(&old)).unwrap();
+    checkpoint
+        .put(&mut batch_of(&old), || Urgency::Background)
+        .unwrap();
     let install = storage.files.stage(&tree_of([2])).unwrap();
     install.switch(&mut storage.log, &storage.state).unwrap();
     assert!(!checkpoint.finish().unwrap());

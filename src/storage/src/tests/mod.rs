@@ -215,7 +215,7 @@ impl Storage {
     }
 
     fn staged(&self, tree: &Tree) -> StagedSnapshot {
-        let mut staged = self.files.begin_snapshot().unwrap();
+        let mut staged = self.files.begin_snapshot(Urgency::Background).unwrap();
         SnapshotWriter::whole_file(tree, |bytes| staged.write(bytes)).unwrap();
         staged
     }

@@ -7,22 +7,55 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn reserved_batch_does_not_reallocate() {
-    let data = [7; 1000];
+fn batch_grows_only_when_it_preallocates() {
+    for data_bytes in [0, 1000, 100_000, 3 << 20] {
+        let data = vec![7; data_bytes];
+        let node = StoredNode {
+            data: Some(&data),
+            ..StoredNode::default()
+        };
+        let mut batch = CheckpointBatch::new(Zxid(1));
+        for _ in 0..10 {
+            batch.preallocate(64, 1 << 20);
+            let room = batch.capacity();
+            while batch.try_put_node("/some/where", &node) {
+                assert_eq!(batch.capacity(), room, "with {data_bytes} bytes of data");
+            }
+        }
+        assert!(batch.len() >= 9, "a refused node fits the next time");
+    }
+}
+
+#[test]
+fn install_ends_a_table_after_one_step() {
+    let server = Server::with_logs(&[&[1]]);
+    let storage = server.open();
+    let mut batch = CheckpointBatch::new(Zxid(1));
+    let mut rng = base::rng::Rng::new(1);
+    let data = Vec::from_iter((0..2 << 20).map(|_| rng.next_u64() as u8));
     let node = StoredNode {
         data: Some(&data),
         ..StoredNode::default()
     };
-    let mut batch = CheckpointBatch::new(Zxid(1));
-    for round in 0..100 {
-        batch.preallocate(64, 1 << 20);
-        let room = batch.capacity();
-        for child in 0..64 {
-            batch.put_node(&format!("/some/where/{round}/{child}"), &node);
-        }
-        assert_eq!(batch.capacity(), room);
-    }
-    assert_eq!(batch.len(), 6400);
+    batch.put_node("/large", &node);
+
+    let state = &storage.state;
+    let mut checkpoint = state.begin(Zxid(1), 0).unwrap();
+    std::thread::scope(|scope| {
+        let install = std::cell::OnceCell::new();
+        let urgency = || {
+            install.get_or_init(|| scope.spawn(|| state.abandon_checkpoint()));
+            while !state.was_replaced_since(0) {
+                std::thread::yield_now();
+            }
+            Urgency::Background
+        };
+        checkpoint.put(&mut batch, urgency).unwrap();
+    });
+
+    let written = server.own("state/tables/0").metadata().unwrap().len();
+    assert!(written <= 256 << 10 || platform::IS_PORTABLE, "{written}");
+    assert!(platform::IS_PORTABLE || !checkpoint.finish().unwrap());
 }
 
 #[test]
@@ -43,9 +76,9 @@ fn start_loads_the_last_change_to_each_key() {
     batch.delete_node("/a-b");
     batch.delete_session(SessionId(77));
     batch.delete_acl(300);
-    checkpoint.put(&mut batch).unwrap();
+    checkpoint.put(&mut batch, || Urgency::Background).unwrap();
     batch.put_node("/a-b", &StoredNode::default());
-    checkpoint.put(&mut batch).unwrap();
+    checkpoint.put(&mut batch, || Urgency::Background).unwrap();
     checkpoint.finish().unwrap();
     drop(storage);
     let (_, tree) = open(&server.config).unwrap();
@@ -65,7 +98,9 @@ fn unfinished_checkpoint_is_invisible() {
     let storage = server.open();
     storage.checkpoint(1);
     let mut checkpoint = storage.state.begin(Zxid(3), 0).unwrap();
-    checkpoint.put(&mut batch_of(&tree_of(1..=3))).unwrap();
+    checkpoint
+        .put(&mut batch_of(&tree_of(1..=3)), || Urgency::Background)
+        .unwrap();
     assert_eq!(
         history(&View::open(&server.config).unwrap().tree().unwrap()),
         [1]

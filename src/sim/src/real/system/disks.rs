@@ -1,7 +1,7 @@
 //! Simulated disks. The files are real. This module decides how long an fsync takes, whether it
 //! fails, and how much space is free. `media` decides which data survives a power failure.
 
-use std::ffi::{c_char, c_int};
+use std::ffi::{c_char, c_int, c_uint};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -95,6 +95,11 @@ fn sync(fd: c_int) -> c_int {
     let pending = media::all().begin_sync(&path);
     let pending = pending.expect("an open file can be read");
 
+    wait_for_disk(|| media::all().complete(pending))
+}
+
+/// Takes the time of an fsync, and suffers its faults. Calls `succeed` unless one prevents that.
+fn wait_for_disk(succeed: impl FnOnce()) -> c_int {
     let mut sync_fault = None;
     if let Some(server) = threads::server() {
         let time;
@@ -111,7 +116,7 @@ fn sync(fd: c_int) -> c_int {
         }
     }
 
-    media::all().complete(pending);
+    succeed();
     if let Some(SyncFault::KilledAfterSync) = sync_fault {
         hooks::end_process(End::Killed);
     }
@@ -125,6 +130,11 @@ replace! {
 
     fn fdatasync(fd: c_int) -> c_int {
         sync(fd)
+    }
+
+    /// Makes nothing durable. RocksDB calls this without flags, to learn whether the call exists.
+    fn sync_file_range(_fd: c_int, _from: libc::off_t, _length: libc::off_t, flags: c_uint) -> c_int {
+        if flags == 0 { 0 } else { wait_for_disk(|| ()) }
     }
 
     /// Sets the file's length without allocating memory.
