@@ -320,7 +320,8 @@ def brief(result):
         "rate per_second p50_us p99_us quiet_p99_us cpu_us_per_op clients start_s rss_bytes "
         "probed_ms jit_percent steal_percent away expired disconnects unharmed elections pause_s back_s "
         "servers_cpu_s clients_cpu_s peak_rss_bytes session_bytes watch_bytes "
-        "max_us max_fsync_ms server_cores background_percent peak_disk_bytes wait_ms wait_cpu_ms"
+        "max_us max_fsync_ms server_cores background_percent peak_disk_bytes wait_ms wait_cpu_ms "
+        "p99_9_us written_per_write snapshots alarms warm_start_s cold_start_s"
     )
     figures = [f"{key} {result[key]:,}" for key in keys.split() if result.get(key)]
     return ", ".join([result["event"], *figures, str(result["spread"])] if "event" in result else figures)

@@ -52,6 +52,12 @@ PEAK_DISK = Metric("peak disk use of a member", " MB", lambda result: result["pe
 LONGEST_FSYNC = Metric("longest fsync of a log", " ms", itemgetter("max_fsync_ms"))
 WAIT = Metric("longest wait", " ms", itemgetter("wait_ms"))
 WAIT_CPU = Metric("the server's CPU time in one wait", " ms", itemgetter("wait_cpu_ms"))
+P99_9_MS = Metric("p99.9 latency", " ms", lambda result: result["p99_9_us"] / 1000)
+WRITTEN = Metric("written to a volume per write", " kB", lambda result: result["written_per_write"] / 1000)
+WARM_START = Metric("restart with a warm cache", " s", itemgetter("warm_start_s"))
+COLD_START = Metric("restart with a cold cache", " s", itemgetter("cold_start_s"))
+ELECTIONS = Metric("elections", "", itemgetter("elections"))
+ALARMS = Metric("alarms", "", itemgetter("alarms"))
 RESTART = Metric("start of a follower after a crash", " s", itemgetter("start_s"))
 
 
@@ -298,6 +304,83 @@ PAUSE_ROWS = [
     PauseRow("pauses/page", "a page of 1,000 of these children", "page", 1_000_000, (1000,), IN_STEPS, (FERRO,)),
     PauseRow("pauses/close", "a session with 150,000 ephemerals closes", "close", 150_000, (), ATOMIC),
     PauseRow("pauses/fire", "one transaction fires 5 million watches", "fire", 5000, (1000,), ATOMIC),
+]
+
+
+@dataclass(frozen=True)
+class Profile:
+    """The limits of a cloud volume, as its provider states them. The latency is a typical one."""
+
+    name: str
+    title: str
+    bytes_per_second: int
+    iops: int
+    latency_us: int
+    # Whether the file system is mounted with `discard`.
+    discards: bool = False
+
+
+GP3 = Profile("gp3", "AWS gp3", 125 << 20, 3000, 600)
+P10 = Profile("p10", "Azure P10", 100_000_000, 500, 2400, discards=True)
+P4 = Profile("p4", "Azure P4", 25_000_000, 120, 2400, discards=True)
+
+
+@dataclass(frozen=True)
+class CloudRow:
+    """A row of `--cloud`: `rate` writes a second to random ones of `znodes`, for at least `seconds`."""
+
+    profile: Profile
+    members: int
+    rate: int
+    value_bytes: int
+    znodes: int
+    seconds: int
+    method: str = "cloud"
+    kinds: tuple = (JAVA, FERRO)
+    is_disk_slow: bool = False
+
+    @property
+    def name(self):
+        servers = "standalone" if self.members == 1 else "ensemble"
+        return f"{self.profile.name}/{servers}-{self.value_bytes // 1000}kB"
+
+    @property
+    def title(self):
+        servers = "one server" if self.members == 1 else "three members"
+        load = f"{self.rate:,} writes/s of {self.value_bytes // 1000} kB"
+        return f"{self.profile.name}, {servers}, {load}, tree of {self.znodes * self.value_bytes // 10**6} MB"
+
+    @property
+    def awaits_snapshot(self):
+        """Whether the run goes on until each member has written a snapshot. At lower rates that takes Java too long."""
+        return self.profile == GP3
+
+    @property
+    def restarts(self):
+        return ("warm", "cold") if self.profile == GP3 else ()
+
+    @property
+    def metrics(self):
+        return (P50_MS, P99_MS, P99_9_MS, WORST_MS, WRITTEN, WARM_START, COLD_START)
+
+    @property
+    def bounds(self):
+        every_row = (Bound(P99_MS, JAVA, at_most=1), Bound(ELECTIONS, at_most=0), Bound(ALARMS, at_most=0))
+        if self.profile != GP3:
+            return every_row
+        latency = (Bound(P99_9_MS, JAVA, at_most=1), Bound(WORST_MS, at_most=50))
+        starts = (Bound(WARM_START, JAVA, at_most=1), Bound(COLD_START, JAVA, at_most=1))
+        written = (Bound(WRITTEN, JAVA, at_most=2),) if self.value_bytes >= 100_000 else ()
+        return every_row + latency + starts + written
+
+
+CLOUD_ROWS = [
+    CloudRow(GP3, 1, rate=100, value_bytes=100_000, znodes=5000, seconds=220),
+    CloudRow(GP3, 3, rate=100, value_bytes=100_000, znodes=3000, seconds=200),
+    CloudRow(GP3, 1, rate=2000, value_bytes=1000, znodes=500_000, seconds=120),
+    CloudRow(GP3, 3, rate=2000, value_bytes=1000, znodes=300_000, seconds=120),
+    CloudRow(P10, 3, rate=30, value_bytes=100_000, znodes=2000, seconds=100),
+    CloudRow(P4, 3, rate=30, value_bytes=1000, znodes=100_000, seconds=100),
 ]
 
 

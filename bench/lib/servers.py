@@ -187,10 +187,13 @@ class Cluster:
     def __exit__(self, *_):
         self.end()
 
-    def end(self):
+    def kill(self):
         for member in self.launched():
             member.process.kill()
             member.process.wait()
+
+    def end(self):
+        self.kill()
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def launched(self):

@@ -116,6 +116,15 @@ NEEDS = {
         program("mkfs.btrfs", "btrfs-progs"),
         program("bindfs", "bindfs"),
     ],
+    "volume_model": [
+        ROOT,
+        file("/dev/loop-control"),
+        file("/dev/fuse"),
+        file("/usr/include/fuse3/fuse.h", "libfuse3-dev"),
+        program("pkg-config", "pkg-config"),
+        program("mkfs.ext4", "e2fsprogs"),
+        program("fio", "fio"),
+    ],
     "gvisor": [ROOT, program("runsc", "runsc")],
     "x86_emulator": [X86_64, program("qemu-x86_64", "qemu-user")],
     "vms": [
