@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use admin::requests::backup::{BackupRequest, LogChunk, Part, Position, SnapshotChunk};
 use base::ids::Zxid;
@@ -25,8 +25,6 @@ use crate::common::progress::{Progress, note};
 use crate::common::remote::{Address, Remote};
 use crate::files::common::owner::as_root;
 
-/// For a checkpoint and a snapshot of a large tree, after another backup's download.
-const SNAPSHOT_WAIT_MAX: Duration = Duration::from_mins(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const NOT_SUPER_USER: &str = "a backup reads the log, and the given credentials are not the super user's. Check the \
     password, and that this member has the superDigest: see `ferrokeeper help security administrator-access`";
@@ -113,11 +111,11 @@ impl RemoteServer {
         Error::failed(format!("{}: {why}", self.address))
     }
 
-    /// Returns the snapshot's zxid, node count and size.
+    /// Returns the snapshot's zxid, node count and size. The server limits this wait, by the size of
+    /// its tree.
     fn await_snapshot(&self) -> Result<(Zxid, usize, u64)> {
         let _progress = Progress::new("waiting for the server's snapshot", 0);
-        let began = Instant::now();
-        while began.elapsed() < SNAPSHOT_WAIT_MAX {
+        loop {
             let response = self.ask(Part::SNAPSHOT, 0, 0)?;
             let chunk: SnapshotChunk<'_> = self.decode(&response)?;
             if !chunk.is_pending {
@@ -127,10 +125,6 @@ impl RemoteServer {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-
-        Err(self.failed(
-            "timed out waiting for a snapshot: see the server's log, or back up another member",
-        ))
     }
 
     fn download(&self, path: &Path, total_bytes: u64) -> Result<()> {
