@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.preload import preload_library
 from harness.server import EXIT_DISK_FAILED
 from harness.waiting import eventually
 from operations.admin.helpers import BY_IP
@@ -27,8 +28,9 @@ KINDS = {
 }
 
 
-def start(sandbox):
-    server = sandbox.server({"admin.rateLimiterIntervalInMS": 0}, "ferrokeeper", admin=True)
+def start(sandbox, **options):
+    server = sandbox.server({"admin.rateLimiterIntervalInMS": 0}, "ferrokeeper", admin=True, **options)
+    eventually("the checkpoint of the empty tree", lambda: any(server.data.glob("ferrokeeper/state/db/*.sst")))
     return server, server.session()
 
 
@@ -56,6 +58,17 @@ def request(server, query):
     return server.http("GET", f"/commands/snapshot?{query}", headers=BY_IP)
 
 
+def compact(server, client):
+    """Writes checkpoints until RocksDB compacts their tables."""
+    tables = lambda: {path.name for path in server.data.glob("ferrokeeper/state/db/*.sst")}
+    assert request(server, "streaming=true").status == 200
+    first = tables()
+    for _ in range(14):
+        client.set("/0", os.urandom(900_000))
+        assert request(server, "streaming=true").status == 200
+    eventually("a compaction of all tables", lambda: not first <= tables())
+
+
 def calls(sandbox):
     """The kind of work, the file, the name, the other arguments and the result of each call on a file of such work."""
     for output in sandbox.path.glob("trace.*"):
@@ -68,17 +81,11 @@ def calls(sandbox):
 @pytest.mark.extended
 def test_background_work_leaves_little_unsynced_and_stays_in_the_cache(sandbox):
     server, client = start(sandbox)
-    # The log stands still during the work. Otherwise the steps would grow with the log.
     tracer = trace(sandbox, server, "--string-limit=0", "--trace=write,pwrite64,close,/sync,/fadvise")
     create_values(client)
+    # The log stands still during each request. Otherwise the steps would grow with the log.
     assert request(server, "streaming=false").status == 200
-    tables = lambda: {path.name for path in server.data.glob("ferrokeeper/state/db/*.sst")}
-    assert request(server, "streaming=true").status == 200
-    first = tables()
-    for _ in range(14):
-        client.set("/0", os.urandom(900_000))
-        assert request(server, "streaming=true").status == 200
-    eventually("a compaction of all tables", lambda: not first <= tables())
+    compact(server, client)
     tracer.terminate()
     tracer.wait()
 
@@ -100,6 +107,15 @@ def test_background_work_leaves_little_unsynced_and_stays_in_the_cache(sandbox):
     # A compaction writes a large value at once.
     assert STEP_BYTES < most.pop("compaction") <= COMPACTION_BYTES + 900_000
     assert most == dict.fromkeys(("checkpoint", "snapshot", "download"), STEP_BYTES)
+
+
+@pytest.mark.extended
+def test_work_goes_on_where_a_sandbox_lacks_the_system_call(sandbox):
+    server, client = start(sandbox, env={"LD_PRELOAD": str(preload_library("no_write_back"))})
+    create_values(client)
+    assert request(server, "streaming=false").status == 200
+    compact(server, client)
+    assert "cannot write" not in server.log()
 
 
 @pytest.mark.parametrize(("file", "query"), [(TABLE, "streaming=true"), (SNAPSHOT, "streaming=false")])

@@ -368,4 +368,5 @@ def test_long_installation_of_a_snapshot_is_no_slow_disk(start_ensemble):
     # The installation has an fsync for every 4 MiB, and so takes over 7 s.
     member.set_disk_faults(slow_ms=300)
     member.start()
+    assert any(path.stat().st_size > 100_000_000 for path in member.data.glob("version-2/snapshot.*"))
     assert "a write to the log has been waiting" not in member.log()

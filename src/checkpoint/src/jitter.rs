@@ -1,7 +1,8 @@
 //! Keeps the members of an ensemble from doing their background work in the same seconds.
 //!
 //! All members log the same transactions, and so would reach each threshold together. A write needs
-//! only a quorum of disks, so clients do not notice one member that is busy, but they notice all.
+//! only a quorum of disks, so clients do not notice one member that is busy. They do wait if
+//! all members are busy at once.
 
 use std::time::Duration;
 

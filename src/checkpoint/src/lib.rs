@@ -17,8 +17,8 @@
 //! checkpoint that is due writes a new state. So under sustained writes snapshots and checkpoints
 //! take turns, and nothing is compacted.
 //!
-//! Both give way to requests: to their threads by [`Pace`], and to their fsyncs by
-//! [`storage::PacedFile`].
+//! Both yield to requests. `CpuThrottle` leaves them the CPU and the tree's lock, and
+//! [`storage::PacedFile`] keeps the disk free for the log's fsync.
 //!
 //! A member's tree can be ahead of its log, so both wait until the log has caught up.
 //!
@@ -49,6 +49,7 @@ use base::locks::{Mutex, RwLockWriteGuard};
 use base::time::{AsMillis, WallTime};
 use context::Context;
 use datatree::ops::encoded;
+use datatree::tree::Tree;
 use datatree::tree::changes::Image;
 use failures::{Failures, Task};
 use jitter::Jitter;
@@ -99,7 +100,7 @@ const TABLE_PART: u64 = 16;
 /// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account, because the
 /// buffer and the finished table are in memory together.
 const TABLE_MEMORY_PART: usize = 4;
-/// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory
+/// A checkpoint is also due, and urgent, once the changes take 1/`CHANGES_PART` of the tree's memory
 /// account.
 const CHANGES_PART: usize = 32;
 
@@ -157,14 +158,6 @@ impl StopReceiver {
         self.is_stopping
             .update(|was| was || self.receiver.try_recv().is_ok());
         self.is_stopping.get()
-    }
-
-    fn urgency(&self) -> Urgency {
-        if self.is_stopping() {
-            Urgency::Urgent
-        } else {
-            Urgency::Background
-        }
     }
 }
 
@@ -302,12 +295,28 @@ impl Checkpointer<'_> {
         let txns = tree.applied_zxid().0 - replayed_after.0;
         let is_new = tree.applied_zxid() > marker || tree.change_count() > 0;
         let log_bytes = jitter.raise(log_bytes_max(tree.stored_bytes(), txns));
-        let holds_much =
-            tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART;
+        let holds_much = self.holds_much(&tree);
         drop(tree);
 
-        let is_over_limit = behind >= log_bytes || due.is_by_age(jitter) || holds_much;
+        let is_over_limit = behind >= log_bytes || due.is_overdue(jitter) || holds_much;
         is_new && is_over_limit && !self.state.is_behind()
+    }
+
+    /// Whether the changes and the copies of changed znodes take too much memory.
+    fn holds_much(&self, tree: &Tree) -> bool {
+        tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART
+    }
+
+    /// How urgent the table is that a checkpoint is writing. Copies of changed znodes pile up in
+    /// memory meanwhile, and even a small write can copy a large znode.
+    fn urgency(&self, stop: &StopReceiver) -> Urgency {
+        // Must not wait: an install holds the tree's lock while it waits for this table.
+        let tree = self.context.tree.try_read();
+        if stop.is_stopping() || tree.is_some_and(|tree| self.holds_much(&tree)) {
+            Urgency::Urgent
+        } else {
+            Urgency::Background
+        }
     }
 
     /// Whether writing a new state later is cheaper than updating this one.
@@ -383,15 +392,19 @@ impl Checkpointer<'_> {
     }
 
     /// Writes a checkpoint. Returns the error for which the state was given up, if any.
-    fn checkpoint(&self, batch: &mut CheckpointBatch, mut pace: Pace<'_>) -> Option<StorageError> {
+    fn checkpoint(
+        &self,
+        batch: &mut CheckpointBatch,
+        mut throttle: CpuThrottle<'_>,
+    ) -> Option<StorageError> {
         let began = Instant::now();
         if self.state.is_superseded() {
             hooks::reached("superseded state");
             self.state.close();
         }
 
-        let (mut image, installs) = self.begin_image(&mut pace)?;
-        match self.write(&mut image, installs, batch, &mut pace) {
+        let (mut image, installs) = self.begin_image(&mut throttle)?;
+        match self.write(&mut image, installs, batch, &mut throttle) {
             Ok(true) => {
                 let took = began.elapsed().millis_i64();
                 self.context.stats.metrics.snapshottime.record(took);
@@ -412,7 +425,7 @@ impl Checkpointer<'_> {
 
     /// Begins an image of all that the state lacks, and returns the number of installs too. `None`
     /// if the tree is being replaced.
-    fn begin_image(&self, pace: &mut Pace<'_>) -> Option<(Image, u64)> {
+    fn begin_image(&self, throttle: &mut CpuThrottle<'_>) -> Option<(Image, u64)> {
         let installs = self.context.installs();
         let mut unmarked = Some(0);
         loop {
@@ -429,7 +442,7 @@ impl Checkpointer<'_> {
                 _ => return Some((tree.begin_image(), installs)),
             }
             RwLockWriteGuard::unlock_fair(tree);
-            pace.rest(began.elapsed());
+            throttle.rest(began.elapsed());
         }
     }
 
@@ -439,7 +452,7 @@ impl Checkpointer<'_> {
         image: &mut Image,
         installs: u64,
         batch: &mut CheckpointBatch,
-        pace: &mut Pace<'_>,
+        throttle: &mut CpuThrottle<'_>,
     ) -> Result<bool, StorageError> {
         let zxid = image.zxid;
         if !self.await_log(image.zxid, installs) {
@@ -450,11 +463,12 @@ impl Checkpointer<'_> {
         batch.renew(zxid);
         let table_bytes = table_bytes(self.context.tree.read().data_bytes())
             .min(self.context.settings.memory.rocksdb.limit() / TABLE_MEMORY_PART);
+        let stop = throttle.stop;
         let mut writer = Writer {
             checkpoint: self.state.begin(zxid, installs)?,
             batch,
             table_bytes,
-            stop: pace.stop,
+            urgency: &|| self.urgency(stop),
         };
 
         for path in &image.removed {
@@ -496,7 +510,7 @@ impl Checkpointer<'_> {
 
             // Copies of changed znodes pile up in memory while the checkpoint sleeps.
             if !is_behind {
-                pace.rest(took);
+                throttle.rest(took);
             }
         }
     }
@@ -610,7 +624,7 @@ impl<'a> Worker<'a> {
         } else if is_last || checkpointer.is_due(&self.due, self.snapshots.jitter) {
             let was_empty = state.is_empty();
             let installs = checkpointer.context.installs();
-            match checkpointer.checkpoint(&mut self.batch, Pace::new(self.stop)) {
+            match checkpointer.checkpoint(&mut self.batch, CpuThrottle::new(self.stop)) {
                 Some(error) => self
                     .failures
                     .record(Task::Checkpoint, &error, Instant::now()),
@@ -685,7 +699,7 @@ impl Due {
         }
     }
 
-    fn is_by_age(&self, jitter: Jitter) -> bool {
+    fn is_overdue(&self, jitter: Jitter) -> bool {
         self.is_at_rest() || self.since.elapsed() >= jitter.extend(AGE_MAX)
     }
 
@@ -704,15 +718,15 @@ impl Due {
 
 /// Leaves the CPU and the tree's lock to requests. Sleeps as long as the work in memory took,
 /// until `RESTING_MAX` has passed or the server stops.
-struct Pace<'a> {
+struct CpuThrottle<'a> {
     worked: Duration,
     began: Instant,
     stop: &'a StopReceiver,
 }
 
-impl Pace<'_> {
-    fn new(stop: &StopReceiver) -> Pace<'_> {
-        Pace {
+impl CpuThrottle<'_> {
+    fn new(stop: &StopReceiver) -> CpuThrottle<'_> {
+        CpuThrottle {
             worked: Duration::ZERO,
             began: Instant::now(),
             stop,
@@ -732,7 +746,7 @@ struct Writer<'a> {
     checkpoint: Checkpoint<'a>,
     batch: &'a mut CheckpointBatch,
     table_bytes: usize,
-    stop: &'a StopReceiver,
+    urgency: &'a dyn Fn() -> Urgency,
 }
 
 fn table_bytes(tree_bytes: u64) -> usize {
@@ -746,14 +760,14 @@ impl Writer<'_> {
 
     fn write_if_full(&mut self) -> Result<(), StorageError> {
         if self.batch.size_bytes() >= self.table_bytes {
-            self.checkpoint.put(self.batch, || self.stop.urgency())?;
+            self.checkpoint.put(self.batch, self.urgency)?;
         }
         Ok(())
     }
 
     fn finish(mut self) -> Result<bool, StorageError> {
         if !self.batch.is_empty() {
-            self.checkpoint.put(self.batch, || self.stop.urgency())?;
+            self.checkpoint.put(self.batch, self.urgency)?;
         }
         self.checkpoint.finish()
     }

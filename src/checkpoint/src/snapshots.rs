@@ -15,11 +15,12 @@ use storage::{
 use super::failures::{Failures, Task};
 use super::jitter::Jitter;
 use super::log_age::Ages;
-use super::{Checkpointer, LOOK, Pace, REST_FACTOR, StopReceiver, attempt, retry_time};
+use super::{Checkpointer, CpuThrottle, LOOK, REST_FACTOR, StopReceiver, attempt, retry_time};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
-/// The daily snapshot is due after this long. Jitter applies only to the last part.
+/// The daily snapshot is due after this long. Jitter applies to `AGE_JITTERED` of that, and so adds
+/// up to 15 minutes.
 const AGE_MAX: Duration = Duration::from_hours(24);
 const AGE_JITTERED: Duration = Duration::from_hours(1);
 /// Bytes per acquisition of the tree's lock, and per write.
@@ -91,7 +92,7 @@ impl<'a> Snapshots<'a> {
             policy,
             ages: Ages::new(checkpointer.log.last_zxid(), Instant::now()),
             jitter,
-            daily_at: Instant::now() + day(jitter),
+            daily_at: Instant::now() + daily_interval(jitter),
             rests_until: Instant::now(),
             retry_at: Instant::now(),
             failures: Failures::new(&checkpointer.context.alarms),
@@ -259,7 +260,7 @@ impl<'a> Snapshots<'a> {
         let requested = checkpoints.requested_snapshot.lock().take();
         let newest = self.files.newest_snapshot().unwrap_or_default();
         if self.applied() <= newest || self.stop.is_stopping() {
-            self.daily_at = Instant::now() + day(self.jitter);
+            self.daily_at = Instant::now() + daily_interval(self.jitter);
             return None;
         }
 
@@ -277,10 +278,8 @@ impl<'a> Snapshots<'a> {
                 .snapshot_log_bytes
                 .is_some_and(|limit| bytes >= self.jitter.raise(limit));
 
-        let is_regular = bytes
-            >= self
-                .jitter
-                .raise(LOG_BYTES.max(2 * self.files.tree_bytes()))
+        let bytes_max = LOG_BYTES.max(2 * self.files.tree_bytes());
+        let is_regular = bytes >= self.jitter.raise(bytes_max)
             || self.files.needs_snapshot_for_space(newest, bytes)
             || (is_scheduled && self.rests_until <= Instant::now());
         is_regular.then_some(AfterSnapshot::Purge).or(requested)
@@ -303,7 +302,8 @@ impl<'a> Snapshots<'a> {
         // A start ignores a state that is older than the newest snapshot. An empty state takes
         // long, and can wait.
         if !self.checkpointer.state.is_empty() && !self.checkpointer.is_state_worth_replacing() {
-            self.checkpointer.checkpoint(batch, Pace::new(self.stop));
+            self.checkpointer
+                .checkpoint(batch, CpuThrottle::new(self.stop));
         }
 
         // A released tree may be reloading, from the files that this snapshot would make obsolete.
@@ -314,7 +314,7 @@ impl<'a> Snapshots<'a> {
 
         let took = began.elapsed();
         self.jitter = Jitter::draw(self.checkpointer.context.role());
-        self.daily_at = began + day(self.jitter);
+        self.daily_at = began + daily_interval(self.jitter);
         self.rests_until = Instant::now() + took * REST_FACTOR;
         tracing::info!("Snapshot taken in {} ms, at zxid {zxid}", took.as_millis());
         Ok(true)
@@ -333,7 +333,7 @@ impl<'a> Snapshots<'a> {
         let mut writer = SnapshotWriter::file(&first);
         drop(first);
 
-        let mut pace = Pace::new(self.stop);
+        let mut throttle = CpuThrottle::new(self.stop);
         let mut bytes = Vec::new();
         loop {
             let began = Instant::now();
@@ -361,7 +361,7 @@ impl<'a> Snapshots<'a> {
                 if self.stop.is_stopping() {
                     return Ok(None);
                 }
-                pace.rest(took);
+                throttle.rest(took);
             }
         }
     }
@@ -425,6 +425,6 @@ impl<'a> Snapshots<'a> {
 }
 
 /// The time until the daily snapshot.
-fn day(jitter: Jitter) -> Duration {
+fn daily_interval(jitter: Jitter) -> Duration {
     AGE_MAX - AGE_JITTERED + jitter.extend(AGE_JITTERED)
 }

@@ -47,24 +47,43 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
 }
 
 /// Sends the changed data of a file to the disk, and waits until that has arrived. Unlike an fsync,
-/// this makes nothing durable. An error is as serious, and a later fsync will not report it again.
+/// this makes nothing durable. Treat an error like that of an fsync: data was lost, and a later
+/// fsync will not report that again.
 #[cfg(linux)]
 pub fn write_back(file: &File) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-        | libc::SYNC_FILE_RANGE_WRITE
-        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    // SAFETY: the descriptor is open, and the call takes only integers.
-    match nix::errno::Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })
-    {
+    match sync_range(file, libc::SYNC_FILE_RANGE_WAIT_AFTER) {
         // A sandbox may lack or forbid this system call.
-        Err(nix::Error::ENOSYS | nix::Error::EPERM) => file.sync_data(),
-        result => Ok(result.map(drop)?),
+        Err(e) if is_unsupported(&e) || e.kind() == io::ErrorKind::PermissionDenied => {
+            file.sync_data()
+        }
+        result => result,
     }
 }
 
 #[cfg(not(linux))]
 pub fn write_back(file: &File) -> io::Result<()> {
     file.sync_data()
+}
+
+/// Whether one call can wait for the data that is on its way to the disk, and send more without
+/// waiting. gVisor has no such call.
+#[cfg(linux)]
+pub fn can_overlap_write_back(file: &File) -> bool {
+    sync_range(file, 0).is_ok()
+}
+
+#[cfg(not(linux))]
+pub fn can_overlap_write_back(_file: &File) -> bool {
+    false
+}
+
+/// Waits for the data that is on its way to the disk, and sends the rest of the file.
+#[cfg(linux)]
+fn sync_range(file: &File, more_flags: libc::c_uint) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | more_flags;
+    // SAFETY: the descriptor is open, and the call takes only integers.
+    nix::errno::Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })?;
+    Ok(())
 }
 
 /// Drops the first `len` bytes of a file from the page cache. Only a hint.

@@ -305,6 +305,22 @@ fn installed_tree_gets_a_state_without_the_old_znodes() {
 }
 
 #[test]
+fn checkpoint_is_urgent_while_copies_take_much_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Standalone::at(dir.path());
+    let mut settings = pipeline::testing::settings();
+    settings.memory.tree = base::memory::Account::with_limit(8 << 20);
+    server.pipeline = pipeline::testing::pipeline_with(Tree::new(true), settings);
+
+    server.write(Write::Create, "/large", &[1; 500_000]);
+    let _image = server.pipeline.context().tree.write().begin_image();
+    let urgency = || server.checkpointer().urgency(&server.stop);
+    assert_eq!(urgency(), storage::Urgency::Background);
+    server.write(Write::Create, "/large/child", b"");
+    assert_eq!(urgency(), storage::Urgency::Urgent);
+}
+
+#[test]
 fn few_large_transactions_postpone_a_checkpoint() {
     let mib = |txns| [1, 10, 100, 500].map(|tree| log_bytes_max(tree << 20, txns) >> 20);
     assert_eq!(mib(100), [64, 256, 256, 500]);

@@ -175,9 +175,9 @@ impl Tree {
         }
     }
 
-    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. If that
-    /// returns `false`, the call ends, and the node is left for the next call. Returns `false` after
-    /// the last node.
+    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`, which
+    /// returns whether it accepts the node. A refused node ends this call, and is left for a later
+    /// one. Returns whether nodes remain.
     pub fn take_nodes(
         &self,
         image: &mut Image,

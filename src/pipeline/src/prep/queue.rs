@@ -120,7 +120,7 @@ impl Queue {
     }
 
     /// Queues a job behind all proposals so far.
-    pub(crate) fn push_job(&mut self, job: LogJob, length: JobLength) {
+    pub(crate) fn push_job(&mut self, length: JobLength, job: LogJob) {
         self.seal();
         self.sealed.push_back(Sealed::Job(job, length));
     }

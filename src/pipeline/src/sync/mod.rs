@@ -144,7 +144,7 @@ impl SyncProcessor {
     /// Queues a job to run after everything appended so far, and before everything appended later.
     pub(crate) fn log_job(&self, length: JobLength, job: LogJob) {
         let mut queue = self.prep.queue();
-        queue.push_job(job, length);
+        queue.push_job(length, job);
         self.has_work.notify_one();
     }
 

@@ -7,11 +7,10 @@
 //! rests, so no setting has to describe the disk.
 //!
 //! Background work must still keep up with the log, which only a snapshot lets the server purge.
-//! While the log grows faster than the work proceeds, there are no rests, and each step is as large
-//! as the log's growth. The two then share the disk equally.
+//! While the log grows faster than the work proceeds, there are no rests, and a step of a snapshot
+//! or a checkpoint is as large as the log's growth, up to `SYNC_BYTES`.
 //!
-//! No other budget fits: memory, admission and time slices know nothing of the disk's queue, and
-//! RocksDB's rate limiter needs a fixed rate.
+//! RocksDB's rate limiter is not used, because it needs a fixed rate.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -30,7 +29,8 @@ const SYNC_BYTES: u64 = 4 << 20;
 /// A rest is this many times as long as the wait before it, so the work keeps the disk busy for a
 /// quarter of the time.
 const REST_FACTOR: u32 = 3;
-/// One stall of the disk must not cause a long rest. Urgent work waits for a rest that has begun.
+/// One stall of the disk must not cause a long rest. A stop or an install must wait for the current
+/// rest.
 const REST_MAX: Duration = Duration::from_millis(50);
 
 /// Whether a write may take longer in order to keep the log's latency low.
@@ -38,30 +38,31 @@ const REST_MAX: Duration = Duration::from_millis(50);
 pub enum Urgency {
     /// Gives way to the log.
     Background,
-    /// Takes the largest steps, without rests: the server starts, stops, joins, or repairs a loss.
+    /// Takes the largest steps, without rests: the server starts, stops or joins, repairs a loss, or
+    /// is short of memory or disk space.
     Urgent,
 }
 
 /// What follows a step.
 #[derive(Debug, PartialEq, Eq)]
-struct Next {
+struct StepPlan {
     rest: Duration,
     step_bytes: u64,
 }
 
 /// Decides what follows a step of `bytes`, which has waited for `wait`. The log has grown by
 /// `log_bytes` since the step before.
-fn next(bytes: u64, wait: Duration, log_bytes: u64, urgency: Urgency) -> Next {
-    let owed_bytes = match urgency {
-        Urgency::Background => log_bytes,
-        Urgency::Urgent => u64::MAX,
+fn plan_step(bytes: u64, wait: Duration, log_bytes: u64, urgency: Urgency) -> StepPlan {
+    // Whole steps, so that no page is written twice.
+    let like_the_log = log_bytes
+        .clamp(STEP_BYTES, SYNC_BYTES)
+        .next_multiple_of(STEP_BYTES);
+    let (rest, step_bytes) = match urgency {
+        Urgency::Urgent => (Duration::ZERO, SYNC_BYTES),
+        Urgency::Background if log_bytes >= bytes => (Duration::ZERO, like_the_log),
+        Urgency::Background => (REST_MAX.min(wait * REST_FACTOR), like_the_log),
     };
-    let is_ahead = owed_bytes < bytes;
-    Next {
-        rest: REST_MAX.min(wait * if is_ahead { REST_FACTOR } else { 0 }),
-        // Whole steps, so that no page is written twice.
-        step_bytes: (owed_bytes.clamp(STEP_BYTES, SYNC_BYTES)).next_multiple_of(STEP_BYTES),
-    }
+    StepPlan { rest, step_bytes }
 }
 
 /// Takes the rests of one task, and chooses the size of its steps.
@@ -91,9 +92,9 @@ impl Pacer {
             urgency
         };
 
-        let next = next(bytes, wait, self.appended_bytes - before, urgency);
-        std::thread::sleep(next.rest);
-        next.step_bytes
+        let plan = plan_step(bytes, wait, self.appended_bytes - before, urgency);
+        std::thread::sleep(plan.rest);
+        plan.step_bytes
     }
 }
 
@@ -177,8 +178,8 @@ mod tests {
     /// The rest in ms and the next step in KiB, after a usual step.
     fn after(wait_ms: u64, log_kib: u64, urgency: Urgency) -> (u128, u64) {
         let wait = Duration::from_millis(wait_ms);
-        let next = next(STEP_BYTES, wait, log_kib << 10, urgency);
-        (next.rest.as_millis(), next.step_bytes >> 10)
+        let plan = plan_step(STEP_BYTES, wait, log_kib << 10, urgency);
+        (plan.rest.as_millis(), plan.step_bytes >> 10)
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The options and metrics of the state's RocksDB instance.
 
 use std::ffi::CStr;
+use std::fs::File;
 use std::time::Instant;
 
 use rocksdb::compaction_filter::{CompactionFilter, Decision};
@@ -14,8 +15,8 @@ use rocksdb::{
 use crate::Files;
 use crate::files::pace::{Pacer, STEP_BYTES, Urgency};
 
-/// A compaction rests after this much data. RocksDB waits for one step only when it begins the next,
-/// so it takes several steps to see how slow the disk is.
+/// A compaction rests after this much data. RocksDB waits for a step only when it begins the next
+/// one, so the wait is measured over four steps.
 const COMPACTED_BYTES_PER_REST: u64 = 4 * STEP_BYTES;
 /// The number of tables that triggers a compaction.
 const COMPACTION_TRIGGER_TABLES: i32 = 12;
@@ -64,11 +65,14 @@ pub(super) fn options() -> Options {
 }
 
 /// The options of a server's own instance, whose compactions are paced. RocksDB writes those tables
-/// itself, so these options make it take the same steps as a `PacedFile`.
+/// itself. These options make it write `STEP_BYTES` at a time, except for the last MiB of a table,
+/// and the filter takes the rests.
 pub(super) fn paced_options(files: &Files) -> Options {
-    // Each step waits for the one before. The binding has no setter for this option.
+    // With this option each step waits for the one before. The binding has no setter for it.
+    let dir = File::open(&files.0.layout.data.own);
+    let is_strict = dir.is_ok_and(|dir| platform::files::can_overlap_write_back(&dir));
     let mut options = options()
-        .get_options_from_string("strict_bytes_per_sync=true")
+        .get_options_from_string(format!("strict_bytes_per_sync={is_strict}"))
         .expect("RocksDB knows this option");
     options.set_bytes_per_sync(STEP_BYTES);
     options.set_writable_file_max_buffer_size(STEP_BYTES);

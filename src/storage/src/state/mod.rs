@@ -551,8 +551,8 @@ impl Checkpoint<'_> {
         Ok(())
     }
 
-    /// RocksDB would write the table at once, and drop it from the page cache. So RocksDB builds the
-    /// table in memory, where the system allows that, and a paced copy goes to the disk.
+    /// Writes one table durably, in paced steps. RocksDB would write the table at once, and drop it
+    /// from the page cache. So RocksDB builds the table in memory, and a copy goes to the disk.
     fn write_table(
         &self,
         batch: &CheckpointBatch,
@@ -566,9 +566,10 @@ impl Checkpoint<'_> {
             build_table(batch, marker, options, path).map_err(|e| failed(DOING, dir, &e))
         };
 
+        // Without files in memory, or without access to them by a path, RocksDB writes the table itself.
         let memory = MemoryFile::create(c"table").unwrap_or_default();
         let path = memory.as_ref().map(|memory| PathBuf::from(memory.path()));
-        let Some(built) = path.filter(|path| path.exists()) else {
+        let Some(built) = path.filter(|path| File::create(path).is_ok()) else {
             return build(table);
         };
 

@@ -28,6 +28,9 @@ fn batch_grows_only_when_it_preallocates() {
 
 #[test]
 fn install_ends_a_table_after_one_step() {
+    if platform::IS_PORTABLE {
+        return println!("skipped: tables are not paced");
+    }
     let server = Server::with_logs(&[&[1]]);
     let storage = server.open();
     let mut batch = CheckpointBatch::new(Zxid(1));
@@ -54,8 +57,8 @@ fn install_ends_a_table_after_one_step() {
     });
 
     let written = server.own("state/tables/0").metadata().unwrap().len();
-    assert!(written <= 256 << 10 || platform::IS_PORTABLE, "{written}");
-    assert!(platform::IS_PORTABLE || !checkpoint.finish().unwrap());
+    assert!(written <= 256 << 10, "{written}");
+    assert!(!checkpoint.finish().unwrap());
 }
 
 #[test]
