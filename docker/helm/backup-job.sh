@@ -187,8 +187,8 @@ list() {
 }
 
 # Deletes the snapshots and logs that the manifest no longer needs, if the oldest snapshot that it does need is there.
-# A file that only the directory has lost stays in the bucket until it expires. So does a file that the manifest has
-# never listed, such as one from an interrupted upload before the directory was set back.
+# A file that only the directory has lost stays in the bucket until it expires. A file that the manifest does not list
+# is deleted only if it is older than that snapshot: a newer one is from an upload before the directory was set back.
 delete_expired() {
   awk 'function zxid(file) { sub(/ .*/, "", file); sub(/.*\./, "", file); return sprintf("x%16s", file) }
        FILENAME == ARGV[1] { state[$1] = $4; if ($4 != "expired" && oldest == "") oldest = $1 " " $2; next }
