@@ -17,7 +17,7 @@ SETTINGS = ("initLimit=10", "syncLimit=5", "snapCount=100000")
 CONNECTIONS = 12
 # The size of a multi that fills the tree.
 FILL_BYTES = 100_000
-# Java's snapshot has its name from the start, and reaches the volume within this time.
+# Java creates a snapshot's file before writing it. The run goes on for this long after the file appears.
 SNAPSHOT_SECONDS = 15
 
 

@@ -375,7 +375,7 @@ class CloudRow:
 
 
 CLOUD_ROWS = [
-    CloudRow(GP3, 1, rate=100, value_bytes=100_000, znodes=5000, seconds=220),
+    CloudRow(GP3, 1, rate=100, value_bytes=100_000, znodes=5000, seconds=330),
     CloudRow(GP3, 3, rate=100, value_bytes=100_000, znodes=3000, seconds=200),
     CloudRow(GP3, 1, rate=2000, value_bytes=1000, znodes=500_000, seconds=120),
     CloudRow(GP3, 3, rate=2000, value_bytes=1000, znodes=300_000, seconds=120),

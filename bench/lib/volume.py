@@ -12,15 +12,15 @@ from servers import Failed
 from harness.project import ROOT, cached
 
 SIZE_BYTES = 32 << 30
+# The queue of a cloud volume, which is an NVMe device without a volatile cache.
 DEVICE_SETTINGS = {
-    # The queue of a cloud volume, which is an NVMe device without a volatile cache.
     "queue/nr_requests": 64,
     "queue/max_sectors_kb": 256,
     "queue/wbt_lat_usec": 2000,
     "queue/write_cache": "write through",
-    # Java does not sync its snapshots. With this limit on dirty pages, the kernel writes them at once on any machine.
-    "bdi/max_bytes": 128 << 20,
 }
+# Java does not sync its snapshots. With this limit on dirty pages, the kernel writes them at once on any machine.
+DIRTY_BYTES = 128 << 20
 FIO_SECONDS = 3
 # How far fio's rates may be from the profile's. The drivers may also add this much to the latency.
 RATE_TOLERANCE, LATENCY_TOLERANCE_US = 0.1, 500
@@ -76,6 +76,10 @@ def device(profile, directory):
             # A loop device keeps these settings for its next user.
             stack.callback(setting.write_text, setting.read_text())
             setting.write_text(str(value))
+        # The kernel stores this limit as a ratio.
+        writeback = Path("/sys/block", path.name, "bdi")
+        stack.callback((writeback / "max_ratio").write_text, "100")
+        (writeback / "max_bytes").write_text(str(DIRTY_BYTES))
         yield path
 
 
