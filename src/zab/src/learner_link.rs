@@ -451,7 +451,9 @@ pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), St
     if info.protocol_version < PROTOCOL_VERSION {
         return Err(format!("protocol {:#x} is too old", info.protocol_version));
     }
-    if info.config_version > ctx.configs.committed().version {
+    // Without reconfiguration no member learns a version, so an emptied leader would refuse the
+    // others for ever. Java compares the versions in that case too.
+    if ctx.config.reconfig_enabled && info.config_version > ctx.configs.committed().version {
         return Err("its configuration is newer than this server's".to_owned());
     }
     Ok(())

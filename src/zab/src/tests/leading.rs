@@ -722,6 +722,28 @@ fn invalid_learner_info_is_rejected() {
     }
 }
 
+/// Such a version is left from a time when reconfiguration was enabled.
+#[test]
+fn newer_configuration_is_accepted_without_reconfiguration() {
+    let config = PeerConfig {
+        reconfig_enabled: false,
+        ..config(3, members(3, 0))
+    };
+    let mut script = Script::elected(config, used(3, 3));
+    let info = proto::quorum::LearnerInfo {
+        serverid: ServerId(1),
+        protocol_version: 0x10000,
+        config_version: z(1, 0),
+    };
+    let greeting = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(1, 0), info.encode());
+
+    script.step(Input::Accepted(LinkId(1)));
+    assert_eq!(
+        script.step(Input::Packet(LinkId(1), greeting)),
+        ["write accepted 2"]
+    );
+}
+
 /// Opens a second connection with the id of server 1, which already follows on link 1.
 fn connect_again() -> (Script, Vec<String>) {
     let mut script = Script::leading_two(used(3, 3));
