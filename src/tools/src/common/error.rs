@@ -6,6 +6,7 @@ use std::path::Path;
 
 use admin::diagnoses::query::NoResponse;
 
+use crate::common::output::is_closed_output;
 use crate::common::text::escaped;
 
 pub(crate) const FAILED: u8 = 1;
@@ -38,8 +39,8 @@ pub enum Error {
     Java(#[from] storage::java::JavaError),
     #[error(transparent)]
     Record(#[from] jute::Error),
-    /// A reader that closes the pipe has seen enough, and the tool ends with success. So a tool
-    /// with work left after its output must handle write errors itself.
+    /// A reader that closes the standard output has seen enough, and the tool ends with success. So
+    /// a tool with work left after its output must handle write errors itself.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -63,7 +64,7 @@ impl Error {
         match self {
             Error::Exit { exit_code, .. } => *exit_code,
             Error::ConfigFile(_) => WRONG,
-            Error::Io(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
+            Error::Io(error) if is_closed_output(error) => 0,
             _ => FAILED,
         }
     }
@@ -111,3 +112,14 @@ macro_rules! bail {
     };
 }
 pub(crate) use bail;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broken_pipe_of_a_socket_or_a_file_is_a_failure() {
+        let error = Error::from(io::Error::from(io::ErrorKind::BrokenPipe));
+        assert_eq!(error.exit_code(), FAILED);
+    }
+}

@@ -25,7 +25,7 @@ use telemetry::client_log::{ClientEvent, SessionState};
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
-use crate::common::output::Output;
+use crate::common::output::{Output, stdout};
 use crate::common::progress::note;
 use crate::common::{arguments, text, time};
 use crate::files::backup::manifest::Manifest;
@@ -128,7 +128,7 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
     let clients = clients.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
 
-    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut out = io::BufWriter::new(stdout());
     let mut count = 0;
     let mut print = |header: &TxnHeader, change: &_| {
         count += 1;

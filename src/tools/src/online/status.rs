@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
+use crate::common::output::stdout;
 use crate::common::remote::{self, Address, Remote, RemoteArgs};
 
 #[derive(Debug, PartialEq, Args)]
@@ -74,7 +75,7 @@ fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result
 
 /// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.
 fn show(host: &str, port: u16, tls: Option<&ClientTls>, json: bool) -> io::Result<Option<String>> {
-    let mut out = io::stdout();
+    let mut out = stdout();
     let is_secure = tls.is_some();
     if !json {
         writeln!(

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, FAILED, Result, bail};
-use crate::common::output::Output;
+use crate::common::output::{Output, stdout};
 use crate::common::progress::{Progress, note};
 use crate::common::remote::{Remote, RemoteArgs};
 use crate::common::text::escaped;
@@ -211,10 +211,9 @@ impl Session {
     fn get(&self, path: &str) -> Result<()> {
         let (value, stat) = self.client.get_data(path, false)?;
         let bytes = value.as_deref().unwrap_or_default();
-        let mut stdout = io::stdout();
-        if !self.output.is_json() && !stdout.is_terminal() {
-            stdout.write_all(bytes)?;
-            return Ok(stdout.flush()?);
+        if !self.output.is_json() && !io::stdout().is_terminal() {
+            stdout().write_all(bytes)?;
+            return Ok(stdout().flush()?);
         }
 
         let mut json = json!({ "path": path });

@@ -18,6 +18,7 @@ use view::{Order, View};
 
 use crate::common::arguments::Environment;
 use crate::common::error::Result;
+use crate::common::output::stdout;
 use crate::common::progress::Progress;
 use crate::common::remote::{Address, Remote, RemoteArgs, in_parallel};
 use crate::common::time;
@@ -180,7 +181,7 @@ fn show(arguments: &TopArgs, mut view: View) -> io::Result<()> {
         format!("{view}{}", if arguments.once { "" } else { "\n" })
     };
 
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     out.write_all(text.as_bytes())?;
     out.flush()
 }

@@ -7,11 +7,12 @@ use datatree::tree::Kind;
 use super::source::{Scope, Source, WalkEntry, check_complete};
 use super::{Warnings, format, incomplete, note};
 use crate::common::error::Result;
+use crate::common::output::stdout;
 use crate::common::progress::Progress;
 use crate::common::text::count;
 
 pub(super) fn run(source: Source) -> Result<()> {
-    let mut out = io::BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let mut out = io::BufWriter::with_capacity(64 << 10, stdout());
     // Written with the first znode, so that a dump of a missing path is empty.
     let mut header = Some(format::header(&source.top, source.zxid()));
     let mut znodes = 0;

@@ -1,6 +1,6 @@
 //! `ferrokeeper tree find`: the znodes that meet some conditions.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use base::ids::SessionId;
 use base::time::WallTime;
@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::source::{Scope, Source, SourceArgs, WalkEntry, Znode, check_complete};
 use crate::common::error::Result;
+use crate::common::output::stdout;
 use crate::common::progress::Progress;
 use crate::common::{text, time};
 
@@ -86,7 +87,7 @@ pub(super) fn run(arguments: &FindArgs, source: Source) -> Result<()> {
 
     let is_json = arguments.source.remote.output.is_json();
     // Line-buffered, because matches may be minutes apart.
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if arguments.long && !is_json {
         let headings = row(["DATA", "CHILDREN", "MODIFIED", "EPHEMERAL OWNER", "PATH"]);
         writeln!(out, "{headings}")?;
