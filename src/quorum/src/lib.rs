@@ -119,12 +119,16 @@ impl QuorumPeer {
         security: PeerSecurity,
         auth: Option<Arc<PeerAuth>>,
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
+        let unversioned = records::without_discarded_version(config, &stores);
+        let config = unversioned.as_ref().unwrap_or(config);
+
         let settings = Arc::new(Settings::new(config, id, security, auth));
         let (election, inbox) = ElectionPort::open(config, &settings).await?;
 
         let clock = Clock::since(pipeline.context().started_at());
         let ran_out_of_space = stores.ran_out_of_space;
-        let (records, durable) = Records::open(config, id, pipeline, stores)?;
+        let (records, durable) =
+            Records::open(config, id, pipeline, stores, unversioned.is_some())?;
         let peer_config = settings::peer_config(config, id);
         let mut peer = Peer::new(clock.now(), peer_config, durable);
         if ran_out_of_space {

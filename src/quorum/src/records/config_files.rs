@@ -17,6 +17,7 @@ use crate::JoinError;
 
 pub(super) struct ConfigFiles {
     files: DynamicFiles,
+    is_in_data_dir: bool,
     place: PathBuf,
     /// The active configuration while not yet written to any file, because zoo.cfg cannot be
     /// replaced and no reconfiguration has happened yet. Until then an operator's edits to the
@@ -27,6 +28,15 @@ pub(super) struct ConfigFiles {
     id: ServerId,
     /// This server's `server.N` line in the last committed configuration that had one.
     own: Option<ServerLine>,
+    /// Set while the files have a list of a discarded history, whose version may be the highest.
+    superseded: Option<Superseded>,
+}
+
+/// What the next write needs in order to take the lists of a discarded history out of force.
+struct Superseded {
+    data_dir: PathBuf,
+    /// The list in force, which has version 0.
+    in_force: Membership,
 }
 
 impl ConfigFiles {
@@ -50,11 +60,13 @@ impl ConfigFiles {
             .map_or(Zxid::ZERO, |seen| seen.version);
         let mut files = ConfigFiles {
             files: DynamicFiles::new(place.clone(), id),
+            is_in_data_dir: false,
             place,
             unwritten: None,
             seen_version: seen_version.max(version),
             id,
             own: config.own_line().cloned(),
+            superseded: None,
         };
 
         let is_kept =
@@ -66,6 +78,7 @@ impl ConfigFiles {
         };
         if is_kept || replaced.is_err() {
             files.files = DynamicFiles::in_data_dir(&config.data_dir, id);
+            files.is_in_data_dir = true;
         }
 
         match replaced {
@@ -91,8 +104,32 @@ impl ConfigFiles {
         Ok(Some(files))
     }
 
+    /// Notes that the files have a higher version than `config`. The next write then replaces
+    /// their lists.
+    pub(crate) fn supersede_at_next_write(&mut self, config: &Config) {
+        self.unwritten = None;
+        self.superseded = Some(Superseded {
+            data_dir: config.data_dir.clone(),
+            in_force: config.membership.clone(),
+        });
+    }
+
+    /// Stores the list in force under version 0, and discards the others in dataDir, where the
+    /// highest version counts.
+    fn supersede(&mut self) -> Result<(), StorageError> {
+        let Some(Superseded { data_dir, in_force }) = self.superseded.take() else {
+            return Ok(());
+        };
+
+        let kept = self.is_in_data_dir.then_some(in_force.version);
+        self.write_committed(&in_force)
+            .and_then(|()| dynamic::discard_in_data_dir(&data_dir, kept))
+            .map_err(|error| self.failed("discarding the old configuration", &error))
+    }
+
     /// Persists a proposed configuration.
     pub(crate) fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
+        self.supersede()?;
         self.seen_version = members.version;
         if self.unwritten.is_some() && is_first(members) {
             return Ok(());
@@ -106,6 +143,7 @@ impl ConfigFiles {
 
     /// Persists a committed configuration.
     pub(crate) fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
+        self.supersede()?;
         self.seen_version = self.seen_version.max(members.version);
         if self.unwritten.is_some() && is_first(members) {
             self.unwritten = Some(members.clone());
@@ -187,6 +225,25 @@ mod tests {
     fn known(dir: &tempfile::TempDir) -> (Membership, Option<Membership>) {
         let (config, _) = start(dir);
         (config.membership, config.last_seen)
+    }
+
+    #[test]
+    fn list_of_a_discarded_history_stays_in_force_only_until_the_next_write() {
+        let dir = fixed();
+        let discarded = members(9 * FIRST + 1, 2);
+        start(&dir).1.commit(&discarded).unwrap();
+
+        let (mut config, _) = start(&dir);
+        config.membership.version = Zxid::ZERO;
+        let mut files = ConfigFiles::of(&config, ServerId(1)).unwrap().unwrap();
+        files.supersede_at_next_write(&config);
+        assert_eq!(known(&dir), (discarded, None));
+
+        let adopted = members(FIRST, 3);
+        files.see(&adopted).unwrap();
+        assert_eq!(known(&dir), (members(0, 2), Some(adopted.clone())));
+        files.commit(&adopted).unwrap();
+        assert_eq!(known(&dir), (adopted, None));
     }
 
     #[test]

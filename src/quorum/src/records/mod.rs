@@ -16,6 +16,7 @@ use context::Context;
 use epochs::SharedEpochs;
 use pipeline::Replica;
 use proto::additions::identity::MemberRecord;
+pub(crate) use start::without_discarded_version;
 pub use start::{forget_initialize, start_standalone};
 use storage::{Epochs, Files, Log, LogHandle, StateStore, StorageError};
 use telemetry::alarms::AlarmKind;

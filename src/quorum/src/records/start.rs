@@ -8,7 +8,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::locks::Mutex;
 use config::Config;
 use pipeline::Pipeline;
-use storage::{Epochs, INITIALIZE, LogHandle, StorageError};
+use storage::{Epochs, INITIALIZE, LogHandle, StorageError, java};
 use zab::{Durable, LogShape, identity};
 
 use super::{ConfigFiles, Records, SharedEpochs, Stores};
@@ -17,14 +17,19 @@ use crate::jitter::fresh_identity;
 
 impl Records {
     /// Reads the member's records. Also returns the durable state from which the state machine
-    /// starts.
+    /// starts. `has_dropped_version` says that `config` comes from [`without_discarded_version`].
     pub(crate) fn open(
         config: &Config,
         id: ServerId,
         pipeline: &Pipeline,
         mut stores: Stores,
+        has_dropped_version: bool,
     ) -> Result<(Arc<Records>, Durable), JoinError> {
-        let config_files = ConfigFiles::of(config, id)?;
+        let mut config_files = ConfigFiles::of(config, id)?;
+        if let Some(files) = config_files.as_mut().filter(|_| has_dropped_version) {
+            files.supersede_at_next_write(config);
+        }
+
         let delivered = pipeline.context().tree.read().applied_zxid();
         start_as_member(&mut stores)?;
         let durable = durable(config, &mut stores, delivered)?;
@@ -41,6 +46,35 @@ impl Records {
         };
         Ok((Arc::new(records), durable))
     }
+}
+
+/// The configuration of a member whose `version-2` the operator has deleted, if that differs from
+/// `config`: the list of members has version 0, as after `recover --empty`.
+///
+/// The list belongs to the deleted history. If that was a recovery which has been given up, the
+/// list's version is above that of the intact members, which would adopt the list. Under version 0
+/// the lines are only addresses to dial. The files keep the version until the member has another
+/// list.
+///
+/// The directory `ferrokeeper` shows that `version-2` was deleted. A blank disk may be an accident,
+/// so there the list keeps its version, and may be the only news of a reconfiguration for a member
+/// that lags.
+pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Option<Config> {
+    let has_version = config.membership.version > Zxid::ZERO || config.last_seen.is_some();
+    let is_deleted = || {
+        stores.files.damage().is_some()
+            && stores.epochs.record().identity.is_none()
+            && java::files(&config.data_dir).is_empty()
+    };
+    if !(config.reconfig_enabled && has_version && is_deleted()) {
+        return None;
+    }
+
+    tracing::info!("version-2 was deleted: this member will adopt the others' list of members");
+    let mut config = config.clone();
+    config.membership.version = Zxid::ZERO;
+    config.last_seen = None;
+    Some(config)
 }
 
 /// The durable state. A missing epoch file defaults to the epoch of the last transaction. That
