@@ -1,6 +1,9 @@
 """Loses members for good, and runs `ferrokeeper ensemble recover` on a survivor."""
 
+import re
 from collections.abc import Iterable
+
+import pytest
 
 from harness.ensemble import Ensemble, Member
 from harness.project import FERROKEEPER
@@ -10,6 +13,7 @@ from harness.types import Settings, Word
 from harness.waiting import eventually
 
 RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
+READ_ONLY = pytest.mark.parametrize("is_read_only", [False, True], ids=["writable", "read-only"])
 
 
 def start(sandbox: Sandbox, voters: int = 3, observers: int = 0, settings: Settings | None = None) -> Ensemble:
@@ -41,6 +45,30 @@ def refusal(sandbox: Sandbox, member: Member, *options: Word, answer: str = "yes
     done = sandbox.run([FERROKEEPER, "ensemble", "recover", member.config, *options], check=False, input=answer)
     assert done.returncode == 1, done
     return done.stderr
+
+
+def join_option(source: Member) -> str:
+    return f"--join=127.0.0.1:{source.election_port}"
+
+
+def join(member: Member, source: Member) -> Member:
+    member.kill()
+    assert "joined: " in recover(member, join_option(source))
+    return member.spawn()
+
+
+def empty(member: Member) -> str:
+    member.kill()
+    return ferrokeeper("recover", member.config, "--empty", "--yes")
+
+
+def protect(member: Member) -> None:
+    """Makes zoo.cfg read-only. Unlike a permission, this also stops root."""
+    member.config.with_name("zoo.cfg.tmp").mkdir()
+
+
+def listed_at(member: Member) -> set[int]:
+    return {int(sid) for sid in re.findall(r"^server\.(\d+)=", member.four_letter("conf") or "", re.M)}
 
 
 def wait_looking(member: Member) -> None:

@@ -9,9 +9,15 @@ import shutil
 import pytest
 
 from ensemble.accidents.recoveries import (
+    READ_ONLY,
     RECONFIG,
     create,
+    empty,
+    join,
+    join_option,
+    listed_at,
     lose,
+    protect,
     recover,
     refusal,
     start,
@@ -19,16 +25,9 @@ from ensemble.accidents.recoveries import (
     wait_znodes,
 )
 from harness.project import FERROKEEPER
-from harness.server import SUPER_PASSWORD, ferrokeeper
+from harness.server import SUPER_PASSWORD
 from harness.session import Unknown
 from harness.waiting import eventually
-
-READ_ONLY = pytest.mark.parametrize("is_read_only", [False, True], ids=["writable", "read-only"])
-
-
-def protect(member):
-    """Makes zoo.cfg read-only. Unlike a permission, this also stops root."""
-    member.config.with_name("zoo.cfg.tmp").mkdir()
 
 
 def edit_list(member, lines):
@@ -46,10 +45,6 @@ def start_site(sandbox, is_read_only, settings=RECONFIG):
     ensemble.start()
     create(ensemble, "/kept")
     return ensemble
-
-
-def listed_at(member):
-    return {int(sid) for sid in re.findall(r"^server\.(\d+)=", member.four_letter("conf") or "", re.M)}
 
 
 def reconfigure(ensemble, **change):
@@ -72,21 +67,6 @@ def replace(ensemble, old, is_read_only=False):
         eventually(f"the new list at {member}", lambda: (ids := listed_at(member)) and old.sid not in ids)
     ensemble.wait_serving()
     return new
-
-
-def join_option(source):
-    return f"--join=127.0.0.1:{source.election_port}"
-
-
-def join(member, source):
-    member.kill()
-    assert "joined: " in recover(member, join_option(source))
-    return member.spawn()
-
-
-def empty(member):
-    member.kill()
-    return ferrokeeper("recover", member.config, "--empty", "--yes")
 
 
 def assert_settled(members, *names):
@@ -201,11 +181,14 @@ def part_histories(sandbox):
 def test_history_of_a_member_that_the_other_side_has_replaced_is_kept(sandbox):
     ensemble, restored, old = part_histories(sandbox)
     new = replace(ensemble, old)
+    # The restored members get the higher zxids.
+    for path in ("/more", "/most"):
+        create(ensemble, path)
     assert "help recovery two-histories" in old.spawn().wait_alarm("foreign_data")
 
     old.stop()
     for member in (*restored, new):
-        empty(member)
+        member.stop()
     recover(old)
     wait_looking(old.spawn())
     for member in restored:

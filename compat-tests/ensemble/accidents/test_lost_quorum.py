@@ -5,7 +5,17 @@ import shutil
 
 import pytest
 
-from ensemble.accidents.recoveries import RECONFIG, create, lose, recover, refusal, start, wait_looking, wait_znodes
+from ensemble.accidents.recoveries import (
+    RECONFIG,
+    create,
+    join_option,
+    lose,
+    recover,
+    refusal,
+    start,
+    wait_looking,
+    wait_znodes,
+)
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.waiting import eventually
@@ -60,7 +70,7 @@ def test_survivor_that_joins_an_older_tree_keeps_its_data_each_time(sandbox):
         lose(lost)
         recover(lagging)
         wait_znodes([lagging.spawn(), lost.spawn()], "kept")
-        recover(survivor)
+        recover(survivor, join_option(lagging))
         wait_znodes([survivor.spawn()], "kept")
     for name, path in copies.items():
         sandbox.run([FERROKEEPER, "tree", "dump", path, "--from", survivor.config, "--quarantine", name])
@@ -210,7 +220,7 @@ def test_observers_at_a_second_site_become_the_ensemble(sandbox, settings):
     recover(first, "--voters", "4,5")
     wait_looking(first.spawn())
     second.stop()
-    assert "will join" in recover(second, "--voters", "4,5")
+    assert "will join" in recover(second, join_option(first))
     second.spawn()
     wait_znodes([first, second], "kept")
     create(ensemble, "/new")
@@ -257,7 +267,7 @@ def test_survivor_that_is_ahead_does_not_join_a_recovery_that_has_not_served(san
     lose(lost)
     recover(behind)
     wait_looking(behind.spawn())
-    assert "has not served yet, and this server is ahead" in refusal(sandbox, ahead)
+    assert "has not served yet, and this server is ahead" in refusal(sandbox, ahead, join_option(behind))
 
     lose(behind)
     recover(ahead, "--force")

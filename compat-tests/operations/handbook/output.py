@@ -71,6 +71,8 @@ MASKS = [
     (r"^(note )(server [^:]*)(?=: a restart cannot be checked)", sorted_members),
     # `ensemble recover --join`: once the second member has started, the recovered one may have led already.
     (r"^(server 3 \(this one\): .*\nserver 1:) recovered, with", r"\1"),
+    # A member that waits for its quorum has applied only what it knows to be committed.
+    (r"\d+ znodes(?= up to zxid ID, last written)", "N znodes"),
     # `trial`, `backup` and `restore`: how much an application has written meanwhile.
     (r"^(server \S+ VERSION,) (leader|follower)", r"\1 ROLE"),
     (r"^(client \S+|digests|responses|load connections:|fit|orders written:) [1-9]\d*", r"\1 N"),

@@ -20,7 +20,7 @@ ssh() {
 ferrokeeper() { echo server.{1,2,3}=host:1:2 | tr ' ' '\\n'; }
 sleep() { :; }
 openssl() { :; }
-others="zk2 zk3" first=zk1 from=zk1 new_ids="4 5" data_dir=/data
+others="zk2 zk3" members="zk5 zk4" first=zk1 from=zk1 new_ids="4 5" data_dir=/data
 touch zoo.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
 printf '%s\\n' dataDir=/data '# Secret: password=' | tee zk{4,5,6}.cfg
 echo ';clientPort=2181' | tee zk{1,2,3}.plaintext

@@ -106,7 +106,7 @@ pub use log::{Log, LogHandle, LogReader, LostFile, Purge, Runs};
 pub use os::memory::{release_memory, release_thread_memory_if_asked};
 pub use os::priority::{lower_background_priority, set_background_threads};
 use snapshot::Limits;
-pub use start::{Opened, Storage, open, preview, repair, view};
+pub use start::{Opened, Storage, open, open_locked, preview, repair, view};
 pub use state::{Checkpoint, CheckpointBatch, DbMetrics, StateStore, StateView};
 
 /// The file in dataLogDir with which the operator declares that an empty server is new, and has not

@@ -57,11 +57,12 @@ pub(super) fn note_position(record: &mut MemberRecord, id: ServerId, last: Zxid)
 }
 
 /// The record of a member that the operator has emptied, so that it takes the history of server
-/// `source`.
-pub fn joined(ensemble: Identity, source: ServerId) -> MemberRecord {
+/// `source`. An ensemble that only Java has led has no identity.
+pub fn joined(ensemble: Option<Identity>, source: ServerId) -> MemberRecord {
     MemberRecord {
+        identity: ensemble,
         standing: MemberStanding::Lost(Loss::Joined(source)),
-        ..without_history(ensemble)
+        ..MemberRecord::default()
     }
 }
 

@@ -2,12 +2,12 @@
 set_up
 cli zk1 create /app data
 settle zk1 zk2 zk3
-record recovery lost-member
+follow recovery empty-a-member
 expect_value /app data zk1 zk2 zk3
 
 crash zk3
 rm -r zk3/data/{ferrokeeper,version-2}
-follow recovery the-member-finds-no-leader
+follow recovery lost-member
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3
@@ -16,7 +16,7 @@ wipe zk3
 prepare 3
 record recovery lost-quorum compare
 follow recovery lost-quorum decide
-record recovery lost-quorum
+follow recovery lost-quorum
 expect_value /app data zk1 zk2 zk3
 
 crash zk2 zk3

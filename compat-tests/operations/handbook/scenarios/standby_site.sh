@@ -12,7 +12,7 @@ crash zk1 zk2 zk3
 for host in zk4 zk5 zk6; do
   while ferrokeeper status "$host:$port"; do sleep 0.05; done
 done
-record recovery fail-over-to-the-standby-site
+follow recovery fail-over-to-the-standby-site
 follow recovery lost-quorum
 expect_voters 4 5 6
 expect_value /app data zk4 zk5 zk6

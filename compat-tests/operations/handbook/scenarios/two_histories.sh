@@ -28,7 +28,7 @@ set_up
 cli zk1 create /app first
 
 part_histories
-follow recovery the-member-finds-no-leader
+record recovery lost-member
 expect_value /app new zk1 zk2 zk3
 
 part_histories

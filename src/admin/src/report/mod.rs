@@ -436,6 +436,8 @@ mod tests {
             accepted_epoch: Epoch(3),
             current_epoch: Epoch(2),
             last: Zxid::new(Epoch(2), 7),
+            epoch_ends: vec![Zxid::new(Epoch(2), 7), Zxid::new(Epoch(1), 3)],
+            written_at: Some(base::time::WallTime::from_millis(5)),
             voters: vec![ServerId(1), ServerId(4)],
             record: proto::additions::identity::MemberRecord {
                 is_recovering: true,

@@ -5,7 +5,11 @@
 //! has changed a znode there, nothing is lost by giving that ensemble up. A member that was away
 //! meanwhile follows the others later.
 
+use std::ops::Deref;
+
 use base::ids::{Epoch, ServerId, Zxid};
+use base::time::WallTime;
+use datatree::tree::Tree;
 use datatree::tree::quota::QUOTA_ROOT;
 use proto::OpCode;
 use proto::additions::identity::{Identity, MemberRecord};
@@ -14,6 +18,7 @@ use proto::membership::{PeerAddress, ServerLine};
 use proto::txn::{MultiTxn, TxnHeader};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use storage::LogHandle;
 use zab::Peer;
 use zab::identity::Exclusion;
 
@@ -37,6 +42,12 @@ pub struct HistoryReport {
     pub current_epoch: Epoch,
     /// The end of the log, committed or not.
     pub last: Zxid,
+    /// The last zxid of each recent epoch in the log, newest first. 0.5.0 sends none.
+    #[serde(default)]
+    pub epoch_ends: Vec<Zxid>,
+    /// See [`written_at`].
+    #[serde(default)]
+    pub written_at: Option<WallTime>,
     pub voters: Vec<ServerId>,
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
     pub record: MemberRecord,
@@ -54,6 +65,21 @@ fn encode<S: Serializer>(record: &MemberRecord, out: S) -> Result<S::Ok, S::Erro
 fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<MemberRecord, D::Error> {
     MemberRecord::decode(&String::deserialize(input)?)
         .ok_or_else(|| D::Error::custom("invalid member record"))
+}
+
+/// When a server's data was last written: the time of the last transaction in the log. After a
+/// restore or a leader's snapshot the log is empty, and then the znodes in `tree` tell the time.
+pub fn written_at<T: Deref<Target = Tree>>(
+    log: &LogHandle,
+    tree: impl FnOnce() -> Option<T>,
+) -> Option<WallTime> {
+    let mut reader = log.read_from(log.last_zxid());
+    let last = reader.next().ok().flatten();
+    let logged_at = last.and_then(|(_, txn)| TxnHeader::time_of(txn));
+    let modified_at = || tree()?.all().map(|(_, node)| node.mtime).max();
+    logged_at
+        .or_else(modified_at)
+        .filter(|time| *time > WallTime::ZERO)
 }
 
 /// The command that lets a stopped member join `source`, as advice quotes it.

@@ -119,7 +119,8 @@ fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> Strin
         Exclusion::Superseded(server) => format!(
             "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \
-             that server is a clone or was started by mistake, stop it. To replace this server's data by that \
+             that server is a clone or was started by mistake, stop it. If it is a member, let it join once the \
+             others serve: see `ferrokeeper help recovery lost-member`. To replace this server's data by that \
              server's instead, stop this server and run {}",
             join(Some(server))
         ),

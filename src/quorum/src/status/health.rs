@@ -14,7 +14,8 @@ use zab::quorum::Quorum;
 use zab::{Peer, Status};
 
 use crate::QuorumPeer;
-use crate::recovery::{HistoryReport, join_command};
+use crate::recovery::{HistoryReport, join_command, written_at};
+use crate::sync::streams::epoch_ends;
 
 /// Why a member is not serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +119,7 @@ impl QuorumPeer {
 
     pub fn history_report(&self) -> HistoryReport {
         let unused_at = self.records.unused_at();
+        let written_at = written_at(&self.records.log, || Some(self.context.tree.read()));
 
         let peer = &self.core.lock().peer;
         let voters = peer.committed_config().voters();
@@ -128,6 +130,8 @@ impl QuorumPeer {
             accepted_epoch: peer.accepted_epoch(),
             current_epoch: peer.current_epoch(),
             last: peer.log().last(),
+            epoch_ends: epoch_ends(peer.log()).0,
+            written_at,
             voters: voters.map(|voter| voter.id).collect(),
             record: peer.record().clone(),
         }

@@ -244,7 +244,7 @@ impl Chunks for Snapshot {
     }
 }
 
-fn epoch_ends(log: &LogShape) -> EpochEnds {
+pub(crate) fn epoch_ends(log: &LogShape) -> EpochEnds {
     let previous = |end: &Zxid| log.floor(Zxid::new(end.epoch(), 0).previous());
     let ends = std::iter::successors(Some(log.last()), previous);
     EpochEnds(ends.take(EpochEnds::COUNT_MAX).collect())

@@ -16,6 +16,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base::locks::Mutex;
 use base::{atomic_file, hooks};
@@ -191,17 +192,27 @@ impl Locks {
     /// Locks those of the two directories that exist, and forgets the failed writes of the last
     /// holder.
     pub fn take(config: &StorageConfig) -> Result<Locks, StorageError> {
+        let locks = Locks::default();
+        locks.complete(config)?;
+        Ok(locks)
+    }
+
+    /// Like [`Locks::take`], for the directories that are not locked yet.
+    pub fn complete(&self, config: &StorageConfig) -> Result<(), StorageError> {
         let Layout { data, log } = Layout::of(config);
-        let existing = [log.own, data.own].into_iter().filter(|dir| dir.is_dir());
-        let locks = existing.map(|dir| DirectoryLock::take(&dir));
-        let locks = locks.collect::<Result<_, _>>()?;
+        for dir in [log.own, data.own] {
+            let is_held = self.0.lock().iter().any(|lock| lock.dir == dir);
+            if !is_held && dir.is_dir() {
+                let lock = DirectoryLock::take(&dir)?;
+                self.0.lock().push(lock);
+            }
+        }
 
         // Without syncs, the page cache may have the only copy of acknowledged writes.
         if config.force_sync {
             forget_failed_writes(&config.data_log_dir);
         }
-
-        Ok(Locks(Mutex::new(locks)))
+        Ok(())
     }
 
     /// The PID of the last process that took the locks, in the namespace of that process.
@@ -243,8 +254,8 @@ fn forget_failed_writes(log_dir: &Path) {
 }
 
 /// Checks the directories, and creates and locks ours. A missing `version-2` is evidence, and is
-/// not created yet.
-pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
+/// not created yet. `locks` are those that the caller holds already.
+pub(crate) fn claim(config: &StorageConfig, locks: Arc<Locks>) -> Result<Arc<Locks>, StorageError> {
     check(config)?;
     let Layout { data, log } = Layout::of(config);
 
@@ -272,7 +283,7 @@ pub(crate) fn claim(config: &StorageConfig) -> Result<Locks, StorageError> {
         }
     }
 
-    let locks = Locks::take(config)?;
+    locks.complete(config)?;
     check_java_has_stopped(&config.data_log_dir)?;
     Ok(locks)
 }

@@ -9,7 +9,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::atomic_file;
 use platform::files::is_unsupported;
@@ -20,6 +20,7 @@ use crate::StorageError;
 /// The exclusive lock on one directory, held until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
+    pub(crate) dir: PathBuf,
     file: File,
     /// The directory itself is locked too, because an operator may delete the `LOCK` file, thinking
     /// it stale.
@@ -56,7 +57,11 @@ impl DirectoryLock {
                 .set_len(0)
                 .and_then(|()| writeln!(file, "{}", std::process::id()));
         }
-        Ok(Self { file, directory })
+        Ok(Self {
+            dir: dir.to_path_buf(),
+            file,
+            directory,
+        })
     }
 }
 

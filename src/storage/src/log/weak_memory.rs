@@ -10,7 +10,7 @@ use crate::tests::{Server, txn};
 
 /// A log with the transaction 1. It lacks the thread for the ack mark, which `loom` cannot control.
 fn log_of(server: &Server) -> Log {
-    let locks = Arc::new(layout::claim(&server.config).unwrap());
+    let locks = layout::claim(&server.config, Arc::default()).unwrap();
     let layout = Layout::of(&server.config);
     std::fs::create_dir_all(&layout.log.files).unwrap();
     let handle = LogHandle::new(SegmentTable::default(), &server.config);

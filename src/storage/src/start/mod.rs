@@ -21,7 +21,7 @@ use proto::additions::standing::MemberStanding;
 use view::View;
 
 use crate::disk::budget::DiskBudget;
-use crate::disk::layout::{self, Layout};
+use crate::disk::layout::{self, Layout, Locks};
 use crate::disk::mark;
 use crate::java::log_file::{HEADER_BYTES, Tail};
 use crate::quarantine::{self, Reason};
@@ -61,6 +61,14 @@ pub struct Opened {
 /// loaded. The exception is an empty `version-2` beside the file [`INITIALIZE`]: then the old state
 /// goes into the quarantine.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
+    open_locked(config, Arc::default())
+}
+
+/// Like [`open`], for a tool that holds the locks already.
+pub fn open_locked(
+    config: &StorageConfig,
+    locks: Arc<Locks>,
+) -> Result<(Storage, Tree), StorageError> {
     let began = Instant::now();
     if !hooks::shares_process() {
         // Starts RocksDB's threads, so that `lower_background_priority` finds them.
@@ -70,7 +78,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         tracing::warn!("forceSync is off: acknowledged writes are lost when the machine fails");
     }
 
-    let locks = Arc::new(layout::claim(config)?);
+    let locks = layout::claim(config, locks)?;
     let layout = Layout::of(config);
     let has_old_data =
         || is_any_there(config) || mark::AckMark::read(&layout.log) > Some(Zxid::ZERO);

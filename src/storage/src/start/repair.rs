@@ -20,7 +20,7 @@ use base::ids::Zxid;
 use datatree::tree::Tree;
 use proto::additions::timeline::Timeline;
 
-use crate::disk::layout::{self, Directory, Layout};
+use crate::disk::layout::{self, Directory, Layout, Locks};
 use crate::disk::quarantine;
 use crate::log::SegmentTable;
 use crate::{
@@ -62,7 +62,7 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
         let text = repairable(config, error)?;
         hooks::reached("self-repair");
         let without_log = without_log.transpose()?;
-        open_beside(config, Damage { text, without_log })
+        open_beside(config, Arc::default(), Damage { text, without_log })
     })
 }
 
@@ -96,19 +96,25 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
 }
 
 /// Opens an empty log beside the existing files. The next install must call
-/// [`crate::Install::replace_damaged`].
-pub fn open_interim(config: &StorageConfig, text: String) -> Result<(Storage, Tree), StorageError> {
-    open_beside(
-        config,
-        Damage {
-            text,
-            without_log: None,
-        },
-    )
+/// [`crate::Install::replace_damaged`]. `locks` are those that the caller holds already.
+pub fn open_interim(
+    config: &StorageConfig,
+    locks: Arc<Locks>,
+    text: String,
+) -> Result<(Storage, Tree), StorageError> {
+    let damage = Damage {
+        text,
+        without_log: None,
+    };
+    open_beside(config, locks, damage)
 }
 
-fn open_beside(config: &StorageConfig, damage: Damage) -> Result<(Storage, Tree), StorageError> {
-    let locks = Arc::new(layout::claim(config)?);
+fn open_beside(
+    config: &StorageConfig,
+    locks: Arc<Locks>,
+    damage: Damage,
+) -> Result<(Storage, Tree), StorageError> {
+    let locks = layout::claim(config, locks)?;
 
     let dir = layout::interim_dir(config);
     os::remove(&dir).map_err(|e| StorageError::io("removing", &dir, e))?;

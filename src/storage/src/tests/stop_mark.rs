@@ -130,7 +130,9 @@ fn tree_covers_neither_unconfirmed_proposals_nor_a_fuzzy_range() {
 #[test]
 fn empty_tree_of_a_self_repair_covers_nothing() {
     let server = Server::stopped();
-    let (storage, tree) = crate::repair::open_interim(&server.config, "a test".to_owned()).unwrap();
+    let (storage, tree) =
+        crate::repair::open_interim(&server.config, Default::default(), "a test".to_owned())
+            .unwrap();
     assert!(!storage.files.are_covered_by(&tree));
 }
 
@@ -142,7 +144,8 @@ fn self_repair_makes_an_outdated_log_directory_usable() {
     server.use_log_dir("log");
     server.assert_damaged("another dataLogDir");
     let (mut storage, _) =
-        crate::repair::open_interim(&server.config, "a test".to_owned()).unwrap();
+        crate::repair::open_interim(&server.config, Default::default(), "a test".to_owned())
+            .unwrap();
     storage.install([1, 2, 3]);
     drop(storage);
     assert_eq!(server.history(), [1, 2, 3]);

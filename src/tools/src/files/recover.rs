@@ -8,7 +8,8 @@ use config::Config;
 use server::storage_config;
 use storage::quarantine::MoveError;
 use storage::view::View;
-use storage::{java, quarantine};
+use storage::{Locks, java, quarantine};
+use zab::quorum::is_quorum;
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result};
@@ -17,7 +18,7 @@ use crate::common::progress::Progress;
 use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs};
 use crate::files::common::install;
-use crate::files::common::members::replace_history;
+use crate::files::common::members::{file_in_force, replace_history};
 use crate::files::common::owner::become_writer;
 
 #[derive(Debug, PartialEq, Args)]
@@ -28,7 +29,8 @@ use crate::files::common::owner::become_writer;
 pub struct RecoverArgs {
     /// The server's configuration file
     file: PathBuf,
-    /// Let the server start without data. A member then gets the data from its leader
+    /// Let the server start without data, before a restore or to start anew. To give a member the
+    /// data of another, use `ensemble recover --join`
     #[arg(long, conflicts_with = "quarantine")]
     empty: bool,
     #[command(flatten)]
@@ -84,9 +86,8 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
         return Ok(());
     }
 
-    drop(locks);
     let install = || {
-        let mut store = install::salvaged(config, &view)?;
+        let mut store = install::salvaged(config, &view, &locks)?;
         install::accept_unseen_epoch(config, &mut store.epochs, last)
     };
     // Salvaged files are a part of the same history, while a copy may be of any.
@@ -100,7 +101,8 @@ fn salvage(config: &Config, arguments: &RecoverArgs) -> Result<()> {
 
 fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let storage = storage_config(config);
-    let _locks = data::lock_to_empty(config)?;
+    let locks = Locks::default();
+    data::lock_to_empty(config, &locks)?;
 
     let progress = Progress::new("checking the files", 0);
     let found = match View::salvage(&storage) {
@@ -114,7 +116,16 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     };
     drop(progress);
 
-    if !arguments.accepts(&format!("{found}\nThe server will start without data."))? {
+    let mut offer = format!("{found}\nThe server will start without data.");
+    if could_found_alone(config) {
+        offer += &format!(
+            "\nWarning: this member is a quorum by itself, by the list in {}. So it will found a new ensemble, and \
+             serve an empty tree. To give it the data of other members instead, run `ferrokeeper ensemble recover \
+             zoo.cfg --join HOST` before you start it.",
+            file_in_force(config).display()
+        );
+    }
+    if !arguments.accepts(&offer)? {
         return Ok(());
     }
 
@@ -125,6 +136,13 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     print_line(format!(
         "emptied: any previous data stays in {copy} until you delete it"
     ))
+}
+
+/// Whether a member without data would elect itself, as after a recovery with `--voters` that
+/// names only this member.
+fn could_found_alone(config: &Config) -> bool {
+    let is_quorum_alone = |own| is_quorum(&config.membership, &|id| id == own);
+    config.db_autocreate && config.member_id().is_some_and(is_quorum_alone)
 }
 
 fn not_emptied(MoveError { error, copy }: MoveError) -> Error {

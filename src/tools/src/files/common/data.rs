@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::Arc;
 
 use base::ids::Zxid;
 use clap::Args;
@@ -50,7 +51,7 @@ pub(crate) fn open(config: &Config) -> Result<View> {
 }
 
 /// Reads the files of a stopped server, which cannot start until the locks are dropped.
-pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
+pub(crate) fn open_stopped(config: &Config) -> Result<(View, Arc<Locks>)> {
     let _progress = Progress::new("checking the files", 0);
     let storage = storage_config(config);
     if !storage::is_any_there(&storage) {
@@ -63,10 +64,18 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Locks)> {
 
 /// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open
 /// log.
-pub(crate) fn lock(config: &Config) -> Result<Locks> {
-    let locks = Locks::take(&storage_config(config))?;
+pub(crate) fn lock(config: &Config) -> Result<Arc<Locks>> {
+    let locks = Arc::default();
+    complete_locks(config, &locks)?;
+    Ok(locks)
+}
+
+/// Repeats the checks of [`lock`] without releasing anything. A server may have started since, if
+/// it runs Java, or if the directories did not exist.
+pub(crate) fn complete_locks(config: &Config, locks: &Locks) -> Result<()> {
+    locks.complete(&storage_config(config))?;
     if base::hooks::shares_process() {
-        return Ok(locks);
+        return Ok(());
     }
 
     for dir in [&config.data_log_dir, &config.data_dir] {
@@ -76,15 +85,14 @@ pub(crate) fn lock(config: &Config) -> Result<Locks> {
             bail!("process {pid} is writing to {dir}. Stop the Java server, and try again");
         }
     }
-    Ok(locks)
+    Ok(())
 }
 
-/// Like [`lock`], and also fails if a client port is in use. A Java server has no open log until
-/// its first write.
-pub(crate) fn lock_to_empty(config: &Config) -> Result<Locks> {
-    let locks = lock(config)?;
-    as_root(|| check_ports_are_free(config))?;
-    Ok(locks)
+/// Like [`complete_locks`], and also fails if a client port is in use. A Java server has no open
+/// log until its first write.
+pub(crate) fn lock_to_empty(config: &Config, locks: &Locks) -> Result<()> {
+    complete_locks(config, locks)?;
+    as_root(|| check_ports_are_free(config))
 }
 
 fn check_ports_are_free(config: &Config) -> Result<()> {

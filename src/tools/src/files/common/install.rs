@@ -5,6 +5,7 @@
 //! vote if another member remembers that the member has had data. Java starts from whatever it can
 //! read, without any of this.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin::backup::restore::begin_epoch;
@@ -19,7 +20,7 @@ use proto::additions::identity::MemberRecord;
 use proto::additions::standing::MemberStanding;
 use server::storage_config;
 use storage::view::View;
-use storage::{Epochs, Install, Storage, StorageConfig, repair};
+use storage::{Epochs, Install, Locks, Storage, StorageConfig, repair};
 
 use crate::common::arguments::advice_on_flags;
 use crate::common::error::{Error, Result};
@@ -49,24 +50,24 @@ pub(crate) fn restored(
 }
 
 /// Opens the server's storage. If `view` is salvaged, its data replaces the files, which go into
-/// the quarantine.
-pub(crate) fn salvaged(config: &Config, view: &View) -> Result<Storage> {
+/// the quarantine. The caller holds the `locks` of `config`, although the view may be of a
+/// quarantined copy.
+pub(crate) fn salvaged(config: &Config, view: &View, locks: &Arc<Locks>) -> Result<Storage> {
+    data::complete_locks(config, locks)?;
     let storage = StorageConfig {
         autocreate: true,
         ..storage_config(config)
     };
 
     let Some(salvaged) = &view.salvaged else {
-        let (store, tree) = storage::open(&storage)?;
+        let (store, tree) = storage::open_locked(&storage, Arc::clone(locks))?;
         renew_final_snapshot(config, &store, &tree)?;
         return Ok(store);
     };
 
-    // The view may be of a quarantined copy.
-    drop(data::lock(config)?);
     let mut tree = data::last_tree(view)?;
     let why = format!("the operator has salvaged data ({})", salvaged.why);
-    let (mut store, _) = repair::open_interim(&storage, why)?;
+    let (mut store, _) = repair::open_interim(&storage, Arc::clone(locks), why)?;
     let install = stage(config, &store, &mut tree, view.log.last_zxid())?;
 
     let epoch = tree.applied_zxid().epoch();

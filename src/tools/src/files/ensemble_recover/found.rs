@@ -6,13 +6,15 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
 use base::ids::Zxid;
 use base::time::WallTime;
 use config::Config;
-use proto::additions::identity::EnsembleId;
+use proto::additions::identity::{EnsembleId, MemberRecord};
 use proto::membership::Membership;
 use quorum::recovery::join_command;
+use storage::Locks;
 use storage::view::View;
 
 use super::verdict::Survey;
@@ -82,14 +84,19 @@ pub(super) fn propose<'a>(
 
 impl Founding<'_> {
     /// Returns what the operator does next.
-    pub(super) fn execute(mut self) -> Result<String> {
+    pub(super) fn execute(mut self, locks: &Arc<Locks>) -> Result<String> {
         let survey = &self.survey;
         // Clients may have seen zxids that are lost, and refuse a server that is behind those.
         let epoch = unseen_epoch(Zxid::new(survey.highest_epoch(), 0), WallTime::now());
         // Each `RandomState` has different keys.
         let fresh = EnsembleId(RandomState::new().hash_one(()));
-        let record = &survey.own.history.record;
-        let record = zab::recovery::recovered(record, fresh, survey.old_identity());
+        let old = &survey.own.history.record;
+        let record = MemberRecord {
+            // Tells `--join` which members are on another branch. To the servers, a timeline that
+            // ends before the current epoch does not count.
+            timeline: old.timeline.clone(),
+            ..zab::recovery::recovered(old, fresh, survey.old_identity())
+        };
 
         // A recovery counts as a reconfiguration, so that this list overrules those of all earlier
         // histories.
@@ -100,7 +107,7 @@ impl Founding<'_> {
         }
 
         replace_history(self.config, Some(&self.members), || {
-            let mut store = install::salvaged(self.config, &self.view)?;
+            let mut store = install::salvaged(self.config, &self.view, locks)?;
             let epochs = &mut store.epochs;
             epochs.set_accepted(epoch)?;
             // As after a restore, all sessions end: a lock may have changed hands in a transaction

@@ -2,9 +2,10 @@
 //! the quorum is lost.
 //!
 //! A recovery is one decision: a history, an identity and a list of members. The command takes that
-//! decision on the first member (`found`). On every other member the command asks a running member
-//! for the decision, and stores that in place of the member's own data and list (`join`). So no
-//! member has to infer whether it founds an ensemble or joins one.
+//! decision on the first member (`found`). With `--join`, the command asks the running member that
+//! the operator has named, and makes this member a part of that member's ensemble (`join`). That is
+//! also how a member with wrong data is repaired. The command does what it is asked to do, or
+//! refuses: it never joins without `--join`.
 //!
 //! `verdict` and `lists` have the rules, and do no I/O. Every step can be repeated after a crash.
 
@@ -16,6 +17,7 @@ mod verdict;
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use admin::report::Report;
 use base::ids::{Epoch, ServerId, Zxid};
@@ -23,7 +25,7 @@ use clap::Args;
 use config::{Config, Purpose};
 use found::Founding;
 use join::{Joining, Source};
-use quorum::recovery::HistoryReport;
+use quorum::recovery::{HistoryReport, join_command};
 use server::storage_config;
 use storage::view::View;
 use storage::{Epochs, Locks, StorageError};
@@ -31,6 +33,7 @@ use verdict::{Member, Response, Survey};
 
 use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result, bail};
+use crate::common::output::stdout;
 use crate::common::progress::Progress;
 use crate::files::common::confirmation::confirm;
 use crate::files::common::data::{self, QuarantineArgs};
@@ -40,7 +43,7 @@ const AFTER_HELP: &str = "\
 Examples:
   ferrokeeper ensemble recover zoo.cfg --dry-run    on each survivor, to find the one that is furthest ahead
   ferrokeeper ensemble recover zoo.cfg              on that survivor, here zk1. Then start it
-  ferrokeeper ensemble recover zoo.cfg --join zk1   on each other member, with or without data. Then start it
+  ferrokeeper ensemble recover zoo.cfg --join zk1   on each other member, or one with wrong data. Then start it
 
 See `ferrokeeper help recovery lost-quorum`.";
 
@@ -61,7 +64,7 @@ pub(crate) struct EnsembleRecoverArgs {
 
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct Options {
-    /// Give up this member's data and list of members for those of the member that runs there. The
+    /// Join the ensemble of the member that runs there, and give up whatever that member lacks. The
     /// port is its election port
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["voters", "quarantine"], value_parser = Source::parse)]
     pub join: Option<Source>,
@@ -75,6 +78,9 @@ pub struct Options {
     /// data in any case. This can lose data, or split the ensemble
     #[arg(long)]
     pub force: bool,
+    /// For the Helm chart, which lists a pod only once the operator has confirmed the join
+    #[arg(long, hide = true, requires_all = ["join", "dry_run"])]
+    pub will_be_listed: bool,
     #[command(flatten)]
     pub quarantine: QuarantineArgs,
 }
@@ -85,10 +91,10 @@ fn server_id(text: &str) -> Result<ServerId, std::num::ParseIntError> {
 
 pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) -> Result<()> {
     let config = environment.load_for(Purpose::Members, &arguments.file)?;
-    let mut out = io::stdout();
+    let mut out = stdout();
     if arguments.dry_run {
         let config = become_reader(config)?;
-        let step = propose(&config, &arguments.options, View::open_or_salvage)?;
+        let step = propose(&config, &arguments.options, Server::MayRun)?;
         return Ok(write!(out, "{step}")?);
     }
 
@@ -101,7 +107,8 @@ pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) ->
     };
 
     write!(out, "{}", plan.step).map_err(Error::failed)?;
-    if !arguments.yes && !matches!(plan.step, Step::None { .. }) {
+    let changes_nothing = matches!(&plan.step, Step::Join(joining) if joining.changes_nothing());
+    if !arguments.yes && !changes_nothing {
         confirm()?;
     }
 
@@ -110,97 +117,87 @@ pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) ->
     Ok(())
 }
 
-/// A step that has been checked. The data stays locked.
+/// A step that has been checked. The data stays locked until the step is complete.
 pub struct Plan<'a> {
     step: Step<'a>,
-    locks: Locks,
+    locks: Arc<Locks>,
 }
 
 /// What the command does on this member. `Display` tells that to the operator.
 enum Step<'a> {
     Found(Box<Founding<'a>>),
     Join(Box<Joining<'a>>),
-    /// The member has the history of the server that it is to join, as when the command is
-    /// repeated.
-    None {
-        source: ServerId,
-    },
+}
+
+/// Whether this member's server may be running while the command reads the files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Server {
+    MayRun,
+    IsStopped,
 }
 
 /// Asks the other members, and refuses a step that is unnecessary or would discard newer data.
 /// Changes nothing.
 pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
-    let locks = data::lock(&options.quarantine.redirect(config))?;
-    let step = propose(config, options, View::salvage)?;
+    let locks = data::lock(config)?;
+    let step = propose(config, options, Server::IsStopped)?;
     Ok(Plan { step, locks })
 }
 
 impl Plan<'_> {
     /// Returns what the operator does next.
     pub fn execute(self) -> Result<String> {
-        drop(self.locks);
         match self.step {
-            Step::Found(founding) => founding.execute(),
-            Step::Join(joining) => joining.execute(),
-            Step::None { .. } => Ok("nothing was changed: now start this server".to_owned()),
+            Step::Found(founding) => founding.execute(&self.locks),
+            Step::Join(joining) => joining.execute(&self.locks),
         }
     }
 }
 
-fn propose<'a>(
-    config: &'a Config,
-    options: &Options,
-    open: fn(&storage::StorageConfig) -> Result<View, StorageError>,
-) -> Result<Step<'a>> {
+fn propose<'a>(config: &'a Config, options: &Options, server: Server) -> Result<Step<'a>> {
     let Some(id) = config.member_id() else {
         bail!(
             "this is a standalone server, which needs no quorum: start the server. If its files are damaged, run \
              `ferrokeeper recover zoo.cfg`"
         );
     };
-
-    let files = storage_config(&options.quarantine.redirect(config));
-    let progress = Progress::new("checking the files", 0);
-    let view = storage::is_any_there(&files).then(|| open(&files));
-    let view = view.transpose().map_err(|error| match options.join {
-        Some(_) => Error::failed(format!(
-            "{error}. To give up these files, run `ferrokeeper recover zoo.cfg --empty`, and repeat this command"
-        )),
-        None => error.into(),
-    })?;
-    drop(progress);
-
-    let own = Member {
-        id,
-        history: history_of(config, view.as_ref()),
-        list: config.membership.clone(),
-    };
     if let Some(source) = &options.join {
-        let (host, source) = source.ask(config, id)?;
-        return join::propose(config, own, source, Some(&host), options.force);
+        let joining = join::propose(config, id, source, options, server)?;
+        return Ok(Step::Join(Box::new(joining)));
     }
 
+    let files = storage_config(&options.quarantine.redirect(config));
+    let open = match server {
+        Server::MayRun => View::open_or_salvage,
+        Server::IsStopped => View::salvage,
+    };
+    let progress = Progress::new("checking the files", 0);
+    let view = storage::is_any_there(&files).then(|| open(&files));
+    let view = view.transpose()?;
+    drop(progress);
+
+    let own = own_member(config, id, view.as_ref());
     // The key stores and the JAAS file may be root's.
     let others = as_root(|| server::members::ask_all(config, id).map_err(Error::failed))?;
     let others = Vec::from_iter(others.into_iter().map(|(id, text)| (id, classify(text))));
     let survey = Survey { own, others };
 
-    // Without --join, a second recovery beside the first would split the ensemble. `--force` is
-    // meant for that recovery, and so must not give up newer data here.
-    match survey.successor().cloned() {
-        Some(Member { id, .. }) if options.quarantine.name.is_some() => bail!(
-            "{survey}refused: server {id} has been recovered already. To continue from this copy instead, stop all \
-             members, and repeat this command"
-        ),
-        Some(source) => join::propose(config, survey.own, source, None, false),
-        None => Ok(Step::Found(Box::new(found::propose(
-            config, survey, options, view,
-        )?))),
+    // A second recovery beside the first would split the ensemble, so `--force` does not help.
+    if let Some(Member { id, .. }) = survey.successor() {
+        bail!(
+            "{survey}refused: server {id} has been recovered already. To give up this server's data for that of server \
+             {id}, run {}. To continue from this server's data instead, stop all members, and repeat this command",
+            join_command(config.membership.servers.get(id))
+        );
     }
+
+    let founding = found::propose(config, survey, options, view)?;
+    Ok(Step::Found(Box::new(founding)))
 }
 
-/// What this server would report if it ran. `view` is `None` without snapshots and logs.
-fn history_of(config: &Config, view: Option<&View>) -> HistoryReport {
+/// What this server would report if it ran, without the size and the age of its tree. `view` is
+/// `None` without snapshots and logs.
+fn own_member(config: &Config, id: ServerId, view: Option<&View>) -> Member {
     let last = view.map_or(Zxid::ZERO, |view| view.log.last_zxid());
     let epochs = match view {
         Some(view) => view.epochs.clone(),
@@ -211,15 +208,23 @@ fn history_of(config: &Config, view: Option<&View>) -> HistoryReport {
         view.is_some_and(|view| view.salvaged.is_some() || view.rolled_back_from.is_some());
 
     let current_epoch = epochs.current().unwrap_or(Epoch::ZERO).max(last.epoch());
-    HistoryReport {
+    let history = HistoryReport {
         is_serving: false,
         is_unused: last == Zxid::ZERO && !is_damaged,
         is_damaged,
         accepted_epoch: epochs.accepted().unwrap_or(Epoch::ZERO).max(current_epoch),
         current_epoch,
         last,
+        epoch_ends: Vec::new(),
+        written_at: None,
         voters: config.membership.voter_ids().collect(),
         record: epochs.record().clone(),
+    };
+    Member {
+        id,
+        history,
+        znodes: None,
+        list: config.membership.clone(),
     }
 }
 
@@ -241,10 +246,11 @@ fn classify(response: io::Result<String>) -> Response {
 }
 
 fn member_in(report: &str) -> Option<Member> {
-    let member = Report::from_json(report)?.member;
+    let Report { member, nodes, .. } = Report::from_json(report)?;
     Some(Member {
         id: member.id?,
         history: member.history?,
+        znodes: nodes,
         list: member.membership?,
     })
 }
@@ -254,9 +260,6 @@ impl fmt::Display for Step<'_> {
         match self {
             Step::Found(founding) => founding.fmt(f),
             Step::Join(joining) => joining.fmt(f),
-            Step::None { source } => {
-                writeln!(f, "This server has the history of server {source} already.")
-            }
         }
     }
 }

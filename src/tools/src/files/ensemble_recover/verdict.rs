@@ -2,7 +2,8 @@
 //! Does no I/O.
 
 use base::ids::{Epoch, ServerId, Zxid};
-use proto::additions::identity::{EnsembleId, Identity};
+use proto::additions::identity::EnsembleId;
+use proto::additions::piggyback::EpochEnds;
 use proto::membership::Membership;
 use quorum::recovery::HistoryReport;
 use zab::quorum::is_quorum;
@@ -14,6 +15,8 @@ use zab::vote;
 pub(super) struct Member {
     pub id: ServerId,
     pub history: HistoryReport,
+    /// The size of the tree, if that is known.
+    pub znodes: Option<u64>,
     /// The list in force.
     pub list: Membership,
 }
@@ -37,10 +40,25 @@ pub(super) struct Survey {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum JoinVerdict {
-    Join(Identity),
-    /// This server has that ensemble's history, and keeps its data. It may need the list.
-    KeepHistory,
+    /// This server's data is a prefix of the source's history. The server may need the list.
+    KeepData,
+    GiveUpData,
     Refuse(String),
+}
+
+/// How another member's history relates to this server's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kinship {
+    /// Both have one identity, and no fork shows.
+    Same,
+    /// The other member has been recovered from this server's ensemble.
+    Continued,
+    /// The timelines have forked.
+    Branch,
+    /// The other member has the data of another ensemble.
+    Foreign,
+    /// One of the two has no confirmed identity, or has been recovered from data without one.
+    Unknown,
 }
 
 impl Member {
@@ -53,11 +71,82 @@ impl Member {
         self.lineage().fork(other.lineage()).is_some()
     }
 
+    pub(super) fn kinship(&self, other: &Member) -> Kinship {
+        let is_known_as = |id: Option<EnsembleId>| {
+            id.is_some() && [self.ensemble(), self.logged_in()].contains(&id)
+        };
+        let are_confirmed =
+            self.is_foreign_to(other) && self.logged_in().is_some() && other.logged_in().is_some();
+
+        let kinship = if self.ensemble().is_some() && self.ensemble() == other.ensemble() {
+            Kinship::Same
+        } else if is_known_as(other.predecessor()) {
+            Kinship::Continued
+        } else if are_confirmed {
+            return Kinship::Foreign;
+        } else {
+            Kinship::Unknown
+        };
+        if self.has_forked_from(other) {
+            Kinship::Branch
+        } else {
+            kinship
+        }
+    }
+
+    /// Whether this member's history is provably a prefix of the other's.
+    ///
+    /// Members that have entered an epoch with the same tag had the same history at that moment. So
+    /// the other must have entered this member's last epoch, and must have all that this member has
+    /// logged there. An epoch without transactions counts too, because it wins elections.
+    fn is_prefix_of(&self, other: &Member) -> bool {
+        let HistoryReport {
+            current_epoch,
+            last,
+            record,
+            ..
+        } = &self.history;
+        let reach = vote::history(*current_epoch, *last);
+        let own = Lineage::new(&record.timeline, *current_epoch, reach);
+
+        let mut ends = other.history.epoch_ends.clone();
+        ends.insert(0, other.history.last);
+        let has_log = EpochEnds(ends).has(*last);
+
+        self.ensemble().is_some()
+            && self.ensemble() == other.ensemble()
+            && other.lineage().has_end_of(own)
+            && has_log.unwrap_or(last.epoch() < reach.epoch())
+    }
+
     /// Whether this member has been recovered, or its ensemble continues the history of `old`.
     fn succeeds(&self, old: &Member) -> bool {
-        let record = &self.history.record;
-        let predecessor = record.identity.and_then(|identity| identity.predecessor);
-        record.is_recovering || (predecessor.is_some() && predecessor == old.ensemble())
+        let predecessor = self.predecessor();
+        self.history.record.is_recovering
+            || (predecessor.is_some() && predecessor == old.ensemble())
+    }
+
+    /// Whether this member has been recovered, and has not been elected since. A leader replaces
+    /// the timeline of the recovered log, without which a member on another branch may seem ahead.
+    fn awaits_first_quorum(&self) -> bool {
+        let history = &self.history;
+        let newest = history.record.timeline.epochs().last();
+        let is_elected = newest.is_some_and(|newest| newest.epoch >= history.current_epoch);
+        history.record.is_recovering && !is_elected
+    }
+
+    fn predecessor(&self) -> Option<EnsembleId> {
+        self.history.record.identity?.predecessor
+    }
+
+    /// The ensemble whose zxids the log ends with. A recovered member has a new identity, and has
+    /// yet to log anything under it.
+    fn logged_in(&self) -> Option<EnsembleId> {
+        if self.history.record.is_recovering {
+            self.predecessor()
+        } else {
+            self.ensemble()
+        }
     }
 
     fn ensemble(&self) -> Option<EnsembleId> {
@@ -70,11 +159,14 @@ impl Member {
 
     fn lineage(&self) -> Lineage<'_> {
         let history = &self.history;
-        Lineage::new(
-            &history.record.timeline,
-            history.current_epoch,
-            history.last,
-        )
+        let timeline = &history.record.timeline;
+        // The epoch of a recovery has no tag, and the timeline is that of the recovered log.
+        let newest = timeline.epochs().last();
+        let current_epoch = match newest.filter(|_| history.record.is_recovering) {
+            Some(newest) => newest.epoch.min(history.current_epoch),
+            None => history.current_epoch,
+        };
+        Lineage::new(timeline, current_epoch, history.last)
     }
 
     /// Histories are ordered as in an election.
@@ -84,11 +176,10 @@ impl Member {
     }
 }
 
-/// Decides whether `own` may give up its data and its list for those of `source`.
+/// Decides whether `own` may join `source`, and whether it then keeps its data.
 ///
-/// The source must have a history, and must list this server. An empty server needs no more,
-/// because it loses nothing. One with data is protected against the likely mistakes, unless
-/// `is_forced`.
+/// The source must have a history, and must list this server. A server that gives up nothing needs
+/// no more. Any other is protected against the likely mistakes, unless `is_forced`.
 pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> JoinVerdict {
     let id = source.id;
     let theirs = &source.history;
@@ -97,62 +188,71 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
             "the other server has this server's id, {id}. Check the file myid, and name another member"
         ));
     }
-    let Some(identity) = theirs
-        .record
-        .identity
-        .filter(|_| !theirs.record.standing.is_lost())
-    else {
+    // An ensemble that only Java has led has no identity.
+    let has_history = theirs.record.identity.is_some() || theirs.is_serving;
+    if !has_history || theirs.record.standing.is_lost() {
         return JoinVerdict::Refuse(format!(
             "server {id} has no ensemble's history to give. Name the member that was recovered, or one that serves"
         ));
-    };
+    }
 
     let ours = &own.history;
-    let is_same_history = own.ensemble() == Some(identity.id) && !own.has_forked_from(source);
-    let is_intact = !ours.is_unused && !ours.is_damaged && !ours.record.standing.is_lost();
-    // An interrupted join may have left some of the old files.
-    let has_data = !ours.is_unused && ours.record.standing.awaits().is_none();
-    let is_recovered = source.succeeds(own);
-
-    // Such a member gives up nothing, and the source may need its vote in order to serve. A newer
-    // list with other members is a sign of a restore that the timelines do not show.
+    let is_intact = !ours.is_damaged && !ours.record.standing.is_lost();
+    // A newer list with other members has come from a history that the source lacks.
     let fits_list =
         own.list.version <= source.list.version || own.list.has_same_members(&source.list);
-    let keeps_history = is_same_history && is_intact && fits_list && !is_forced;
+    // Such a member gives up nothing, and the source may need its vote in order to serve.
+    let keeps_data = is_intact && fits_list && own.is_prefix_of(source) && !is_forced;
 
-    let mistake = if !has_data || keeps_history || is_forced {
-        None
-    } else if theirs.record.is_recovering && ours.last > theirs.last {
+    // An interrupted join may have left some of the old files.
+    let has_data = !ours.is_unused && ours.record.standing.awaits().is_none();
+    let mistake = (has_data && !keeps_data && !is_forced).then(|| likely_mistake(own, source));
+
+    if let Some(mistake) = mistake.flatten() {
+        JoinVerdict::Refuse(mistake)
+    } else if !source.list.servers.contains_key(&own.id) {
+        JoinVerdict::Refuse(format!(
+            "the ensemble of server {id} does not list this server. Leave this server off. Once that ensemble serves, \
+             follow `ferrokeeper help recovery bring-a-server-back`"
+        ))
+    } else if keeps_data {
+        JoinVerdict::KeepData
+    } else {
+        JoinVerdict::GiveUpData
+    }
+}
+
+/// Why an operator would probably not want `own` to give up its data for that of `source`.
+fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
+    let id = source.id;
+    let theirs = &source.history;
+
+    if source.awaits_first_quorum() && own.history.last > theirs.last {
+        // Zxids compare only within one history.
+        let finding = match own.kinship(source) {
+            Kinship::Same | Kinship::Continued => "is ahead",
+            Kinship::Unknown => "may be ahead: compare the two trees above",
+            Kinship::Branch | Kinship::Foreign => return None,
+        };
         Some(format!(
-            "server {id} was recovered but has not served yet, and this server is ahead. To keep this server's data, \
+            "server {id} was recovered but has not served yet, and this server {finding}. To keep this server's data, \
              stop all members, and begin the recovery again here, without --join. To give up this server's data, pass \
              both --join and --force"
         ))
-    } else if !is_recovered && !theirs.is_serving {
+    } else if source.succeeds(own) {
+        None
+    } else if !theirs.is_serving {
         Some(format!(
             "server {id} does not serve, and has not been recovered. Wait until it serves, or follow `ferrokeeper help \
              recovery lost-quorum`. If it has the right data, and needs this server for its quorum, add --force"
         ))
-    } else if !is_recovered && !is_same_history && theirs.is_unused {
+    } else if theirs.is_unused {
         Some(format!(
             "server {id} serves an empty tree, and this server has data. To keep that data, stop the other members, and \
              recover here, without --join. To give it up, add --force"
         ))
     } else {
         None
-    };
-
-    if let Some(mistake) = mistake {
-        JoinVerdict::Refuse(mistake)
-    } else if !source.list.servers.contains_key(&own.id) {
-        JoinVerdict::Refuse(format!(
-            "the ensemble of server {id} does not list this server. Leave this server off. Once that ensemble serves, \
-             add the server there, and repeat this command: see `ferrokeeper help recovery bring-a-server-back`"
-        ))
-    } else if keeps_history {
-        JoinVerdict::KeepHistory
-    } else {
-        JoinVerdict::Join(identity)
     }
 }
 
@@ -292,7 +392,7 @@ impl Survey {
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
     use proptest::prelude::*;
-    use proto::additions::identity::MemberRecord;
+    use proto::additions::identity::{Identity, MemberRecord};
     use zab::recovery::{joined, recovered};
 
     use super::*;
@@ -314,6 +414,8 @@ pub(super) mod tests {
             accepted_epoch: Epoch(1),
             current_epoch: Epoch(1),
             last: Zxid::new(Epoch(1), counter),
+            epoch_ends: Vec::new(),
+            written_at: None,
             voters: Vec::new(),
             record: MemberRecord {
                 identity: Some(identity),
@@ -323,6 +425,7 @@ pub(super) mod tests {
         Member {
             id: ServerId(id),
             history,
+            znodes: None,
             list: voters(3),
         }
     }
@@ -436,32 +539,104 @@ pub(super) mod tests {
         );
         let recovered = recovered(&member.history.record, EnsembleId(0xb), None);
 
+        if state == State::Recovered {
+            member.history.current_epoch = Epoch(1000);
+        }
         member.history.is_unused |= matches!(state, State::Blank | State::Joined);
         member.history.record = match state {
             State::Blank => MemberRecord::default(),
             State::Old | State::OtherBranch => member.history.record,
             State::Foreign => self::member(id, 0xc, counter).history.record,
-            State::Recovered => recovered,
-            State::Successor => MemberRecord {
-                is_recovering: false,
+            State::Recovered => MemberRecord {
+                timeline: member.history.record.timeline,
                 ..recovered
             },
-            State::Joined => joined(recovered.identity.unwrap(), ServerId(3)),
+            State::Successor => MemberRecord {
+                is_recovering: false,
+                timeline: member.history.record.timeline,
+                ..recovered
+            },
+            State::Joined => joined(recovered.identity, ServerId(3)),
         };
         member
     }
 
     #[test]
-    fn only_a_member_with_the_recovered_data_is_joined_unasked() {
-        for (state, is_joined) in [
+    fn only_a_member_with_the_recovered_data_prevents_a_second_recovery() {
+        for (state, is_successor) in [
             (State::Recovered, true),
             (State::Successor, true),
             (State::Joined, false),
             (State::Foreign, false),
         ] {
             let survey = survey(3, [Response::Report(Box::new(in_state(2, state, 5)))]);
-            assert_eq!(survey.successor().is_some(), is_joined, "{survey:?}");
+            assert_eq!(survey.successor().is_some(), is_successor, "{survey:?}");
         }
+    }
+
+    /// A serving member of `OWN` with this timeline, whose log has these ends of epochs.
+    fn with_history(id: i64, timeline: &str, ends: &[(i64, u32)]) -> Member {
+        let mut member = member(id, OWN, 1);
+        let history = &mut member.history;
+        let record = match timeline {
+            "" => MemberRecord::default(),
+            _ => MemberRecord::decode(&format!("timeline={timeline}")).unwrap(),
+        };
+        let newest = record.timeline.epochs().last();
+        let ends = ends.iter().map(|(epoch, n)| Zxid::new(Epoch(*epoch), *n));
+
+        history.is_serving = true;
+        history.epoch_ends = ends.rev().collect();
+        history.last = history.epoch_ends[0];
+        history.current_epoch = newest.map_or(history.last.epoch(), |newest| newest.epoch);
+        history.record.timeline = record.timeline;
+        member
+    }
+
+    #[test]
+    fn only_a_provable_prefix_is_kept() {
+        let source = with_history(1, "1:a,2:b,4:d,5:e", &[(2, 7), (4, 3)]);
+        for (name, timeline, last, is_kept) in [
+            ("the same", "1:a,2:b,4:d,5:e", (4, 3), true),
+            ("behind", "1:a,2:b,4:d", (4, 1), true),
+            ("an earlier epoch", "1:a,2:b", (2, 7), true),
+            ("before the source's log", "1:a,2:b", (1, 9), true),
+            ("ahead", "1:a,2:b,4:d,5:e", (5, 1), false),
+            ("ahead in an earlier epoch", "1:a,2:b", (2, 8), false),
+            ("ahead by an election", "2:b,4:d,5:e,6:f", (4, 3), false),
+            ("an epoch that the source lacks", "2:b,3:c", (2, 7), false),
+            ("another tag", "1:a,2:c", (2, 1), false),
+            ("an end that the source has purged", "1:a", (1, 9), false),
+            ("no timeline", "", (4, 1), false),
+        ] {
+            let own = with_history(3, timeline, &[last]);
+            let expected = if is_kept {
+                JoinVerdict::KeepData
+            } else {
+                JoinVerdict::GiveUpData
+            };
+            assert_eq!(judge_join(&own, &source, false), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn member_without_an_identity_is_a_source_only_while_it_serves() {
+        let mut source = member(1, OWN, 5);
+        source.history.record.identity = None;
+        let verdict = |source: &Member| judge_join(&member(3, OWN, 5), source, false);
+        assert!(matches!(verdict(&source), JoinVerdict::Refuse(_)));
+
+        source.history.is_serving = true;
+        assert_eq!(verdict(&source), JoinVerdict::GiveUpData);
+    }
+
+    #[test]
+    fn member_is_not_called_ahead_of_a_recovery_that_a_quorum_has_elected() {
+        let own = in_state(3, State::OtherBranch, 9);
+        let mut source = in_state(1, State::Recovered, 5);
+        let elected = MemberRecord::decode("timeline=1001:c").unwrap();
+        source.history.record.timeline = elected.timeline;
+        assert_eq!(judge_join(&own, &source, false), JoinVerdict::GiveUpData);
     }
 
     fn any_state() -> impl Strategy<Value = State> {
@@ -489,7 +664,7 @@ pub(super) mod tests {
         ) {
             let own = in_state(3, own_state, own_counter);
             let mut source = in_state(1, state, counter);
-            source.history.is_serving = serves && state != State::Recovered;
+            source.history.is_serving = serves && !matches!(state, State::Recovered | State::Blank);
             source.list = voters(if is_listed { 3 } else { 2 });
             let verdict = judge_join(&own, &source, is_forced);
             let is_refused = matches!(verdict, JoinVerdict::Refuse(_));
@@ -499,14 +674,16 @@ pub(super) mod tests {
             let has_nothing_to_lose = matches!(own_state, State::Blank | State::Joined);
             if !has_history || !is_listed {
                 prop_assert!(is_refused);
-            } else if has_nothing_to_lose {
-                prop_assert_eq!(verdict, JoinVerdict::Join(source.history.record.identity.unwrap()));
-            } else if is_forced {
-                prop_assert!(matches!(verdict, JoinVerdict::Join(_)));
+            } else if has_nothing_to_lose || is_forced {
+                prop_assert_eq!(verdict, JoinVerdict::GiveUpData);
             } else if own_state == state || [own_state, state].iter().all(is_of_recovery) {
-                prop_assert_eq!(verdict, JoinVerdict::KeepHistory);
+                let has_tag = !matches!(own_state, State::Recovered | State::Foreign);
+                let is_prefix = has_tag && own_counter <= counter;
+                prop_assert_eq!(verdict == JoinVerdict::KeepData, is_prefix);
+            } else if verdict == JoinVerdict::KeepData {
+                prop_assert!(false, "the data of another history is kept");
             } else if state == State::Recovered {
-                prop_assert_eq!(is_refused, own_counter > counter);
+                prop_assert_eq!(is_refused, own_state == State::Old && own_counter > counter);
             } else if state == State::Successor && own_state == State::Old {
                 prop_assert!(!is_refused);
             } else if state == State::Foreign {
