@@ -11,6 +11,7 @@ use client::four_letter;
 use net::http::{
     Body, HttpPort, HttpRequest, Response, ResponseFuture, Site, StatusCode, Transport,
 };
+use proto::additions::identity::EnsembleId;
 use proto::four_letter::Command;
 use proto::membership::{ListenAddress, Membership};
 use tokio::runtime::{Builder, Runtime};
@@ -34,6 +35,13 @@ pub(super) fn ask_server(host: &str, client_port: u16) -> PodState {
         _ if response.is_empty() => PodState::Unreachable,
         _ => PodState::WithoutQuorum,
     }
+}
+
+/// The identity of the data that a pod's server has, once a quorum has confirmed that identity.
+pub(super) fn ask_ensemble(host: &str, client_port: u16) -> Option<EnsembleId> {
+    let response = four_letter::ask((host, client_port), None, Command::Rprt).ok()?;
+    let report: serde_json::Value = serde_json::from_str(&response).ok()?;
+    report["ensemble"].as_str()?.parse().ok()
 }
 
 pub(super) fn ask_pod(host: &str, client_port: u16, admin_port: u16) -> PodState {

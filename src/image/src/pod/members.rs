@@ -6,6 +6,7 @@
 #![deny(clippy::disallowed_methods)]
 
 use base::ids::ServerId;
+use proto::additions::identity::EnsembleId;
 use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
 
 /// The number at the end of a pod's name.
@@ -38,6 +39,15 @@ pub(super) enum PodState {
     Unreachable,
 }
 
+/// A pod whose server serves.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ServingPod {
+    pub ordinal: Ordinal,
+    pub members: Membership,
+    /// `None` until the identity is confirmed.
+    pub ensemble: Option<EnsembleId>,
+}
+
 /// How a pod starts that has no membership on its volume.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Start {
@@ -59,7 +69,11 @@ pub(super) enum Shrink {
 
 impl Naming {
     pub(super) fn host(&self, ordinal: Ordinal) -> String {
-        format!("{}-{ordinal}.{}", self.stateful_set, self.domain)
+        format!("{}.{}", self.pod_name(ordinal), self.domain)
+    }
+
+    fn pod_name(&self, ordinal: Ordinal) -> String {
+        format!("{}-{ordinal}", self.stateful_set)
     }
 
     fn id(&self, ordinal: Ordinal) -> ServerId {
@@ -135,6 +149,35 @@ impl Pod {
         } else {
             Start::Wait
         }
+    }
+
+    /// The pod that this one joins: the `named` one, or else any other that serves, if all of those
+    /// belong to one ensemble. The error says why there is none.
+    pub(super) fn source_among(
+        &self,
+        mut serving: Vec<ServingPod>,
+        named: Option<&str>,
+    ) -> Result<ServingPod, String> {
+        let name = |pod: &ServingPod| self.naming.pod_name(pod.ordinal);
+        serving.retain(|pod| {
+            pod.ordinal != self.ordinal && named.is_none_or(|named| named == name(pod))
+        });
+
+        let mut ensembles = serving.iter().filter_map(|pod| pod.ensemble);
+        let first = ensembles.next();
+        if ensembles.any(|other| Some(other) != first) {
+            let describe = |pod: &ServingPod| Some(format!("{} {}", name(pod), pod.ensemble?));
+            return Err(format!(
+                "the serving pods belong to different ensembles: {}. Name a pod that has the right data, as in \
+                 `ensemble.sh join POD`, which shows that pod's data before it asks",
+                Vec::from_iter(serving.iter().filter_map(describe)).join(", ")
+            ));
+        }
+
+        serving.into_iter().next().ok_or_else(|| match named {
+            Some(named) => format!("{named} is not among the other pods that serve"),
+            None => "no other pod serves: wait for the recovered one".to_owned(),
+        })
     }
 
     fn membership(&self, ordinals: impl IntoIterator<Item = Ordinal>) -> Membership {
@@ -237,6 +280,32 @@ mod tests {
             };
             shorter.iter().flat_map(extended).collect()
         })
+    }
+
+    #[test]
+    fn pod_joins_only_if_the_others_agree_or_one_is_named() {
+        let own = pod("zk", "a", 0);
+        let source = |ensembles: &[Option<u64>], named| {
+            let pods = (0..).zip(ensembles).map(|(ordinal, id)| ServingPod {
+                ordinal,
+                members: own.membership([ordinal]),
+                ensemble: id.map(EnsembleId),
+            });
+            let source = own.source_among(pods.collect(), named);
+            source.map(|pod| pod.ordinal)
+        };
+
+        assert_eq!(
+            source(&[Some(0xa), Some(0xb), None, Some(0xb)], None),
+            Ok(1)
+        );
+        assert!(source(&[Some(0xa)], None).is_err(), "a pod joins itself");
+
+        let split = [Some(0xa), Some(0xa), Some(0xb)];
+        let refusal = source(&split, None).unwrap_err();
+        assert!(refusal.contains("zk-1 000000000000000a, zk-2 000000000000000b"));
+        assert_eq!(source(&split, Some("zk-2")), Ok(2));
+        assert!(source(&split, Some("zk-3")).is_err());
     }
 
     #[test]

@@ -30,13 +30,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Error, Result, bail, ensure};
 use base::ids::ServerId;
 use certificates::PemSecret;
-use members::{Naming, Ordinal, Pod, PodState, Shrink};
+use members::{Naming, Ordinal, Pod, PodState, ServingPod, Shrink};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use proto::membership::Membership;
 use sha2::{Digest, Sha256};
 
 use crate::entry_point::{Container, execute, write};
@@ -44,11 +43,11 @@ use crate::log;
 use crate::variables::Variables;
 
 const USAGE: &str = "usage:
-  ensemble.sh start           starts this pod's server
-  ensemble.sh shrink COUNT    removes all but the first COUNT members, before their pods are deleted
-  ensemble.sh recover [--yes] after the quorum is lost: makes this pod the only member, which the others then join
-  ensemble.sh join [--yes]    gives up this pod's data for that of a pod that serves
-  ensemble.sh admin ARGS      runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
+  ensemble.sh start              starts this pod's server
+  ensemble.sh shrink COUNT       removes all but the first COUNT members, before their pods are deleted
+  ensemble.sh recover [--yes]    after the quorum is lost: makes this pod the only member, which the others then join
+  ensemble.sh join [POD] [--yes] joins the ensemble of a pod that serves, and gives up whatever that pod lacks
+  ensemble.sh admin ARGS         runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Shorter than the job's deadline, at which Kubernetes deletes the pod and its log.
@@ -71,8 +70,10 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
         ["shrink", count] => chart.shrink(count.parse::<NonZero<Ordinal>>().context(USAGE)?.get()),
         ["recover"] => chart.request_recovery(false),
         ["recover", "--yes"] => chart.request_recovery(true),
-        ["join"] => chart.request_join(false),
-        ["join", "--yes"] => chart.request_join(true),
+        ["join"] => chart.request_join(None, false),
+        ["join", "--yes"] => chart.request_join(None, true),
+        ["join", source] => chart.request_join(Some(source), false),
+        ["join", source, "--yes"] => chart.request_join(Some(source), true),
         ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
         _ => bail!(USAGE),
     }
@@ -286,7 +287,8 @@ impl ChartContainer {
     /// Makes this pod the only member.
     fn request_recovery(&self, is_confirmed: bool) -> Result<()> {
         // The tool would not find a pod that was added while this one was down.
-        if let Some((host, _)) = self.find_serving_pod()? {
+        if let Some(serving) = self.serving_pods()?.first() {
+            let host = self.naming.host(serving.ordinal);
             bail!(
                 "the quorum is not lost: {host} is serving. If this pod stays out, and that one has the right data, run \
                  `ensemble.sh join` here"
@@ -294,52 +296,55 @@ impl ChartContainer {
         }
 
         let option = format!("--voters={}", self.pod()?.id());
-        self.preview(&option)?;
+        self.preview(&option, &[])?;
         if !is_confirmed {
             confirm()?;
         }
         restart_for(&option)
     }
 
-    /// Lets this pod join one that serves.
-    fn request_join(&self, is_confirmed: bool) -> Result<()> {
+    /// Lets this pod join one that serves, which the operator may have named.
+    fn request_join(&self, named: Option<&str>, is_confirmed: bool) -> Result<()> {
         let pod = self.pod()?;
-        let serving = self.find_serving_pod()?;
-        let (host, members) = serving.context("no pod serves: wait for the recovered one")?;
+        let source = pod.source_among(self.serving_pods()?, named);
+        let source = source.map_err(Error::msg)?;
+        let host = self.naming.host(source.ordinal);
 
-        log(format!(
-            "this pod will join {host}. Writes that only this pod has move into the quarantine"
-        ));
+        log(format!("this pod will join {host}"));
+        let option = format!("--join={host}:{}", pod.election_port);
+        self.preview(&option, &["--will-be-listed"])?;
         if !is_confirmed {
             confirm()?;
         }
 
         // A server joins only an ensemble that lists it. The pod gets its vote once it has the
         // data.
-        if !members.servers.contains_key(&pod.id()) {
+        if !source.members.servers.contains_key(&pod.id()) {
             let server = format!("--server={host}:{}", self.client_port);
             let is_listed = succeeds(self.addition(&pod)?.args(["--wait=0", &server]));
             ensure!(is_listed, "no recovery was requested");
         }
-
-        let option = format!("--join={host}:{}", pod.election_port);
-        self.preview(&option)?;
         restart_for(&option)
     }
 
-    /// The host of a pod that serves, and its members.
-    fn find_serving_pod(&self) -> Result<Option<(String, Membership)>> {
-        let mut hosts = (0..self.size()?).map(|ordinal| self.naming.host(ordinal));
-        Ok(hosts.find_map(
-            |host| match discovery::ask_server(&host, self.client_port) {
-                PodState::Serving(members) => Some((host, members)),
-                _ => None,
-            },
-        ))
+    fn serving_pods(&self) -> Result<Vec<ServingPod>> {
+        let ask = |ordinal| {
+            let host = self.naming.host(ordinal);
+            let PodState::Serving(members) = discovery::ask_server(&host, self.client_port) else {
+                return None;
+            };
+            Some(ServingPod {
+                ordinal,
+                members,
+                ensemble: discovery::ask_ensemble(&host, self.client_port),
+            })
+        };
+        Ok((0..self.size()?).filter_map(ask).collect())
     }
 
-    fn preview(&self, option: &str) -> Result<()> {
-        let is_possible = succeeds(self.recovery(option)?.arg("--dry-run"));
+    /// Shows what `ensemble recover` would do with this option.
+    fn preview(&self, option: &str, more: &[&str]) -> Result<()> {
+        let is_possible = succeeds(self.recovery(option)?.arg("--dry-run").args(more));
         ensure!(is_possible, "no recovery was requested");
         Ok(())
     }
