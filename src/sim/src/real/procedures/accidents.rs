@@ -34,10 +34,9 @@ impl World {
 
         self.choose(self.history.clone());
         if loss == Loss::Outage || self.rng.chance(300) {
-            self.empty(at)?;
-        } else {
-            reached("step: a lost member simply starts");
+            return self.repair_member(at);
         }
+        reached("step: a lost member simply starts");
         self.start_lost_member(at)
     }
 
@@ -82,6 +81,7 @@ impl World {
             0..3 => (Scope::Survivors(survivors.clone()), Return::Join),
             3 => (Scope::All, Return::Start),
             4 => (Scope::All, Return::StartEarly),
+            5 => (Scope::All, Return::Never),
             _ => (Scope::All, Return::Join),
         };
         let former = self.members.clone();
@@ -92,6 +92,44 @@ impl World {
             Some(at) if self.rng.chance(500) => self.bring_back(at, Role::Participant),
             _ => Ok(()),
         }
+    }
+
+    /// The operator recovers on a minority, which then serves. The majority returns with its data,
+    /// and the operator follows "Give up a recovery".
+    pub(super) fn lose_majority_for_a_while(&mut self) -> Verdict {
+        let mut minority = self.shuffled(self.members.voters());
+        let count_max = (minority.len() - 1) / 2;
+        minority.truncate(1 + self.rng.index(count_max));
+        let mut majority = self.members.all();
+        majority.retain(|at| !minority.contains(at));
+
+        if self.rng.chance(500) {
+            self.stop_all(&minority)?;
+            self.write()?;
+        }
+        for at in &majority {
+            self.suffer(*at, Loss::Outage);
+        }
+        let old_members = self.members.clone();
+        let old_history = self.history.clone();
+
+        self.choose(self.machines[minority[0]].history.clone());
+        let first = self.compare(&minority)?;
+        let decision = self.decide(first, &Scope::Survivors(minority.clone()))?;
+        self.recover(decision, Return::Join)?;
+        self.maybe_write()?;
+
+        self.stop_all(&minority)?;
+        self.withdraw_promise();
+        self.members = old_members;
+        self.choose(old_history);
+        for at in majority {
+            self.start(at);
+        }
+        self.settle()?;
+        minority
+            .into_iter()
+            .try_for_each(|at| self.repair_member(at))
     }
 
     /// All voters are lost, and the observers take over. Sometimes the operator then fails back.
@@ -193,7 +231,7 @@ impl World {
         self.live_on("past: members changed after a copy")?;
         self.stop_all(&self.running())?;
         let other_members = std::mem::replace(&mut self.members, copied_members);
-        let other_history = std::mem::replace(&mut self.history, copied_history);
+        let other_history = std::mem::replace(&mut self.history, copied_history.clone());
 
         reached("accident: restored volumes");
         for at in &restored {
@@ -203,16 +241,18 @@ impl World {
             directories::copy_to(&copy, &machine.dir);
             self.start(*at);
         }
-        self.write()?;
+        self.maybe_write()?;
+        let has_written = self.history != copied_history;
 
-        // One member of the other side may start, and stays out.
         let mut other_side = other_members.all();
         other_side.retain(|at| !restored.contains(at));
         if other_side.is_empty() {
             return self.keep_majority(&restored, None);
         }
         let other = self.pick(&other_side);
-        if self.rng.chance(600) {
+        // A member of the other side may start, and stays out. Before a write it would undo the
+        // restore, as the handbook warns.
+        if has_written && self.rng.chance(600) {
             self.start(other);
             self.wait(3000 * MS)?;
         }
@@ -225,9 +265,6 @@ impl World {
         self.stop_all(&Vec::from_iter(0..self.machines.len()))?;
         self.members = other_members;
         self.choose(other_history);
-        for at in restored {
-            self.empty(at)?;
-        }
         let decision = self.decide(other, &Scope::All)?;
         self.recover(decision, Return::Join)
     }
@@ -243,13 +280,7 @@ impl World {
         let mut outsiders = self.shuffled(self.members.all());
         outsiders.retain(|at| !restored.contains(at));
         for at in outsiders {
-            if self.rng.chance(600) {
-                self.join_serving_member(at)?;
-            } else {
-                // "A minority has lost or wrong data" leads to "Lost member".
-                self.empty(at)?;
-                self.start_lost_member(at)?;
-            }
+            self.repair_member(at)?;
         }
 
         match other {

@@ -38,6 +38,10 @@ pub(super) enum Refusal {
     Behind(usize),
     /// The server that is to join has newer data than the recovered one, which has not served yet.
     Ahead,
+    /// The same, but the command cannot tell whether the two have one history.
+    MayBeAhead,
+    /// Another member has been recovered, and runs.
+    RecoveredAlready,
     /// The server cannot lead. The command proposes these options.
     NoVote(String),
     /// The options name a server that is not on this server's list.
@@ -180,12 +184,16 @@ impl Output {
         }
     }
 
+    pub(super) fn says(&self, words: &str) -> bool {
+        self.text.contains(words)
+    }
+
     pub(super) fn refusal(&self) -> Option<Refusal> {
         if self.has_succeeded {
             return None;
         }
 
-        let says = |words| self.text.contains(words);
+        let says = |words| self.says(words);
         if let Some((before, _)) = self.text.split_once(" is ahead of this server") {
             let id: usize = before.rsplit(' ').next()?.parse().ok()?;
             Some(Refusal::Behind(id - 1))
@@ -196,6 +204,10 @@ impl Output {
             Some(Refusal::ReadOnly(indented_lines(advice)))
         } else if says("has not served yet, and this server is ahead") {
             Some(Refusal::Ahead)
+        } else if says("has not served yet, and this server may be ahead") {
+            Some(Refusal::MayBeAhead)
+        } else if says("has been recovered already") {
+            Some(Refusal::RecoveredAlready)
         } else if says("does not serve, and has not been recovered") {
             Some(Refusal::NotServing)
         } else if says("does not list this server") {
@@ -213,6 +225,16 @@ impl Output {
     pub(super) fn own_zxid(&self) -> Option<Zxid> {
         let (_, rest) = self.text.split_once("(this one): data up to zxid ")?;
         parse_hex(rest.lines().next()?).map(Zxid)
+    }
+
+    /// Whether the report of a join shows intact files on this server, with the larger tree.
+    pub(super) fn has_better_tree(&self) -> bool {
+        let znodes = |line: &str| {
+            let (before, _) = line.split_once(" znodes up to zxid")?;
+            before.rsplit(' ').next()?.parse::<u64>().ok()
+        };
+        let sizes = Vec::from_iter(self.text.lines().filter_map(znodes));
+        !self.says("(this one): damaged") && matches!(sizes[..], [own, other] if own > other)
     }
 
     /// The file with the list in force, and the members that the recovery would have.

@@ -125,6 +125,16 @@ impl World {
         edit(&self.machines[at].zoo_cfg(), &lines);
     }
 
+    /// Replaces the list that is in force on a stopped machine by the intended one, in the file
+    /// that `config check` names.
+    pub(super) fn update_list(&self, at: usize) {
+        let machine = &self.machines[at];
+        let config = servers::load(&machine.dir).expect("the machine has been installed");
+        let dynamic = config.source.dynamic_files.in_force();
+        let file = dynamic.map_or_else(|| machine.zoo_cfg(), Path::to_owned);
+        edit(&file, &self.site.lines(&self.members));
+    }
+
     /// The members that run.
     pub(super) fn running(&self) -> Vec<usize> {
         let mut members = self.members.all();

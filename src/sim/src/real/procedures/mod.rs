@@ -1,6 +1,7 @@
 //! The search of the recovery procedures. A seed draws a [`site`], a [`past`], an accident
 //! ([`accidents`]) and a pace. A simulated [`operator`] then follows the handbook: runs the real
-//! command lines ([`commands`]), and does what they print. [`promise`] says what must hold.
+//! command lines ([`commands`]), and decides by what they print. A second accident may follow.
+//! [`promise`] says what must hold.
 //!
 //! This world has real servers and the simulated system, but neither clients nor a nemesis. It is
 //! one sequential script, and each wait in that script moves the bytes between the servers
@@ -34,6 +35,7 @@ pub(super) enum Procedure {
     LostMember,
     ReplaceMember,
     LostQuorum,
+    GiveUpRecovery,
     StandbySite,
     RestoreEnsemble,
     TwoHistories,
@@ -44,9 +46,10 @@ impl Procedure {
     /// The first draw of a seed.
     pub(super) fn of(rng: &mut Rng) -> Procedure {
         *rng.weighted(&[
-            (2, Procedure::LostMember),
+            (3, Procedure::LostMember),
             (1, Procedure::ReplaceMember),
             (7, Procedure::LostQuorum),
+            (3, Procedure::GiveUpRecovery),
             (2, Procedure::StandbySite),
             (3, Procedure::RestoreEnsemble),
             (4, Procedure::TwoHistories),
@@ -59,6 +62,7 @@ impl Procedure {
             Procedure::LostMember => "procedure: lost member",
             Procedure::ReplaceMember => "procedure: replace a member",
             Procedure::LostQuorum => "procedure: lost quorum",
+            Procedure::GiveUpRecovery => "procedure: give up a recovery",
             Procedure::StandbySite => "procedure: standby site",
             Procedure::RestoreEnsemble => "procedure: restore an ensemble",
             Procedure::TwoHistories => "procedure: two histories",
@@ -123,11 +127,30 @@ impl World {
         reached(procedure.name());
         self.site.report_coverage();
         self.set_up()?;
+        self.play(procedure)?;
 
+        // The second accident meets whatever the first procedure has left in the files.
+        if self.members.voters().len() < 3 || self.rng.chance(650) {
+            return Ok(());
+        }
+        reached("accident: a second one");
+        let second = *self.rng.weighted(&[
+            (4, Procedure::LostMember),
+            (1, Procedure::ReplaceMember),
+            (2, Procedure::LostQuorum),
+        ]);
+        trace!("---- a second accident: {second:?}");
+        self.withdraw_promise();
+        self.play(second)
+    }
+
+    /// Lets an accident happen, follows its procedure, and checks the outcome.
+    fn play(&mut self, procedure: Procedure) -> Verdict {
         match procedure {
             Procedure::LostMember => self.lose_member(),
             Procedure::ReplaceMember => self.lose_machine(),
             Procedure::LostQuorum => self.lose_quorum(),
+            Procedure::GiveUpRecovery => self.lose_majority_for_a_while(),
             Procedure::StandbySite => self.lose_first_site(),
             Procedure::RestoreEnsemble => self.ruin_data(),
             Procedure::TwoHistories => self.restore_volumes(),

@@ -1,4 +1,7 @@
 //! The operator, who follows the handbook. The functions have the names of its sections and steps.
+//!
+//! The operator knows what has happened to each machine, and which members serve. What the files
+//! hold is known only from the output of the commands. `Machine::history` is for the promise.
 
 use std::path::Path;
 
@@ -6,12 +9,12 @@ use base::hooks::reached;
 use proto::OpCode;
 use proto::membership::Role;
 
-use super::commands::Refusal;
+use super::commands::{Output, Refusal};
 use super::promise::Promise;
 use super::site::{self, Members};
 use super::{Checked, World, machines};
 use crate::checkers::Verdict;
-use crate::real::servers;
+use crate::real::{directories, servers};
 use crate::workload::{MS, Time};
 
 /// How long the operator waits before concluding that a member finds no leader.
@@ -37,6 +40,8 @@ pub(super) enum Return {
     Start,
     /// They start too early with any list, and are then stopped to join.
     StartEarly,
+    /// Before any has joined, the operator decides to go on with another survivor alone.
+    Never,
 }
 
 #[derive(PartialEq, Eq)]
@@ -59,21 +64,52 @@ impl World {
         self.wait(time)
     }
 
+    /// "Lost member", for a stopped member that may have wrong data. Besides the join, operators do
+    /// what they did with ZooKeeper, and with earlier releases.
+    pub(super) fn repair_member(&mut self, at: usize) -> Verdict {
+        match self.rng.below(4) {
+            0 => {
+                if self.empty(at)?.says("--join") {
+                    reached("step: the emptied member is told to join");
+                    return self.join_serving_member(at);
+                }
+                self.start_lost_member(at)
+            }
+            // The only voter of a list refuses to start without `version-2`.
+            1 if self.list_in_force(at)?.voters() != [at] => {
+                reached("step: version-2 is deleted");
+                directories::remove(&self.machines[at].dir, directories::VERSION_2);
+                self.machines[at].history.clear();
+                self.start_lost_member(at)
+            }
+            _ => self.join_serving_member(at),
+        }
+    }
+
     /// "Lost member", once the member is without data.
     pub(super) fn start_lost_member(&mut self, at: usize) -> Verdict {
         if !self.site.is_dynamic {
-            self.update_zoo_cfg(at);
+            self.update_list(at);
         }
         let has_present_list = self.list_in_force(at)? == self.members;
         self.start_handled(at)?;
+        if has_present_list {
+            return self.settle();
+        }
 
-        // Only an outdated list justifies the step "The member finds no leader".
-        if !has_present_list {
-            let flaw = self.wait_up_to(PATIENCE, |world| world.flaw_of_tree(at))?;
-            if flaw.is_some() && self.machines[at].serving().is_none() {
-                reached("step: the member finds no leader");
-                self.join_serving_member(at)?;
-            }
+        // Only in an election do the others listen to this member's list.
+        if self.rng.chance(500) {
+            reached("step: an election beside an outdated list");
+            let leader = self.await_leader()?;
+            self.stop(leader)?;
+            self.start(leader);
+        }
+
+        // Only an outdated list justifies a member that finds no leader.
+        let flaw = self.wait_up_to(PATIENCE, |world| world.flaw_of_tree(at))?;
+        if flaw.is_some() && self.machines[at].serving().is_none() {
+            reached("step: the member finds no leader");
+            self.join_serving_member(at)?;
         }
         self.settle()
     }
@@ -211,32 +247,81 @@ impl World {
 
         match way {
             Return::Join => {}
+            Return::Never => {
+                let has_same_data = |at: &&usize| self.machines[**at].history == self.history;
+                if let Some(other) = others.iter().find(has_same_data) {
+                    return self.go_on_alone(*other, first);
+                }
+            }
             Return::Start => others.retain(|at| !blank.contains(at)),
             Return::StartEarly => {
                 self.pause()?;
                 self.stop_all(&blank)?;
             }
         }
-        for at in others {
-            if self.join(at, first)? == Joined::No {
-                return self.begin_again(at, way);
+        for at in &others {
+            if self.join(*at, first)? == Joined::No {
+                return self.begin_again(*at, way);
             }
         }
 
         if way == Return::Start {
             self.start_blank_members(&blank)?;
         }
+        self.settle()?;
+
+        if self.rng.chance(200) {
+            self.repeat_joins(&others, first)?;
+        }
+        Ok(())
+    }
+
+    /// Step 4 of "Lost quorum" a second time, which must cost no member its vote.
+    fn repeat_joins(&mut self, others: &[usize], first: usize) -> Verdict {
+        reached("step: the joins are repeated");
+        for at in others {
+            self.stop(*at)?;
+            let output = self.change(*at, &join_command(first))?.success()?;
+            if output.says("quarantine") {
+                return Err(output.failure());
+            }
+            self.start_handled(*at)?;
+        }
         self.settle()
     }
 
-    /// Repeats the recovery on a member that was thought lost, and has turned out to be ahead.
+    /// Repeats the recovery on a member that the command has called ahead.
     fn begin_again(&mut self, first: usize, way: Return) -> Verdict {
         reached("step: the recovery begins again");
         self.stop_all(&self.members.all())?;
-        self.choose(self.machines[first].history.clone());
+        // Advice that leads to any other history breaks the promise.
+        let history = &self.machines[first].history;
+        if history.is_superset(&self.history) {
+            self.choose(history.clone());
+        }
 
         let decision = self.decide(first, &Scope::All)?;
         self.recover(decision, way)
+    }
+
+    /// Makes a survivor the only member, and forgets to stop the `recovered` member first.
+    fn go_on_alone(&mut self, at: usize, recovered: usize) -> Verdict {
+        let mut others = self.members.all();
+        others.retain(|other| *other != recovered);
+        self.stop_all(&others)?;
+        self.members = Members([(at, Role::Participant)].into());
+
+        let command = format!("ensemble recover zoo.cfg {} --yes", self.members.options());
+        let mut output = self.change(at, &command)?;
+        self.stop(recovered)?;
+        if let Some(Refusal::RecoveredAlready) = output.refusal() {
+            reached("refusal: another member has been recovered");
+            output = self.change(at, &command)?;
+        }
+
+        output.success()?;
+        self.start_handled(at)?;
+        self.settle()
     }
 
     /// "A member has started before its step". If these members serve, a client writes there.
@@ -289,16 +374,29 @@ impl World {
             return self.promote(at, role);
         }
 
-        // A lone voter loses its quorum by this, until the server has joined.
-        let running = self.running();
+        self.bring_back_without_reconfiguration(at, role)
+    }
+
+    fn bring_back_without_reconfiguration(&mut self, at: usize, role: Role) -> Verdict {
+        reached("step: a server is brought back without reconfiguration");
+        let present = self.with_leader_last(self.running());
+        let is_lone_voter = self.members.voters().len() == 1;
         self.members.0.insert(at, role);
-        self.restart_with_new_list(&running)?;
-        if self.members.is_quorum(&running) {
-            self.join_serving_member(at)
-        } else {
-            self.wait(1000 * MS)?;
-            self.join(at, running[0]).map(drop)
+
+        self.update_list(at);
+        self.empty(at)?;
+        self.start_handled(at)?;
+        if !is_lone_voter {
+            self.wait_for(|world| world.lack_of_service(at))?;
         }
+
+        for member in present {
+            self.stop(member)?;
+            self.update_list(member);
+            self.start_handled(member)?;
+            self.wait_for(|world| world.lack_of_service(member))?;
+        }
+        self.settle()
     }
 
     pub(super) fn join_serving_member(&mut self, at: usize) -> Verdict {
@@ -318,21 +416,22 @@ impl World {
         if let Some(Refusal::NotServing) = output.refusal() {
             reached("refusal: the member to join does not serve");
             if self.members.is_quorum(&self.running()) {
-                self.wait_for(|world| {
-                    let is_looking = world.machines[member].serving().is_none();
-                    is_looking.then(|| format!("server {} does not serve", member + 1))
-                })?;
+                self.wait_for(|world| world.lack_of_service(member))?;
                 output = self.change(at, &command)?;
             } else {
                 output = self.change(at, &format!("{command} --force"))?;
             }
         }
 
-        if let Some(Refusal::Ahead) = output.refusal() {
+        // The message offers both ways, and the handbook says to begin again.
+        let keeps_own_data = match output.refusal() {
+            Some(Refusal::Ahead) => Some(!output.says("(this one): damaged")),
+            Some(Refusal::MayBeAhead) => Some(output.has_better_tree()),
+            _ => None,
+        };
+        if let Some(keeps_own_data) = keeps_own_data {
             reached("refusal: the joining server is ahead");
-            // Without `version-2`, the operator cannot know which writes the member still has.
-            let is_intact = !self.machines[at].history.is_empty();
-            if is_intact && self.rng.chance(600) {
+            if keeps_own_data {
                 return Ok(Joined::No);
             }
             output = self.change(at, &format!("{command} --force"))?;
@@ -344,12 +443,10 @@ impl World {
     }
 
     /// Stops a member, and moves its data into the quarantine.
-    pub(super) fn empty(&mut self, at: usize) -> Verdict {
+    pub(super) fn empty(&mut self, at: usize) -> Checked<Output> {
         self.stop(at)?;
-        self.change(at, "recover zoo.cfg --empty --yes")?
-            .success()?;
         self.machines[at].history.clear();
-        Ok(())
+        self.change(at, "recover zoo.cfg --empty --yes")?.success()
     }
 
     /// Step 4 of "Restore an ensemble".

@@ -5,14 +5,17 @@ use base::hooks::reached;
 use proto::OpCode;
 use proto::membership::Role;
 
-use super::machines::WAIT_MAX;
+use super::machines::{self, WAIT_MAX};
 use super::{Checked, World, promise, site};
 use crate::checkers::Verdict;
 use crate::real::directories;
 use crate::real::side_workloads::administrator;
 use crate::real::system::threads::{self, Owner};
 use crate::requests::{self, PERSISTENT};
-use crate::workload::MS;
+use crate::workload::{MS, Time};
+
+/// How long a rolling restart waits for a member to serve.
+const RESTART_PATIENCE: Time = 5000 * MS;
 
 #[derive(Clone, Copy)]
 enum Change {
@@ -28,7 +31,26 @@ impl World {
             self.install(at, &self.members.clone());
         }
         self.start_new_ensemble()?;
-        self.live_on("past: members changed early")
+        self.live_on("past: members changed early")?;
+
+        if self.site.is_dynamic && self.rng.chance(200) {
+            self.turn_reconfiguration_off()?;
+        }
+        Ok(())
+    }
+
+    /// The members keep their dynamic files, and so the versions of their lists.
+    fn turn_reconfiguration_off(&mut self) -> Verdict {
+        reached("past: reconfiguration turned off");
+        self.site.is_dynamic = false;
+        self.site.was_dynamic = true;
+
+        self.roll(self.running(), |world, at| {
+            let zoo_cfg = world.machines[at].zoo_cfg();
+            machines::remove_setting(&zoo_cfg, "reconfigEnabled");
+            machines::edit(&zoo_cfg, &["reconfigEnabled=false".to_owned()]);
+        })?;
+        self.settle()
     }
 
     /// Starts all members, of which none has data.
@@ -179,19 +201,44 @@ impl World {
                 }
             }
         } else {
-            self.restart_with_new_list(&before)?;
+            // A member that gets a vote comes first, because the others then need one more.
+            let mut order = before;
+            order.sort_by_key(|member| *member != at);
+            self.roll(order, World::update_list)?;
         }
         self.settle()
     }
 
-    /// Changes the members of a site without reconfiguration, on these machines.
-    pub(super) fn restart_with_new_list(&mut self, machines: &[usize]) -> Verdict {
-        self.stop_all(machines)?;
-        for at in machines {
-            self.update_zoo_cfg(*at);
-            self.start(*at);
+    /// A rolling restart with the leader last, which changes each stopped machine by `change`.
+    /// Beside a member that is down, a restarted member may not serve before the next has changed.
+    fn roll(&mut self, machines: Vec<usize>, change: impl Fn(&World, usize)) -> Verdict {
+        for at in self.with_leader_last(machines) {
+            self.stop(at)?;
+            change(self, at);
+            self.start(at);
+            self.wait_up_to(RESTART_PATIENCE, |world| world.lack_of_service(at))?;
         }
         Ok(())
+    }
+
+    pub(super) fn with_leader_last(&self, mut machines: Vec<usize>) -> Vec<usize> {
+        machines.sort_by_key(|at| self.machines[*at].leads());
+        machines
+    }
+
+    /// What `ferrokeeper status` would complain of.
+    pub(super) fn lack_of_service(&self, at: usize) -> Option<String> {
+        let is_out = self.machines[at].serving().is_none();
+        is_out.then(|| format!("server {} does not serve", at + 1))
+    }
+
+    /// Waits until all running members serve. Often no client writes then, so that the log shows
+    /// nothing of the last election.
+    pub(super) fn maybe_write(&mut self) -> Verdict {
+        if self.rng.chance(500) {
+            return self.write();
+        }
+        self.settle()
     }
 
     /// Adds a marker to the history, and waits until all running members have it.

@@ -8,7 +8,7 @@ use datatree::tree::{Tree, path};
 use proto::membership::Membership;
 
 use super::site::Members;
-use super::{Markers, World};
+use super::{Checked, Markers, World};
 use crate::checkers::{Verdict, Violation, violated};
 use crate::real::servers;
 
@@ -47,6 +47,14 @@ impl World {
         self.promise = Promise::Throughout { chosen, discarded };
     }
 
+    /// Ends a procedure, so that another can begin.
+    pub(super) fn withdraw_promise(&mut self) {
+        self.promise = Promise::NotYet;
+        for machine in &mut self.machines {
+            machine.is_handled = false;
+        }
+    }
+
     /// Checks promise 2. Call at each step.
     pub(super) fn check_handled_members(&self) -> Verdict {
         let Promise::Throughout { chosen, discarded } = &self.promise else {
@@ -70,7 +78,7 @@ impl World {
         trace!("---- the procedure is complete, with {:?}", self.members);
         let members = self.members.all();
         assert_eq!(self.running(), members, "the procedure starts all members");
-        self.write()?;
+        self.maybe_write()?;
 
         trace!("---- an election");
         self.hold_election()?;
@@ -85,19 +93,23 @@ impl World {
 
     /// Kills the leader, and writes without it if the others have a quorum. Then starts it again.
     pub(super) fn hold_election(&mut self) -> Verdict {
-        let leader = |world: &World| {
-            let mut running = world.running().into_iter();
-            running.find(|at| world.machines[*at].leads())
-        };
-        self.wait_for(|world| leader(world).is_none().then(|| "nobody leads".to_owned()))?;
-        let leader = leader(self).expect("the wait has found one");
-
+        let leader = self.await_leader()?;
         self.kill(leader);
         if self.members.is_quorum(&self.running()) {
             self.write()?;
         }
         self.start(leader);
         self.settle()
+    }
+
+    pub(super) fn await_leader(&mut self) -> Checked<usize> {
+        self.wait_for(|world| world.leader().is_none().then(|| "nobody leads".to_owned()))?;
+        Ok(self.leader().expect("the wait has found one"))
+    }
+
+    pub(super) fn leader(&self) -> Option<usize> {
+        let mut running = self.running().into_iter();
+        running.find(|at| self.machines[*at].leads())
     }
 
     /// Waits until all running members serve the intended history with the intended list.

@@ -18,6 +18,8 @@ pub(super) struct Site {
     pub first_members: Members,
     /// Whether reconfiguration is enabled. Otherwise the operator edits every `zoo.cfg`.
     pub is_dynamic: bool,
+    /// Whether reconfiguration was enabled, and has been turned off since.
+    pub was_dynamic: bool,
     pub is_read_only: bool,
     /// Whether the operator puts the new list into a read-only `zoo.cfg` after a reconfiguration.
     pub updates_zoo_cfg: bool,
@@ -66,7 +68,8 @@ impl Site {
 
         Site {
             first_members: Members(voting.chain(observing).collect()),
-            is_dynamic: rng.chance(700),
+            is_dynamic: rng.chance(750),
+            was_dynamic: false,
             is_read_only: rng.chance(400),
             updates_zoo_cfg: rng.chance(300),
             autocreates: rng.chance(750),
@@ -127,7 +130,8 @@ impl Site {
 
     /// The `server.N` lines of these members. A reconfiguration puts the client ports there.
     pub(super) fn lines(&self, members: &Members) -> Vec<String> {
-        let is_reconfigured = self.is_dynamic && *members != self.first_members;
+        let is_reconfigured =
+            self.was_dynamic || (self.is_dynamic && *members != self.first_members);
         let line = if self.lists_client_ports || is_reconfigured {
             full_line
         } else {
