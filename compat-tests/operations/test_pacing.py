@@ -81,7 +81,7 @@ def calls(sandbox):
 @pytest.mark.extended
 def test_background_work_leaves_little_unsynced_and_stays_in_the_cache(sandbox):
     server, client = start(sandbox)
-    tracer = trace(sandbox, server, "--string-limit=0", "--trace=write,pwrite64,close,/sync,/fadvise")
+    tracer = trace(sandbox, server, "--string-limit=0", "--trace=write,pwrite64,lseek,/sync,/fadvise")
     create_values(client)
     # The log stands still during each request. Otherwise the steps would grow with the log.
     assert request(server, "streaming=false").status == 200
@@ -94,8 +94,8 @@ def test_background_work_leaves_little_unsynced_and_stays_in_the_cache(sandbox):
         if "write" in name:
             written[file] += result
             most[kind] = max(most[kind], written[file] - awaited[file])
-        elif name == "close":
-            # The name will be used again.
+        elif name == "lseek" and kind == "download":
+            # The file is complete, and the next download has the same name.
             written[file] = awaited[file] = 0
         elif name in ("fsync", "fdatasync") or "WAIT_AFTER" in arguments:
             awaited[file] = written[file]
