@@ -595,7 +595,9 @@ class CloudResults(Results):
         return paragraphs(*sections, "## Targets", targets, "## Runs", self.runs(), "## The model", self.model()) + "\n"
 
     def each_run(self):
-        return [(row, kind, result) for row in self.rows for kind in row.kinds for result in self.rounds(row.name, kind)]
+        return [
+            (row, kind, result) for row in self.rows for kind in row.kinds for result in self.rounds(row.name, kind)
+        ]
 
     def runs(self):
         def read(result, cache):

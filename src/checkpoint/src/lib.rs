@@ -100,8 +100,8 @@ const TABLE_PART: u64 = 16;
 /// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account, because the
 /// buffer and the finished table are in memory together.
 const TABLE_MEMORY_PART: usize = 4;
-/// A checkpoint is also due, and urgent, once the changes take 1/`CHANGES_PART` of the tree's memory
-/// account.
+/// A checkpoint is also due, and urgent, once the changes take 1/`CHANGES_PART` of the tree's
+/// memory account.
 const CHANGES_PART: usize = 32;
 
 /// A checkpoint alternates between working and sleeping for this long, until it has run for

@@ -75,8 +75,8 @@ pub fn restore(
         JobLength::WholeTree,
         Box::new(move |log| {
             let seen = await_applied(&context, log);
-            // So after a crash at any point, a restart finds either the old tree or one that accepts
-            // the old clients.
+            // So after a crash at any point, a restart finds either the old tree or one that
+            // accepts the old clients.
             if seen > new.applied_zxid() {
                 begin_epoch(&mut new, &context.rules, seen.epoch().next());
             }

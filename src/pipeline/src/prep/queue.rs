@@ -26,7 +26,8 @@ pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
 pub enum JobLength {
     /// A few small writes, such as a truncation. If they take long, the disk is slow.
     Short,
-    /// Work on the whole tree, such as the installation of a snapshot, which takes long on any disk.
+    /// Work on the whole tree, such as the installation of a snapshot, which takes long on any
+    /// disk.
     WholeTree,
 }
 

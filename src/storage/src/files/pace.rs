@@ -3,8 +3,8 @@
 //! A disk serves its requests roughly in order, and a cloud volume does so at a fixed rate. At
 //! 125 MiB/s, an fsync of the log behind a table of 32 MiB waits for a quarter of a second. So
 //! snapshots, checkpoints and compactions write in small **steps**. After each step they wait until
-//! the disk has the data, and then **rest** for a multiple of that wait. A slower disk causes longer
-//! rests, so no setting has to describe the disk.
+//! the disk has the data, and then **rest** for a multiple of that wait. A slower disk causes
+//! longer rests, so no setting has to describe the disk.
 //!
 //! Background work must still keep up with the log, which only a snapshot lets the server purge.
 //! While the log grows faster than the work proceeds, there are no rests, and a step of a snapshot
@@ -23,8 +23,8 @@ use super::Files;
 /// The usual step. Cloud volumes count up to this size as one operation.
 pub(crate) const STEP_BYTES: u64 = 256 << 10;
 /// The largest step, and the interval between the fsyncs of a file. The steps between those only
-/// wait for the data, which costs no commit of the file system's journal. But such a wait flushes no
-/// cache of the disk, and some file systems ignore the request.
+/// wait for the data, which costs no commit of the file system's journal. But such a wait flushes
+/// no cache of the disk, and some file systems ignore the request.
 const SYNC_BYTES: u64 = 4 << 20;
 /// A rest is this many times as long as the wait before it, so the work keeps the disk busy for a
 /// quarter of the time.
@@ -38,8 +38,8 @@ const REST_MAX: Duration = Duration::from_millis(50);
 pub enum Urgency {
     /// Gives way to the log.
     Background,
-    /// Takes the largest steps, without rests: the server starts, stops or joins, repairs a loss, or
-    /// is short of memory or disk space.
+    /// Takes the largest steps, without rests: the server starts, stops or joins, repairs a loss,
+    /// or is short of memory or disk space.
     Urgent,
 }
 
@@ -80,7 +80,8 @@ impl Pacer {
         }
     }
 
-    /// Rests after a step of `bytes`, which has waited for `wait`. Returns the size of the next one.
+    /// Rests after a step of `bytes`, which has waited for `wait`. Returns the size of the next
+    /// one.
     pub(crate) fn end_step(&mut self, bytes: u64, wait: Duration, urgency: Urgency) -> u64 {
         let log = &self.files.0.log;
         let before = std::mem::replace(&mut self.appended_bytes, log.appended_bytes());

@@ -566,7 +566,8 @@ impl Checkpoint<'_> {
             build_table(batch, marker, options, path).map_err(|e| failed(DOING, dir, &e))
         };
 
-        // Without files in memory, or without access to them by a path, RocksDB writes the table itself.
+        // Without files in memory, or without access to them by a path, RocksDB writes the table
+        // itself.
         let memory = MemoryFile::create(c"table").unwrap_or_default();
         let path = memory.as_ref().map(|memory| PathBuf::from(memory.path()));
         let Some(built) = path.filter(|path| File::create(path).is_ok()) else {

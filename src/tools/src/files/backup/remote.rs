@@ -111,8 +111,8 @@ impl RemoteServer {
         Error::failed(format!("{}: {why}", self.address))
     }
 
-    /// Returns the snapshot's zxid, node count and size. The server limits this wait, by the size of
-    /// its tree.
+    /// Returns the snapshot's zxid, node count and size. The server limits this wait, by the size
+    /// of its tree.
     fn await_snapshot(&self) -> Result<(Zxid, usize, u64)> {
         let _progress = Progress::new("waiting for the server's snapshot", 0);
         loop {
