@@ -27,8 +27,10 @@ pub(crate) const STEP_BYTES: u64 = 256 << 10;
 /// no cache of the disk, and some file systems ignore the request.
 const SYNC_BYTES: u64 = 4 << 20;
 /// A rest is this many times as long as the wait before it, so the work keeps the disk busy for a
-/// quarter of the time.
-const REST_FACTOR: u32 = 3;
+/// sixth of the time. A volume answers quickly until its limit is reached, so the wait understates
+/// the load. Azure's P4 answers in 2.5 ms and allows 120 operations per second, of which a factor
+/// of 3 would take 100.
+const REST_FACTOR: u32 = 5;
 /// One stall of the disk must not cause a long rest. A stop or an install must wait for the current
 /// rest.
 const REST_MAX: Duration = Duration::from_millis(50);
@@ -186,7 +188,7 @@ mod tests {
     #[test]
     fn slower_disk_causes_longer_rests() {
         let rests = [1, 8, 7000].map(|wait_ms| after(wait_ms, 100, Urgency::Background));
-        assert_eq!(rests, [(3, 256), (24, 256), (50, 256)]);
+        assert_eq!(rests, [(5, 256), (40, 256), (50, 256)]);
     }
 
     #[test]
