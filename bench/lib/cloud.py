@@ -72,12 +72,17 @@ class Cloud(Comparison):
         def written():
             return sum(each.counters()[1] for each in volumes.values())
 
+        def take_waits():
+            queued, late = zip(*(volume.take_waits(member.directory) for member in cluster.members))
+            return {"max_queued_us": max(queued), "max_late_us": max(late)}
+
         warmup = self.options.warmup
         with load.start_zkload(self.programs, cluster, self.load_args(row), warmup, load.RUN_SECONDS_MAX) as process:
             time.sleep(warmup)
+            take_waits()
             usage, written_before = load.Usage(cluster, process), written()
             snapshots = self.await_snapshots(row, cluster, process)
-            result = usage.result() | {"snapshots": snapshots}
+            result = usage.result() | take_waits() | {"snapshots": snapshots}
             written_bytes = written() - written_before
             process.send_signal(signal.SIGINT)
             result |= load.finish(process)

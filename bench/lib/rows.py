@@ -54,6 +54,8 @@ WAIT = Metric("longest wait", " ms", itemgetter("wait_ms"))
 WAIT_CPU = Metric("the server's CPU time in one wait", " ms", itemgetter("wait_cpu_ms"))
 P99_9_MS = Metric("p99.9 latency", " ms", lambda result: result["p99_9_us"] / 1000)
 WRITTEN = Metric("written to a volume per write", " kB", lambda result: result["written_per_write"] / 1000)
+QUEUED = Metric("longest wait in a volume's queue", " ms", lambda result: result["max_queued_us"] / 1000)
+LATE = Metric("longest stall of the model itself", " ms", lambda result: result["max_late_us"] / 1000)
 WARM_START = Metric("restart with a warm cache", " s", itemgetter("warm_start_s"))
 COLD_START = Metric("restart with a cold cache", " s", itemgetter("cold_start_s"))
 ELECTIONS = Metric("elections", "", itemgetter("elections"))
@@ -361,7 +363,7 @@ class CloudRow:
 
     @property
     def metrics(self):
-        return (P50_MS, P99_MS, P99_9_MS, WORST_MS, WRITTEN, WARM_START, COLD_START)
+        return (P50_MS, P99_MS, P99_9_MS, WORST_MS, QUEUED, LATE, WRITTEN, WARM_START, COLD_START)
 
     @property
     def bounds(self):

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import struct
 import subprocess
 import time
 from pathlib import Path
@@ -21,6 +22,8 @@ DEVICE_SETTINGS = {
 }
 # Java does not sync its snapshots. With this limit on dirty pages, the kernel writes them at once on any machine.
 DIRTY_BYTES = 128 << 20
+# `struct waits` of the model.
+WAITS = struct.Struct("qq")
 FIO_SECONDS = 3
 # How far fio's rates may be from the profile's. The drivers may also add this much to the latency.
 RATE_TOLERANCE, LATENCY_TOLERANCE_US = 0.1, 500
@@ -51,17 +54,18 @@ def hide_mounts():
 @contextlib.contextmanager
 def device(profile, directory):
     """Yields the path of a block device that behaves as the profile says. Its files are in `directory`."""
-    contents, file = directory / "volume-contents", directory / "volume"
+    contents, file, waits = directory / "volume-contents", directory / "volume", directory / "volume-waits"
     with contextlib.ExitStack() as stack:
-        for path in (contents, file):
+        for path in (contents, file, waits):
             path.touch()
             stack.callback(path.unlink)
         os.truncate(contents, SIZE_BYTES)
+        os.truncate(waits, WAITS.size)
 
         # A real volume does not compete for the CPU, so the model has real-time priority. It has a session of its own,
         # because the file system above still needs the model after Ctrl-C.
         limits = (profile.bytes_per_second, profile.iops, profile.latency_us)
-        command = ["chrt", "--fifo", "1", model(), contents, file, *map(str, limits)]
+        command = ["chrt", "--fifo", "1", model(), contents, file, waits, *map(str, limits)]
         process = stack.enter_context(subprocess.Popen(command, start_new_session=True))
         while file.stat().st_size == 0:
             if process.poll() is not None:
@@ -81,6 +85,15 @@ def device(profile, directory):
         stack.callback((writeback / "max_ratio").write_text, "100")
         (writeback / "max_bytes").write_text(str(DIRTY_BYTES))
         yield path
+
+
+def take_waits(directory):
+    """A device's longest waits in µs since the last call: in the volume's queue, and for a model that was late."""
+    with open(directory / "volume-waits", "r+b", buffering=0) as file:
+        queued, late = WAITS.unpack(file.read())
+        file.seek(0)
+        file.write(bytes(WAITS.size))
+    return queued // 1000, late // 1000
 
 
 class Volume:

@@ -1,9 +1,10 @@
 /* A model of a cloud volume: one FUSE file with limited bandwidth and IOPS, and a fixed latency.
 
-       model CONTENTS MOUNTPOINT BYTES_PER_SECOND OPERATIONS_PER_SECOND LATENCY_MICROSECONDS
+       model CONTENTS MOUNTPOINT WAITS BYTES_PER_SECOND OPERATIONS_PER_SECOND LATENCY_MICROSECONDS
 
    The empty file MOUNTPOINT shows the file CONTENTS until it is unmounted. Each request has a thread, which books the
-   request's cost with both limits, does the work, and sleeps until the response is due. */
+   request's cost with both limits, does the work, and sleeps until the response is due. The file WAITS
+   receives the longest waits, as `struct waits`. */
 
 #define _GNU_SOURCE
 #define FUSE_USE_VERSION 312
@@ -11,9 +12,11 @@
 #include <fcntl.h>
 #include <fuse.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <time.h>
 #include <unistd.h>
@@ -32,12 +35,32 @@ struct limit {
   nanoseconds booked_until;
 };
 
+/* The longest waits of a request, since the reader of the file last set them to zero. */
+struct waits {
+  /* For the limits, behind other requests. A real volume has this wait too. */
+  _Atomic nanoseconds queued;
+  /* After the response was due, because the machine did not run the model. This is the model's error. */
+  _Atomic nanoseconds late;
+};
+
 static int contents;
+static struct waits *longest;
 static nanoseconds latency;
 static struct limit bandwidth, operations;
 static pthread_mutex_t limits_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static nanoseconds later(nanoseconds one, nanoseconds other) { return one > other ? one : other; }
+
+static nanoseconds clock_now() {
+  struct timespec clock;
+  clock_gettime(CLOCK_MONOTONIC, &clock);
+  return clock.tv_sec * SECOND + clock.tv_nsec;
+}
+
+static void record(_Atomic nanoseconds *maximum, nanoseconds wait) {
+  nanoseconds seen = *maximum;
+  while (wait > seen && !atomic_compare_exchange_weak(maximum, &seen, wait)) {}
+}
 
 /* Returns when the limit allows `amount` more. */
 static nanoseconds book(struct limit *limit, int64_t amount, nanoseconds now) {
@@ -46,21 +69,22 @@ static nanoseconds book(struct limit *limit, int64_t amount, nanoseconds now) {
 }
 
 /* Returns when the response is due for a request that arrives now, and transfers `bytes`. */
-static struct timespec schedule(size_t bytes) {
-  struct timespec clock;
-  clock_gettime(CLOCK_MONOTONIC, &clock);
-  nanoseconds now = clock.tv_sec * SECOND + clock.tv_nsec;
+static nanoseconds schedule(size_t bytes) {
+  nanoseconds now = clock_now();
   size_t count = bytes ? (bytes + OPERATION_BYTES - 1) / OPERATION_BYTES : 1;
 
   pthread_mutex_lock(&limits_lock);
-  nanoseconds due = later(book(&bandwidth, bytes, now), book(&operations, count, now)) + latency;
+  nanoseconds allowed = later(book(&bandwidth, bytes, now), book(&operations, count, now));
   pthread_mutex_unlock(&limits_lock);
-  return (struct timespec){due / SECOND, due % SECOND};
+  record(&longest->queued, allowed - now);
+  return allowed + latency;
 }
 
-static int respond(struct timespec due, ssize_t result) {
+static int respond(nanoseconds due, ssize_t result) {
   int response = result < 0 ? -errno : result;
-  while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, nullptr) == EINTR) {}
+  struct timespec until = {due / SECOND, due % SECOND};
+  while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, nullptr) == EINTR) {}
+  record(&longest->late, clock_now() - due);
   return response;
 }
 
@@ -92,11 +116,13 @@ static void *configure(struct fuse_conn_info *connection, struct fuse_config *co
 }
 
 int main(int count, char **arguments) {
-  if (count != 6) return fputs("usage: see the top of model.c\n", stderr), 2;
+  if (count != 7) return fputs("usage: see the top of model.c\n", stderr), 2;
   if ((contents = open(arguments[1], O_RDWR)) < 0) return perror(arguments[1]), 1;
-  bandwidth.per_second = atoll(arguments[3]);
-  operations.per_second = atoll(arguments[4]);
-  latency = atoll(arguments[5]) * 1000;
+  longest = mmap(nullptr, sizeof *longest, PROT_READ | PROT_WRITE, MAP_SHARED, open(arguments[3], O_RDWR), 0);
+  if (longest == MAP_FAILED) return perror(arguments[3]), 1;
+  bandwidth.per_second = atoll(arguments[4]);
+  operations.per_second = atoll(arguments[5]);
+  latency = atoll(arguments[6]) * 1000;
   /* Memory reclaim in this process must not wait for a write to this volume. */
   prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
 
