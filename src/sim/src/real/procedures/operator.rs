@@ -379,8 +379,11 @@ impl World {
 
     fn bring_back_without_reconfiguration(&mut self, at: usize, role: Role) -> Verdict {
         reached("step: a server is brought back without reconfiguration");
-        let present = self.with_leader_last(self.running());
+        let mut present = self.with_leader_last(self.running());
         let is_lone_voter = self.members.voters().len() == 1;
+        if is_lone_voter {
+            present.rotate_right(1);
+        }
         self.members.0.insert(at, role);
 
         self.update_list(at);
