@@ -452,7 +452,7 @@ pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), St
         return Err(format!("protocol {:#x} is too old", info.protocol_version));
     }
     // Without reconfiguration no member learns a version, so an emptied leader would refuse the
-    // others for ever. Java compares the versions in that case too.
+    // others for ever. This differs from Java, which always compares the versions.
     if ctx.config.reconfig_enabled && info.config_version > ctx.configs.committed().version {
         return Err("its configuration is newer than this server's".to_owned());
     }

@@ -29,11 +29,12 @@ pub(super) struct ConfigFiles {
     /// This server's `server.N` line in the last committed configuration that had one.
     own: Option<ServerLine>,
     /// Set while the files have a list of a discarded history, whose version may be the highest.
-    superseded: Option<Superseded>,
+    discarded: Option<DiscardedLists>,
 }
 
-/// What the next write needs in order to take the lists of a discarded history out of force.
-struct Superseded {
+/// Lists of members that are still on disk after the operator has deleted `version-2`. The next
+/// write removes them, because their versions could be higher than that of the new list.
+struct DiscardedLists {
     data_dir: PathBuf,
     /// The list in force, which has version 0.
     in_force: Membership,
@@ -66,7 +67,7 @@ impl ConfigFiles {
             seen_version: seen_version.max(version),
             id,
             own: config.own_line().cloned(),
-            superseded: None,
+            discarded: None,
         };
 
         let is_kept =
@@ -106,9 +107,9 @@ impl ConfigFiles {
 
     /// Notes that the files have a higher version than `config`. The next write then replaces
     /// their lists.
-    pub(crate) fn supersede_at_next_write(&mut self, config: &Config) {
+    pub(crate) fn discard_lists_at_next_write(&mut self, config: &Config) {
         self.unwritten = None;
-        self.superseded = Some(Superseded {
+        self.discarded = Some(DiscardedLists {
             data_dir: config.data_dir.clone(),
             in_force: config.membership.clone(),
         });
@@ -116,8 +117,8 @@ impl ConfigFiles {
 
     /// Stores the list in force under version 0, and discards the others in dataDir, where the
     /// highest version counts.
-    fn supersede(&mut self) -> Result<(), StorageError> {
-        let Some(Superseded { data_dir, in_force }) = self.superseded.take() else {
+    fn remove_discarded_lists(&mut self) -> Result<(), StorageError> {
+        let Some(DiscardedLists { data_dir, in_force }) = self.discarded.take() else {
             return Ok(());
         };
 
@@ -129,7 +130,7 @@ impl ConfigFiles {
 
     /// Persists a proposed configuration.
     pub(crate) fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
-        self.supersede()?;
+        self.remove_discarded_lists()?;
         self.seen_version = members.version;
         if self.unwritten.is_some() && is_first(members) {
             return Ok(());
@@ -143,7 +144,7 @@ impl ConfigFiles {
 
     /// Persists a committed configuration.
     pub(crate) fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
-        self.supersede()?;
+        self.remove_discarded_lists()?;
         self.seen_version = self.seen_version.max(members.version);
         if self.unwritten.is_some() && is_first(members) {
             self.unwritten = Some(members.clone());
@@ -236,7 +237,7 @@ mod tests {
         let (mut config, _) = start(&dir);
         config.membership.version = Zxid::ZERO;
         let mut files = ConfigFiles::of(&config, ServerId(1)).unwrap().unwrap();
-        files.supersede_at_next_write(&config);
+        files.discard_lists_at_next_write(&config);
         assert_eq!(known(&dir), (discarded, None));
 
         let adopted = members(FIRST, 3);

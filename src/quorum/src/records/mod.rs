@@ -184,8 +184,8 @@ impl Records {
 fn advice_after_join(source: ServerId) -> String {
     format!(
         "this member waits for the data of server {source}, whose ensemble it has joined. Start server {source}, and \
-         let the other members join it too. If another server has the right data, stop this one, and run `ferrokeeper \
-         ensemble recover zoo.cfg --join HOST`. To start anew without any data, run `ferrokeeper recover zoo.cfg \
-         --empty` on all members instead. See `ferrokeeper help recovery lost-quorum`"
+         let the other members join it too. If a different server has the right data, stop this member, and run \
+         `ferrokeeper ensemble recover zoo.cfg --join HOST`. To start anew without any data, run `ferrokeeper recover \
+         zoo.cfg --empty` on all members instead. See `ferrokeeper help recovery lost-quorum`"
     )
 }

@@ -26,8 +26,8 @@ impl Records {
         has_dropped_version: bool,
     ) -> Result<(Arc<Records>, Durable), JoinError> {
         let mut config_files = ConfigFiles::of(config, id)?;
-        if let Some(files) = config_files.as_mut().filter(|_| has_dropped_version) {
-            files.supersede_at_next_write(config);
+        if has_dropped_version && let Some(files) = &mut config_files {
+            files.discard_lists_at_next_write(config);
         }
 
         let delivered = pipeline.context().tree.read().applied_zxid();

@@ -119,9 +119,9 @@ fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> Strin
         Exclusion::Superseded(server) => format!(
             "this server has the data of ensemble {own}, which server {server} has continued after a recovery or a \
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \
-             that server is a clone or was started by mistake, stop it. If it is a member, let it join once the \
-             others serve: see `ferrokeeper help recovery lost-member`. To replace this server's data by that \
-             server's instead, stop this server and run {}",
+             server {server} has the right data, stop this server, run {}, and start this server again. If server \
+             {server} is a clone, was started by mistake, or belongs to a recovery that you give up, stop server \
+             {server} instead: see `ferrokeeper help recovery give-up-a-recovery`",
             join(Some(server))
         ),
     }
