@@ -37,7 +37,7 @@ def lose(*members: Member) -> None:
 
 def recover(member: Member, *options: Word) -> str:
     output = ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
-    assert "--dry-run" in options or "help recovery lost-quorum" in output
+    assert "--dry-run" in options or "now start this server" in output
     return output
 
 

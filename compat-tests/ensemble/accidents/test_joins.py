@@ -28,6 +28,7 @@ from ensemble.accidents.recoveries import (
 )
 from harness.project import FERROKEEPER
 from harness.waiting import eventually
+from operations.service_user import give
 
 KEEPS = "keeps its data and its vote"
 GIVES_UP = "gives up its data"
@@ -118,6 +119,23 @@ def test_member_that_lags_keeps_its_data_and_its_vote(sandbox):
     assert copies(lagging) == []
 
 
+def test_members_join_a_server_that_ran_alone_despite_their_higher_zxids(sandbox):
+    ensemble = start(sandbox)
+    alone, *others = ensemble
+    wait_stored(alone, "confirmed=true")
+    alone.stop()
+    hold_election(ensemble)
+    create(ensemble, "/later")
+    ensemble.kill()
+    alone.configure([alone])
+    alone.spawn().wait_serving().connect().create("/alone")
+    alone.stop()
+    alone.configure()
+    wait_looking(alone.spawn())
+
+    wait_znodes([alone, *(join(member, alone) for member in others)], "kept", "alone")
+
+
 def test_writes_of_a_standalone_run_are_no_prefix(sandbox):
     ensemble = start(sandbox)
     member = ensemble[1]
@@ -161,6 +179,43 @@ def test_files_that_cannot_be_opened_move_into_the_quarantine(sandbox):
     wait_znodes([member.spawn()], "kept")
     kept = member.data.glob("ferrokeeper/quarantine/before-join/version-2/log.*")
     assert logs and sorted(log.name for log in kept) == logs
+
+
+@pytest.mark.java
+def test_writes_of_a_standalone_java_run_are_no_prefix(sandbox):
+    ensemble = start(sandbox)
+    member = ensemble.followers()[0]
+    member.stop()
+    for count in range(10):
+        create(ensemble, f"/kept/{count}")
+    member.configure([member])
+    member.kind = "java"
+    member.spawn().wait_serving().connect().create("/alone")
+    member.stop()
+    member.kind = "ferrokeeper"
+    member.configure()
+
+    assert GIVES_UP in recover(member, join_option(ensemble.leader()))
+    wait_znodes([member.spawn()], "kept")
+
+
+@pytest.mark.root
+def test_missing_permission_does_not_cost_the_data(sandbox):
+    ensemble = start(sandbox)
+    member = ensemble[1]
+    member.stop()
+    sandbox.path.chmod(0o755)
+    give(member.directory)
+    logs = list(member.data.glob("version-2/log.*"))
+    for log in logs:
+        log.chmod(0)
+
+    option = join_option(ensemble.leader())
+    assert "Permission denied" in refusal(sandbox, member, option)
+    for log in logs:
+        log.chmod(0o644)
+    assert KEEPS in recover(member, option)
+    assert not copies(member)
 
 
 @pytest.mark.java

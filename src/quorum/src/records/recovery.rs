@@ -71,12 +71,12 @@ fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<MemberRecord, D::Error>
 /// restore or a leader's snapshot the log is empty, and then the znodes in `tree` tell the time.
 pub fn written_at<T: Deref<Target = Tree>>(
     log: &LogHandle,
-    tree: impl FnOnce() -> Option<T>,
+    tree: impl FnOnce() -> T,
 ) -> Option<WallTime> {
     let mut reader = log.read_from(log.last_zxid());
     let last = reader.next().ok().flatten();
     let logged_at = last.and_then(|(_, txn)| TxnHeader::time_of(txn));
-    let modified_at = || tree()?.all().map(|(_, node)| node.mtime).max();
+    let modified_at = || tree().all().map(|(_, node)| node.mtime).max();
     logged_at
         .or_else(modified_at)
         .filter(|time| *time > WallTime::ZERO)

@@ -119,7 +119,7 @@ impl QuorumPeer {
 
     pub fn history_report(&self) -> HistoryReport {
         let unused_at = self.records.unused_at();
-        let written_at = written_at(&self.records.log, || Some(self.context.tree.read()));
+        let written_at = written_at(&self.records.log, || self.context.tree.read());
 
         let peer = &self.core.lock().peer;
         let voters = peer.committed_config().voters();

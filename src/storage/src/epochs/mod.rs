@@ -139,10 +139,9 @@ impl Epochs {
         self.files.dir.files.join(RECORD).exists()
     }
 
-    /// Drops the timeline if it describes other files, as after an operator has copied another
-    /// member's snapshots, logs and epoch files, and left the member record. Call before anything
-    /// else is written.
-    pub(crate) fn drop_foreign_timeline(&mut self) -> Result<(), StorageError> {
+    /// Whether the timeline describes other files, as after an operator has copied another member's
+    /// snapshots, logs and epoch files, and left the member record.
+    pub(crate) fn has_foreign_timeline(&self) -> bool {
         // During a synchronisation the timeline is the leader's, and may lack a current epoch that
         // never had a quorum.
         let settled = self.current.filter(|_| self.accepted == self.current);
@@ -150,7 +149,12 @@ impl Epochs {
         let is_foreign = settled
             .zip(self.fingerprint)
             .is_some_and(|(epoch, found)| Fingerprint::of(timeline, epoch) != Some(found));
-        if !is_foreign || timeline.epochs().is_empty() {
+        is_foreign && !timeline.epochs().is_empty()
+    }
+
+    /// Call before anything else is written.
+    pub(crate) fn drop_foreign_timeline(&mut self) -> Result<(), StorageError> {
+        if !self.has_foreign_timeline() {
             return Ok(());
         }
 

@@ -175,6 +175,14 @@ impl View {
         Ok(view)
     }
 
+    /// Whether Java or an operator has changed the files since this server last ran. The member
+    /// record may then describe another history than the files hold.
+    pub fn is_changed_by_others(&self) -> bool {
+        self.has_unknown_snapshot
+            || self.epochs.has_java_run()
+            || self.epochs.has_foreign_timeline()
+    }
+
     fn check_nothing_is_missing(&self, acknowledged: Option<Zxid>) -> Result<(), StorageError> {
         let layout = Layout::of(&self.config);
         let snapshots = java::all_snapshots(&self.config.data_dir)?;

@@ -119,9 +119,9 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     let mut offer = format!("{found}\nThe server will start without data.");
     if could_found_alone(config) {
         offer += &format!(
-            "\nWarning: this member is a quorum by itself, by the list in {}. So it will found a new ensemble, and \
-             serve an empty tree. To give it the data of other members instead, run `ferrokeeper ensemble recover \
-             zoo.cfg --join HOST` before you start it.",
+            "\nWarning: the list of members in {} makes this member a quorum by itself. So it will start a new \
+             ensemble, and serve an empty tree. To give it the data of other members instead, run `ferrokeeper \
+             ensemble recover zoo.cfg --join HOST` before you start it.",
             file_in_force(config).display()
         );
     }

@@ -208,7 +208,7 @@ impl Output {
             Some(Refusal::MayBeAhead)
         } else if says("has been recovered already") {
             Some(Refusal::RecoveredAlready)
-        } else if says("does not serve, and has not been recovered") {
+        } else if says("does not serve, and ") {
             Some(Refusal::NotServing)
         } else if says("does not list this server") {
             Some(Refusal::NotListed)

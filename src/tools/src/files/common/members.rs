@@ -39,6 +39,11 @@ pub(crate) fn replace_history<T>(
     };
 
     let change = Change::prepare(config, members)?;
+    // After a crash between the next two steps, the old list would spread with the new history.
+    // A read-only zoo.cfg may allow only the decided list, which is no reason to refuse.
+    if config.reconfig_enabled && config.membership.version > members.version {
+        write_without_version(config).ok();
+    }
     let replaced = replace_data()?;
     if let Some(change) = change {
         change.write().map_err(|e| {
@@ -64,16 +69,19 @@ pub(crate) fn quoted(members: &Membership) -> String {
     lines.map(|line| format!("  {line}\n")).collect()
 }
 
-/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
-fn drop_version(config: &Config) {
+/// Stores the list in force under version 0.
+fn write_without_version(config: &Config) -> Result<()> {
     let members = Membership {
         version: Zxid::ZERO,
         ..config.membership.clone()
     };
-    let written = Change::prepare(config, &members)
-        .and_then(|change| change.as_ref().map_or(Ok(()), Change::write));
+    let change = Change::prepare(config, &members)?;
+    change.as_ref().map_or(Ok(()), Change::write)
+}
 
-    if let Err(error) = written {
+/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
+fn drop_version(config: &Config) {
+    if let Err(error) = write_without_version(config) {
         // A refusal goes on with advice that does not apply here.
         let error = error.to_string();
         let why = error.lines().next().unwrap_or_default();

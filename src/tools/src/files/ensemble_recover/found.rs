@@ -43,7 +43,7 @@ pub(super) fn propose<'a>(
     let own = &survey.own;
     let Some(view) = view.filter(|_| own.history.last > Zxid::ZERO) else {
         return Err(Error::failed(format!(
-            "{}. To take the data of a recovered member, add --join HOST",
+            "{}. To take the data of another member, add --join HOST",
             no_data(&options.quarantine.redirect(config).data_dir)
         )));
     };
@@ -124,7 +124,7 @@ impl Founding<'_> {
             let join = join_command(self.members.servers.get(&survey.own.id));
             next += &format!(". Then run {join} on each other member, before it starts");
         }
-        Ok(next)
+        Ok(next + ". See `ferrokeeper help recovery lost-quorum`")
     }
 }
 

@@ -10,6 +10,7 @@ use std::fmt;
 use base::ids::ServerId;
 use config::Config;
 use proto::additions::identity::Identity;
+use proto::additions::timeline::Timeline;
 use proto::membership::address::listen_address;
 use proto::membership::{HostText, ListenAddress, Membership};
 use quorum::recovery::written_at;
@@ -18,7 +19,7 @@ use storage::quarantine::{self, Reason};
 use storage::view::View;
 use storage::{Locks, StorageError};
 
-use super::verdict::{JoinVerdict, Kinship, Member, Response, judge_join};
+use super::verdict::{JoinVerdict, Member, Relation, Response, judge_join};
 use super::{Options, Server, classify, lists, own_member};
 use crate::common::arguments::advice_on_flags;
 use crate::common::error::{Error, Result, bail};
@@ -162,7 +163,8 @@ pub(super) fn propose<'a>(
     let data = match verdict {
         JoinVerdict::Refuse(why) => bail!("{sides}refused: {why}"),
         JoinVerdict::KeepData => Data::Stays,
-        // Until the server has started, any file is one that the operator has put there.
+        // A server that has joined writes empty files when it starts. Before that start, the join
+        // is simply done again.
         JoinVerdict::GiveUpData if has_joined && storage::is_any_there(&storage_config(config)) => {
             Data::IsAwaited
         }
@@ -199,12 +201,15 @@ fn read_own(config: &Config, id: ServerId, server: Server) -> Result<(Member, Op
         } else {
             let tree = data::last_tree(&view)?;
             own.znodes = Some(tree.node_count() as u64);
-            own.history.written_at = written_at(&view.log, || Some(&tree));
+            own.history.written_at = written_at(&view.log, || &tree);
         }
 
         // What a standalone server has logged is another history, whatever its zxids are.
         let history = &mut own.history;
         history.record = zab::identity::start_as_member(&history.record, history.last);
+        if view.is_changed_by_others() {
+            history.record.timeline = Timeline::default();
+        }
         Ok(own)
     };
 
@@ -216,6 +221,8 @@ fn read_own(config: &Config, id: ServerId, server: Server) -> Result<(Member, Op
                 StorageError::OlderFormat { .. } | StorageError::NewerFormat { .. },
             ),
         ) => Err(error),
+        // The files may be intact.
+        Err(Error::Storage(error)) if error.is_lack_of_access() => Err(error.into()),
         Err(error) => {
             let mut own = own_member(config, id, None);
             own.history.is_unused = false;
@@ -292,23 +299,24 @@ impl fmt::Display for Sides {
         }
 
         let id = source.id;
-        match own.kinship(source) {
-            Kinship::Same => writeln!(f, "Both have the data of the same ensemble."),
-            Kinship::Continued => writeln!(
+        match own.relation(source) {
+            Relation::Same => writeln!(f, "Both have the data of the same ensemble."),
+            Relation::Continued => writeln!(
                 f,
                 "Server {id} continues this server's ensemble, after a recovery or a standalone run."
             ),
-            Kinship::Branch => writeln!(
+            Relation::Branch => writeln!(
                 f,
                 "Server {id} is on another branch of the history, so the zxids do not tell which data is newer."
             ),
-            Kinship::Foreign => writeln!(
+            Relation::Foreign => writeln!(
                 f,
                 "Server {id} has the data of another ensemble, so the zxids do not tell which data is newer."
             ),
-            Kinship::Unknown => writeln!(
+            Relation::Unknown => writeln!(
                 f,
-                "Nothing shows whether both have the data of the same ensemble, as after a restore, or if Java has led."
+                "It is unknown whether both have the data of the same ensemble. That is normal after a restore, or if the \
+                 leader ran Java."
             ),
         }
     }
@@ -321,32 +329,30 @@ fn describe(member: &Member) -> String {
         return "empty".to_owned();
     }
 
-    let mut text = String::new();
-    if history.is_damaged {
-        text += "damaged files, with ";
+    let state = if history.is_damaged {
+        "damaged files, with "
     } else if history.record.is_recovering {
-        text += "recovered, with ";
-    }
-    text += &member
+        "recovered, with "
+    } else {
+        ""
+    };
+    let size = member
         .znodes
         .map_or("data".to_owned(), |znodes| count(znodes, "znode"));
-    text += &format!(" up to zxid {}, last written at ", history.last);
-    match history.written_at {
-        Some(time) => format!("{text}{time}"),
-        None => format!("{text}an unknown time"),
-    }
+    let time = history
+        .written_at
+        .map_or("an unknown time".to_owned(), |time| time.to_string());
+    format!(
+        "{state}{size} up to zxid {}, last written at {time}",
+        history.last
+    )
 }
 
 impl fmt::Display for Joining<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Sides { own, source, .. } = &self.sides;
         let id = source.id;
-        writeln!(
-            f,
-            "{}
-This server will join server {id}.",
-            self.sides
-        )?;
+        writeln!(f, "{}\nThis server will join server {id}.", self.sides)?;
         match self.data {
             Data::Stays => writeln!(
                 f,
@@ -358,7 +364,11 @@ This server will join server {id}.",
                  Lost: whatever this server has and server {id} lacks. The present files will be kept in the \
                  quarantine."
             )?,
-            Data::IsGivenUp | Data::IsAwaited => {}
+            Data::IsAwaited => writeln!(
+                f,
+                "This server has joined server {id} already, and still waits for the data."
+            )?,
+            Data::IsGivenUp => {}
         }
 
         write!(f, "The members will be:\n{}", quoted(&self.members))?;

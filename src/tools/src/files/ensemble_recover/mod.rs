@@ -113,7 +113,7 @@ pub(crate) fn run(arguments: &EnsembleRecoverArgs, environment: &Environment) ->
     }
 
     let next = plan.execute()?;
-    writeln!(out, "{next}. See `ferrokeeper help recovery lost-quorum`")?;
+    writeln!(out, "{next}")?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use proto::additions::identity::EnsembleId;
 use proto::additions::piggyback::EpochEnds;
 use proto::membership::Membership;
-use quorum::recovery::HistoryReport;
+use quorum::recovery::{HistoryReport, join_command};
 use zab::quorum::is_quorum;
 use zab::timeline::Lineage;
 use zab::vote;
@@ -48,7 +48,7 @@ pub(super) enum JoinVerdict {
 
 /// How another member's history relates to this server's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kinship {
+pub(super) enum Relation {
     /// Both have one identity, and no fork shows.
     Same,
     /// The other member has been recovered from this server's ensemble.
@@ -71,26 +71,27 @@ impl Member {
         self.lineage().fork(other.lineage()).is_some()
     }
 
-    pub(super) fn kinship(&self, other: &Member) -> Kinship {
+    pub(super) fn relation(&self, other: &Member) -> Relation {
         let is_known_as = |id: Option<EnsembleId>| {
-            id.is_some() && [self.ensemble(), self.logged_in()].contains(&id)
+            id.is_some() && [self.ensemble(), self.ensemble_of_log()].contains(&id)
         };
-        let are_confirmed =
-            self.is_foreign_to(other) && self.logged_in().is_some() && other.logged_in().is_some();
+        let is_same = self.ensemble().is_some() && self.ensemble() == other.ensemble();
+        let is_continued = is_known_as(other.predecessor());
+        // A member that was recovered from data without an identity may have any ensemble's data.
+        let is_foreign = self.is_foreign_to(other)
+            && self.ensemble_of_log().is_some()
+            && other.ensemble_of_log().is_some();
 
-        let kinship = if self.ensemble().is_some() && self.ensemble() == other.ensemble() {
-            Kinship::Same
-        } else if is_known_as(other.predecessor()) {
-            Kinship::Continued
-        } else if are_confirmed {
-            return Kinship::Foreign;
+        if is_foreign && !is_same && !is_continued {
+            Relation::Foreign
+        } else if self.has_forked_from(other) {
+            Relation::Branch
+        } else if is_same {
+            Relation::Same
+        } else if is_continued {
+            Relation::Continued
         } else {
-            Kinship::Unknown
-        };
-        if self.has_forked_from(other) {
-            Kinship::Branch
-        } else {
-            kinship
+            Relation::Unknown
         }
     }
 
@@ -111,12 +112,16 @@ impl Member {
 
         let mut ends = other.history.epoch_ends.clone();
         ends.insert(0, other.history.last);
-        let has_log = EpochEnds(ends).has(*last);
+        // If the other's log no longer shows the end of that epoch, a later epoch that both have
+        // entered still proves that the other has the transactions.
+        let has_log = EpochEnds(ends)
+            .has(*last)
+            .unwrap_or(last.epoch() < reach.epoch());
 
         self.ensemble().is_some()
             && self.ensemble() == other.ensemble()
             && other.lineage().has_end_of(own)
-            && has_log.unwrap_or(last.epoch() < reach.epoch())
+            && has_log
     }
 
     /// Whether this member has been recovered, or its ensemble continues the history of `old`.
@@ -126,8 +131,9 @@ impl Member {
             || (predecessor.is_some() && predecessor == old.ensemble())
     }
 
-    /// Whether this member has been recovered, and has not been elected since. A leader replaces
-    /// the timeline of the recovered log, without which a member on another branch may seem ahead.
+    /// Whether this member has been recovered, and has not been elected since. Only until then does
+    /// the member have the timeline of the recovered log, which tells a member that is ahead from
+    /// one on another branch.
     fn awaits_first_quorum(&self) -> bool {
         let history = &self.history;
         let newest = history.record.timeline.epochs().last();
@@ -141,7 +147,7 @@ impl Member {
 
     /// The ensemble whose zxids the log ends with. A recovered member has a new identity, and has
     /// yet to log anything under it.
-    fn logged_in(&self) -> Option<EnsembleId> {
+    fn ensemble_of_log(&self) -> Option<EnsembleId> {
         if self.history.record.is_recovering {
             self.predecessor()
         } else {
@@ -178,8 +184,8 @@ impl Member {
 
 /// Decides whether `own` may join `source`, and whether it then keeps its data.
 ///
-/// The source must have a history, and must list this server. A server that gives up nothing needs
-/// no more. Any other is protected against the likely mistakes, unless `is_forced`.
+/// The source must have a history, and must list this server. If this server would give up data,
+/// the join is also refused where [`likely_mistake`] finds one, unless `is_forced`.
 pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> JoinVerdict {
     let id = source.id;
     let theirs = &source.history;
@@ -192,7 +198,7 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     let has_history = theirs.record.identity.is_some() || theirs.is_serving;
     if !has_history || theirs.record.standing.is_lost() {
         return JoinVerdict::Refuse(format!(
-            "server {id} has no ensemble's history to give. Name the member that was recovered, or one that serves"
+            "server {id} has no data that this server could take. Name the member that was recovered, or one that serves"
         ));
     }
 
@@ -229,10 +235,15 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
 
     if source.awaits_first_quorum() && own.history.last > theirs.last {
         // Zxids compare only within one history.
-        let finding = match own.kinship(source) {
-            Kinship::Same | Kinship::Continued => "is ahead",
-            Kinship::Unknown => "may be ahead: compare the two trees above",
-            Kinship::Branch | Kinship::Foreign => return None,
+        let finding = match own.relation(source) {
+            // A recovery takes a new epoch. A standalone run counts on in the old one, and so has
+            // used this server's zxids for other writes.
+            Relation::Continued if theirs.current_epoch <= own.history.current_epoch => {
+                return None;
+            }
+            Relation::Same | Relation::Continued => "is ahead",
+            Relation::Unknown => "may be ahead: compare the two trees above",
+            Relation::Branch | Relation::Foreign => return None,
         };
         Some(format!(
             "server {id} was recovered but has not served yet, and this server {finding}. To keep this server's data, \
@@ -241,6 +252,11 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
         ))
     } else if source.succeeds(own) {
         None
+    } else if !theirs.is_serving && source.is_prefix_of(own) && !own.history.is_damaged {
+        Some(format!(
+            "server {id} does not serve, and this server has all of its data. Start this server, and the members elect \
+             a leader. To give up the newer data of this server instead, add --force"
+        ))
     } else if !theirs.is_serving {
         Some(format!(
             "server {id} does not serve, and has not been recovered. Wait until it serves, or follow `ferrokeeper help \
@@ -325,9 +341,18 @@ impl Survey {
 
         let best = self.survivors().max_by_key(|other| other.rank());
         if let Some(best) = best.filter(|best| best.rank() > own.rank()) {
+            let (id, last) = (best.id, best.history.last);
+            let advice = match own.relation(best) {
+                Relation::Unknown => format!(
+                    ", unless it has the data of another ensemble. To compare both trees, run {} with --dry-run. If \
+                     this server has the right data, stop server {id}, and repeat this command. Otherwise start this \
+                     server, and recover there",
+                    join_command(own.list.servers.get(&id))
+                ),
+                _ => ". Start this server, and recover there".to_owned(),
+            };
             return Some(format!(
-                "server {} is ahead of this server, at zxid {}. Start this server, and recover there",
-                best.id, best.history.last
+                "server {id} is ahead of this server, at zxid {last}{advice}"
             ));
         }
 
@@ -637,6 +662,30 @@ pub(super) mod tests {
         let elected = MemberRecord::decode("timeline=1001:c").unwrap();
         source.history.record.timeline = elected.timeline;
         assert_eq!(judge_join(&own, &source, false), JoinVerdict::GiveUpData);
+    }
+
+    #[test]
+    fn member_is_not_called_ahead_of_a_standalone_run() {
+        let own = in_state(3, State::Old, 9);
+        let mut source = member(1, OWN, 5);
+        source.history.record =
+            recovered(&MemberRecord::default(), EnsembleId(0xb), own.ensemble());
+        assert_eq!(judge_join(&own, &source, false), JoinVerdict::GiveUpData);
+    }
+
+    #[test]
+    fn member_that_is_ahead_of_a_source_without_a_quorum_is_told_to_start() {
+        let (own, source) = (in_state(3, State::Old, 9), in_state(1, State::Old, 5));
+        let verdict = judge_join(&own, &source, false);
+        assert!(matches!(verdict, JoinVerdict::Refuse(why) if why.contains("Start this server")));
+    }
+
+    #[test]
+    fn zxids_of_data_without_an_identity_decide_nothing() {
+        let mut survey = survey(5, [looking(0xb, 9)]);
+        survey.own.history.record.identity = None;
+        let objection = survey.objection(&voters(5)).unwrap();
+        assert!(objection.contains("unless it has the data of another"));
     }
 
     fn any_state() -> impl Strategy<Value = State> {
