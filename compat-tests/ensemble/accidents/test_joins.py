@@ -329,6 +329,25 @@ def test_deleted_version_2_takes_the_list_of_a_discarded_recovery_with_it(sandbo
             member.spawn()
 
 
+@pytest.mark.parametrize("has_started", [False, True], ids=["stopped", "waiting"])
+def test_deleted_version_2_of_a_member_that_had_only_joined_does_not_stop_the_majority(sandbox, has_started):
+    ensemble = start(sandbox, voters=5, settings=RECONFIG)
+    first, second, *majority = ensemble
+    ensemble.kill()
+    recover(first, "--voters", "1,2", "--force")
+    wait_looking(first.spawn())
+    recover(second, join_option(first))
+    first.stop()
+    if has_started:
+        wait_looking(second.spawn())
+        second.stop()
+
+    shutil.rmtree(second.data / "version-2")
+    wait_looking(second.spawn())
+    wait_znodes([*(member.spawn() for member in majority), second], "kept")
+    assert [listed_at(member) for member in ensemble.running()] == [{1, 2, 3, 4, 5}] * 4
+
+
 def test_emptied_members_accept_the_others_once_reconfiguration_is_off(sandbox):
     ensemble = start(sandbox, settings=RECONFIG)
     untouched, *emptied = ensemble

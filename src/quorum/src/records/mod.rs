@@ -16,6 +16,7 @@ use context::Context;
 use epochs::SharedEpochs;
 use pipeline::Replica;
 use proto::additions::identity::MemberRecord;
+use proto::additions::timeline::Timeline;
 pub(crate) use start::without_discarded_version;
 pub use start::{forget_initialize, start_standalone};
 use storage::{Epochs, Files, Log, LogHandle, StateStore, StorageError};
@@ -41,6 +42,8 @@ pub(crate) struct Records {
     /// The end of the log at startup, if the files had no commit mark, as after Java has run or
     /// after a restore.
     pub unmarked_log_end: Option<Zxid>,
+    /// The timeline at startup. A recovered member replaces its timeline when it is elected.
+    pub timeline_at_start: Timeline,
     context: Arc<Context>,
     replica: Arc<dyn Replica>,
     pub log: LogHandle,

@@ -8,7 +8,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::locks::Mutex;
 use config::Config;
 use pipeline::Pipeline;
-use storage::{Epochs, INITIALIZE, LogHandle, StorageError, java};
+use storage::{Epochs, INITIALIZE, LogHandle, StorageError, quarantine};
 use zab::{Durable, LogShape, identity};
 
 use super::{ConfigFiles, Records, SharedEpochs, Stores};
@@ -38,6 +38,7 @@ impl Records {
             context: pipeline.context().clone(),
             replica: pipeline.replica(),
             unmarked_log_end: (!stores.epochs.has_commit_mark()).then(|| stores.log.last_zxid()),
+            timeline_at_start: durable.record.timeline.clone(),
             log: stores.log,
             state: stores.state,
             files: stores.files,
@@ -61,16 +62,19 @@ impl Records {
 /// that lags.
 pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Option<Config> {
     let has_version = config.membership.version > Zxid::ZERO || config.last_seen.is_some();
+    // A member that has joined and still waits for the data misses no files, but has a quarantine.
+    let has_had_data =
+        || stores.files.damage().is_some() || quarantine::dir(&config.data_dir).exists();
     let is_deleted = || {
-        stores.files.damage().is_some()
+        has_had_data()
             && stores.epochs.record().identity.is_none()
-            && java::files(&config.data_dir).is_empty()
+            && stores.log.last_zxid() == Zxid::ZERO
     };
     if !(config.reconfig_enabled && has_version && is_deleted()) {
         return None;
     }
 
-    tracing::info!("version-2 was deleted: this member will adopt the others' list of members");
+    tracing::info!("the data was deleted: this member will adopt the others' list of members");
     let mut config = config.clone();
     config.membership.version = Zxid::ZERO;
     config.last_seen = None;

@@ -123,6 +123,12 @@ impl QuorumPeer {
 
         let peer = &self.core.lock().peer;
         let voters = peer.committed_config().voters();
+        let mut record = peer.record().clone();
+        // A member that is to join compares its history with the log that was recovered.
+        if record.is_recovering {
+            record.timeline = self.records.timeline_at_start.clone();
+        }
+
         HistoryReport {
             is_serving: peer.serving().is_some(),
             is_unused: unused_at >= Some(peer.log().last()),
@@ -133,7 +139,7 @@ impl QuorumPeer {
             epoch_ends: epoch_ends(peer.log()).0,
             written_at,
             voters: voters.map(|voter| voter.id).collect(),
-            record: peer.record().clone(),
+            record,
         }
     }
 

@@ -131,14 +131,12 @@ impl Member {
             || (predecessor.is_some() && predecessor == old.ensemble())
     }
 
-    /// Whether this member has been recovered, and has not been elected since. Only until then does
-    /// the member have the timeline of the recovered log, which tells a member that is ahead from
-    /// one on another branch.
-    fn awaits_first_quorum(&self) -> bool {
+    /// Whether this recovered member has the timeline of its log, without which a fork does not
+    /// show. A restore has none, and a restart after the member's election loses the timeline.
+    fn has_timeline_of_log(&self) -> bool {
         let history = &self.history;
         let newest = history.record.timeline.epochs().last();
-        let is_elected = newest.is_some_and(|newest| newest.epoch >= history.current_epoch);
-        history.record.is_recovering && !is_elected
+        newest.is_some_and(|newest| newest.epoch < history.current_epoch)
     }
 
     fn predecessor(&self) -> Option<EnsembleId> {
@@ -233,7 +231,7 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
     let id = source.id;
     let theirs = &source.history;
 
-    if source.awaits_first_quorum() && own.history.last > theirs.last {
+    if theirs.record.is_recovering && own.history.last > theirs.last {
         // Zxids compare only within one history.
         let finding = match own.relation(source) {
             // A recovery takes a new epoch. A standalone run counts on in the old one, and so has
@@ -241,9 +239,9 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
             Relation::Continued if theirs.current_epoch <= own.history.current_epoch => {
                 return None;
             }
-            Relation::Same | Relation::Continued => "is ahead",
-            Relation::Unknown => "may be ahead: compare the two trees above",
             Relation::Branch | Relation::Foreign => return None,
+            Relation::Same | Relation::Continued if source.has_timeline_of_log() => "is ahead",
+            _ => "may be ahead: compare the two trees above",
         };
         Some(format!(
             "server {id} was recovered but has not served yet, and this server {finding}. To keep this server's data, \
@@ -327,8 +325,15 @@ impl Survey {
         for other in self.reports().filter(in_use) {
             let id = other.id;
             if !own.is_foreign_to(other) {
+                let caution = match own.relation(other) {
+                    Relation::Unknown => {
+                        ". But if the serving members have started empty, and this server has the right data, stop \
+                         them, and repeat this command"
+                    }
+                    _ => "",
+                };
                 return Some(format!(
-                    "the quorum is not lost: server {id} is serving. Start this server, and it joins"
+                    "the quorum is not lost: server {id} is serving. Start this server, and it joins{caution}"
                 ));
             }
             if decided.servers.contains_key(&id) {
@@ -656,12 +661,15 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn member_is_not_called_ahead_of_a_recovery_that_a_quorum_has_elected() {
+    fn member_only_may_be_ahead_of_a_recovery_without_the_timeline_of_its_log() {
         let own = in_state(3, State::OtherBranch, 9);
         let mut source = in_state(1, State::Recovered, 5);
         let elected = MemberRecord::decode("timeline=1001:c").unwrap();
-        source.history.record.timeline = elected.timeline;
-        assert_eq!(judge_join(&own, &source, false), JoinVerdict::GiveUpData);
+        for timeline in [elected.timeline, Default::default()] {
+            source.history.record.timeline = timeline;
+            let verdict = judge_join(&own, &source, false);
+            assert!(matches!(verdict, JoinVerdict::Refuse(why) if why.contains("may be ahead")));
+        }
     }
 
     #[test]
