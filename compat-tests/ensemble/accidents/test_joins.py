@@ -28,7 +28,6 @@ from ensemble.accidents.recoveries import (
 )
 from harness.project import FERROKEEPER
 from harness.waiting import eventually
-from operations.service_user import give
 
 KEEPS = "keeps its data and its vote"
 GIVES_UP = "gives up its data"
@@ -197,25 +196,6 @@ def test_writes_of_a_standalone_java_run_are_no_prefix(sandbox):
 
     assert GIVES_UP in recover(member, join_option(ensemble.leader()))
     wait_znodes([member.spawn()], "kept")
-
-
-@pytest.mark.root
-def test_missing_permission_does_not_cost_the_data(sandbox):
-    ensemble = start(sandbox)
-    member = ensemble[1]
-    member.stop()
-    sandbox.path.chmod(0o755)
-    give(member.directory)
-    logs = list(member.data.glob("version-2/log.*"))
-    for log in logs:
-        log.chmod(0)
-
-    option = join_option(ensemble.leader())
-    assert "Permission denied" in refusal(sandbox, member, option)
-    for log in logs:
-        log.chmod(0o644)
-    assert KEEPS in recover(member, option)
-    assert not copies(member)
 
 
 @pytest.mark.java

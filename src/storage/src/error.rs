@@ -216,13 +216,6 @@ impl StorageError {
         matches!(self, Self::DiskFailed { .. } | Self::Poisoned { .. })
     }
 
-    /// Whether this process lacks a permission or a resource, such as file descriptors. That says
-    /// nothing about the content of the files.
-    pub fn is_lack_of_access(&self) -> bool {
-        let text = self.to_string();
-        NOT_DAMAGE.iter().any(|cause| text.contains(cause))
-    }
-
     /// What has happened, without the advice for a server that has stopped.
     pub fn cause(&self) -> String {
         match self {

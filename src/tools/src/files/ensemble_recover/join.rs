@@ -221,8 +221,6 @@ fn read_own(config: &Config, id: ServerId, server: Server) -> Result<(Member, Op
                 StorageError::OlderFormat { .. } | StorageError::NewerFormat { .. },
             ),
         ) => Err(error),
-        // The files may be intact.
-        Err(Error::Storage(error)) if error.is_lack_of_access() => Err(error.into()),
         Err(error) => {
             let mut own = own_member(config, id, None);
             own.history.is_unused = false;
