@@ -335,6 +335,14 @@ def test_second_survivor_joins_the_recovered_pod(release):
         first, second = first.replace("zk-2", "zk-4"), second.replace("zk-4", "zk-2")
     assert "restarting the container" in release.shell(first, input="yes\n", check=False).stderr
     wait_until("the empty pods to join", lambda: "server." in release.conf("zk-0"))
+
+    # The script refuses while a pod that has only just joined cannot tell its ensemble.
+    def declined():
+        done = release.shell(second, input="no\n", check=False)
+        return "not confirmed" in done.stderr and done.stdout
+
+    shown = wait_until("the script to ask", declined)
+    assert len(re.findall(r"(?m)^server \d.*: \d+ znodes up to zxid \w+, last written at", shown)) == 2, shown
     assert "will join" in release.shell(second, input="yes\n", check=False).stdout
 
     release.wait_size(5)

@@ -5,13 +5,13 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::report::Report;
 use anyhow::{Context, Result};
 use base::address_family::PreferredFamily;
 use client::four_letter;
 use net::http::{
     Body, HttpPort, HttpRequest, Response, ResponseFuture, Site, StatusCode, Transport,
 };
-use proto::additions::identity::EnsembleId;
 use proto::four_letter::Command;
 use proto::membership::{ListenAddress, Membership};
 use tokio::runtime::{Builder, Runtime};
@@ -37,11 +37,9 @@ pub(super) fn ask_server(host: &str, client_port: u16) -> PodState {
     }
 }
 
-/// The identity of the data that a pod's server has, once a quorum has confirmed that identity.
-pub(super) fn ask_ensemble(host: &str, client_port: u16) -> Option<EnsembleId> {
-    let response = four_letter::ask((host, client_port), None, Command::Rprt).ok()?;
-    let report: serde_json::Value = serde_json::from_str(&response).ok()?;
-    report["ensemble"].as_str()?.parse().ok()
+/// Asks the server of a pod for its report, which also makes that server check itself.
+pub(super) fn ask_report(host: &str, client_port: u16) -> Option<Report> {
+    Report::from_json(&four_letter::ask((host, client_port), None, Command::Rprt).ok()?)
 }
 
 pub(super) fn ask_pod(host: &str, client_port: u16, admin_port: u16) -> PodState {

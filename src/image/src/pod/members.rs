@@ -44,7 +44,7 @@ pub(super) enum PodState {
 pub(super) struct ServingPod {
     pub ordinal: Ordinal,
     pub members: Membership,
-    /// `None` until the identity is confirmed.
+    /// `None` if the pod has sent no report, or no quorum has confirmed the identity yet.
     pub ensemble: Option<EnsembleId>,
 }
 
@@ -152,7 +152,7 @@ impl Pod {
     }
 
     /// The pod that this one joins: the `named` one, or else any other that serves, if all of those
-    /// belong to one ensemble. The error says why there is none.
+    /// are known to belong to one ensemble. The error says why there is none.
     pub(super) fn source_among(
         &self,
         mut serving: Vec<ServingPod>,
@@ -163,14 +163,23 @@ impl Pod {
             pod.ordinal != self.ordinal && named.is_none_or(|named| named == name(pod))
         });
 
-        let mut ensembles = serving.iter().filter_map(|pod| pod.ensemble);
-        let first = ensembles.next();
-        if ensembles.any(|other| Some(other) != first) {
-            let describe = |pod: &ServingPod| Some(format!("{} {}", name(pod), pod.ensemble?));
+        let ensembles = Vec::from_iter(serving.iter().map(|pod| pod.ensemble));
+        let doubt = if named.is_none() && ensembles.contains(&None) {
+            Some("not all serving pods have told their ensemble")
+        } else if ensembles.windows(2).any(|pair| pair[0] != pair[1]) {
+            Some("the serving pods belong to different ensembles")
+        } else {
+            None
+        };
+        if let Some(doubt) = doubt {
+            let describe = |pod: &ServingPod| match pod.ensemble {
+                Some(ensemble) => format!("{} {ensemble}", name(pod)),
+                None => format!("{} unknown", name(pod)),
+            };
             return Err(format!(
-                "the serving pods belong to different ensembles: {}. Name a pod that has the right data, as in \
-                 `ensemble.sh join POD`, which shows that pod's data before it asks",
-                Vec::from_iter(serving.iter().filter_map(describe)).join(", ")
+                "{doubt}: {}. Name a pod that has the right data, as in `ensemble.sh join POD`, which shows that \
+                 pod's data before it asks",
+                Vec::from_iter(serving.iter().map(describe)).join(", ")
             ));
         }
 
@@ -295,10 +304,7 @@ mod tests {
             source.map(|pod| pod.ordinal)
         };
 
-        assert_eq!(
-            source(&[Some(0xa), Some(0xb), None, Some(0xb)], None),
-            Ok(1)
-        );
+        assert_eq!(source(&[Some(0xa), Some(0xb), Some(0xb)], None), Ok(1));
         assert!(source(&[Some(0xa)], None).is_err(), "a pod joins itself");
 
         let split = [Some(0xa), Some(0xa), Some(0xb)];
@@ -306,6 +312,12 @@ mod tests {
         assert!(refusal.contains("zk-1 000000000000000a, zk-2 000000000000000b"));
         assert_eq!(source(&split, Some("zk-2")), Ok(2));
         assert!(source(&split, Some("zk-3")).is_err());
+
+        let unknown = [Some(0xa), Some(0xb), None];
+        let refusal = source(&unknown, None).unwrap_err();
+        assert!(refusal.contains("zk-1 000000000000000b, zk-2 unknown"));
+        assert!(source(&[Some(0xa), None, None], None).is_err());
+        assert_eq!(source(&unknown, Some("zk-2")), Ok(2));
     }
 
     #[test]

@@ -333,10 +333,11 @@ impl ChartContainer {
             let PodState::Serving(members) = discovery::ask_server(&host, self.client_port) else {
                 return None;
             };
+            let report = discovery::ask_report(&host, self.client_port);
             Some(ServingPod {
                 ordinal,
                 members,
-                ensemble: discovery::ask_ensemble(&host, self.client_port),
+                ensemble: report.and_then(|report| report.member.ensemble),
             })
         };
         Ok((0..self.size()?).filter_map(ask).collect())
