@@ -63,8 +63,8 @@ tls:
     passwordsSecretTruststoreKey: truststore-password
   quorum:
     <<: *tls
-  # With `client.enabled`, the jobs use TLS, and the servers' certificate. True lets them send the password of `super` and all
-  # data unencrypted.
+  # With `client.enabled`, the jobs and the tools in the pods use TLS, and the servers' certificate. True lets them send the
+  # password of `super` and all data unencrypted.
   plaintextJobs: false
 
 containerPorts: {client: 2181, tls: 3181, follower: 2888, election: 3888, adminServer: 8080, metrics: 9141}
@@ -122,6 +122,7 @@ containerSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 # Asked of the AdminServer, which logs nothing of it. Alive says nothing of a quorum; ready means that clients are served.
+# After a start, a pod is ready only once it has a vote, and the other pods can reach it. A customReadinessProbe skips that.
 # A server answers once it has loaded its data, for which the startup probe allows half an hour.
 startupProbe:
   enabled: true
@@ -147,7 +148,7 @@ customReadinessProbe: {}
 lifecycleHooks: {}            # Without a preStop of yours, a pod serves 5 s more, while the service stops routing to it.
 
 updateStrategy: {type: RollingUpdate}
-# The pause after each pod of a rollout. It must be longer than the DNS cache keeps the old address of a pod.
+# The pause after each pod of a rollout. Make it longer than clients and the DNS cache keep the old address of a pod.
 minReadySeconds: 35
 revisionHistoryLimit: 10
 terminationGracePeriodSeconds: 30

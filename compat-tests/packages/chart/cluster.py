@@ -16,7 +16,7 @@ from typing import Unpack
 
 from harness import conda
 from harness.needs import CGROUP_CONTROLLERS, UNSHARE
-from harness.sandbox import RunOptions
+from harness.sandbox import RunOptions, Sandbox
 from harness.types import Completed, Variables, Word, required
 from harness.waiting import eventually
 from packages.chart.helm import tool
@@ -177,6 +177,21 @@ class Cluster:
         self.sandbox.run(
             [*images, "tag", "--force", imported, *(name if "/" in name else prefix + name for name in names)]
         )
+
+    def add_name_server(self, sandbox: Sandbox) -> list[str]:
+        """Until the sandbox closes, a second CoreDNS gets half of the pods' lookups, as in most clusters.
+
+        Returns the addresses of both name servers.
+        """
+        command = [*self.enter, tool("coredns"), "-conf", self.home / "Corefile", "-dns.port=54"]
+        sandbox.spawn(command, log="coredns")
+        eventually("the second name server", lambda: "CoreDNS-" in (sandbox.path / "coredns.log").read_text())
+
+        rule = "PREROUTING -p udp --dport 53 -m statistic --mode random --probability 0.5 -j REDIRECT --to-ports 54"
+        iptables = [*self.enter, "iptables", "--table=nat"]
+        sandbox.run([*iptables, "--insert", *rule.split()])
+        sandbox.on_close(sandbox.run, [*iptables, "--delete", *rule.split()])
+        return [f"{NODE_ADDRESS}:{port}" for port in (53, 54)]
 
     def kubectl(self, *arguments: Word, **options: Unpack[RunOptions]) -> Completed:
         return self.sandbox.run([*self.enter, "kubectl", *arguments], env=self.environment("default"), **options)

@@ -138,11 +138,14 @@ class Release:
         return self.exec(pod, "zkCli.sh", "ls", path).splitlines()[-1].strip("[]").split(", ")
 
     def install(self, size: int, chart: Path | None = None, **values: Json) -> None:
-        """Installs or upgrades. The values add to those of earlier calls."""
+        self.apply(size, chart, **values)
+        self.wait_size(size)
+
+    def apply(self, size: int, chart: Path | None = None, **values: Json) -> None:
+        """Installs or upgrades, and does not wait. The values add to those of earlier calls."""
         self.values |= values | {"replicaCount": size}
         chart = chart or self.cluster.chart
         self.run("helm", "upgrade", "--install", "zk", chart, "--values=-", input=json.dumps(self.values))
-        self.wait_size(size)
 
     def sync(self, size: int) -> None:
         """As Argo CD: renders the chart without the cluster, runs the pre-upgrade hook, and then applies the rest."""
@@ -200,6 +203,27 @@ class Release:
         """The id of each member's container, by the pod's name."""
         listed = self.get("pods", "{range .items[*]}{.metadata.name}={.status.containerStatuses[*].containerID} {end}")
         return dict(re.findall(r"(zk-\d+)=(\S*)", listed))
+
+    def ready_pods(self) -> list[str]:
+        listed = self.get("pods", "{range .items[*]}{.metadata.name}={.status.containerStatuses[*].ready} {end}")
+        return re.findall(r"(zk-\d+)=true", listed)
+
+    def evict(self, pod: str) -> bool:
+        """Asks for the pod's eviction as `kubectl drain` does. Returns whether the disruption budget has allowed that."""
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+        path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}/eviction"
+        done = self.run("kubectl", "create", f"--raw={path}", "--filename=-", input=eviction, check=False)
+        assert done.returncode == 0 or "disruption budget" in done.stderr, done.stderr
+        return done.returncode == 0
+
+    def host(self, pod: str) -> str:
+        return f"{pod}.zk-headless.{self.namespace}.svc.cluster.local"
+
+    def elections(self) -> list[tuple[int, int]]:
+        """For each time that a member had no leader: the milliseconds, and how many connections the member closed."""
+        logs = "".join(log.read_text() for log in self.logs.iterdir())
+        found = re.findall(r"(\d+) ms without a leader: .* (\d+) connections closed", logs)
+        return [(int(ms), int(closed)) for ms, closed in found]
 
     def conf(self, pod: str) -> str:
         return self.exec(pod, "sh", "-c", "echo conf | nc localhost 2181", check=False)

@@ -34,8 +34,14 @@ def test_only_the_generated_certificate_goes_without_the_check_that_needs_revers
     assert (setting in render(sandbox, {"tls": {"quorum": quorum}})) == (not secret)
 
 
-def test_jobs_get_the_certificate_of_the_servers(sandbox):
+def test_pods_and_jobs_get_the_certificate_of_the_servers(sandbox):
     client = {"enabled": True, "auth": "need", "existingSecret": "own"}
+
+    for plaintext in (False, True):
+        [pods] = documents(
+            render(sandbox, {"tls": {"client": client, "plaintextJobs": plaintext}}), "kind: StatefulSet"
+        )
+        assert ('{name: ENSEMBLE_TLS_PORT, value: "3181"}' in pods) != plaintext
 
     def notes_and_jobs(**tls):
         values = {"backup": {"enabled": True}, "tls": {"client": client, **tls}}

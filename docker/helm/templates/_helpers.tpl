@@ -155,7 +155,7 @@ volumeMounts:
   - {name: tmp, mountPath: /tmp}
   - {name: tmp, mountPath: /bitnami/zookeeper}
   - {name: ensemble, mountPath: /ensemble}
-  {{- if include "jobsUseTls" . }}
+  {{- if include "toolsUseTls" . }}
   - {name: client-tls, mountPath: /certs/client}
   {{- end }}
 {{- end }}
@@ -164,18 +164,18 @@ volumeMounts:
 {{- $name := include "fullname" . -}}
 - {name: tmp, emptyDir: {}}
 - {name: ensemble, configMap: {name: {{ $name }}-ensemble, optional: false}}
-{{- if include "jobsUseTls" . }}
+{{- if include "toolsUseTls" . }}
 - {name: client-tls, secret: {secretName: {{ .Values.tls.client.existingSecret | default (print $name "-client-crt") }}, optional: false}}
 {{- end }}
 {{- end }}
 
-{{- define "jobsUseTls" }}{{ if and .Values.tls.client.enabled (not .Values.tls.plaintextJobs) }}true{{ end }}{{ end }}
+{{- define "toolsUseTls" }}{{ if and .Values.tls.client.enabled (not .Values.tls.plaintextJobs) }}true{{ end }}{{ end }}
 
 {{- define "jobVariables" -}}
 {{ include "variables" . }}
 - {name: ZOO_CONF_DIR, value: /tmp}
 - {name: ZOOCFGDIR, value: /tmp}
-{{- if include "jobsUseTls" . }}
+{{- if include "toolsUseTls" . }}
 - {name: ENSEMBLE_TLS_PORT, value: /ensemble/tls-port}
 {{ include "tlsVariables" (list . "client") }}
 {{- end }}

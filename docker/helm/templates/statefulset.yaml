@@ -123,6 +123,9 @@ spec:
             {{- end }}
             {{- end }}
             - {name: ZOO_TLS_PORT_NUMBER, value: {{ $ports.tls | quote }}}
+            {{- if include "toolsUseTls" . }}
+            - {name: ENSEMBLE_TLS_PORT, value: {{ $ports.tls | quote }}}
+            {{- end }}
             {{- with .Values.extraEnvVars }}{{ include "render" (list $ .) | nindent 12 }}{{ end }}
           {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
           envFrom:
@@ -144,13 +147,18 @@ spec:
             {{- if .Values.metrics.enabled }}
             - {name: metrics, containerPort: {{ $ports.metrics }}}
             {{- end }}
-          {{- range $probe, $path := dict "startupProbe" "/live" "livenessProbe" "/live" "readinessProbe" "/ready" }}
+          {{- range $probe := list "livenessProbe" "readinessProbe" "startupProbe" }}
           {{- with index $.Values (print "custom" (title $probe)) }}
           {{ $probe }}: {{- include "render" (list $ .) | nindent 12 }}
           {{- else }}
           {{- if (index $.Values $probe).enabled }}
           {{ $probe }}: {{- omit (index $.Values $probe) "enabled" "probeCommandTimeout" | toYaml | nindent 12 }}
-            httpGet: {path: {{ $path }}, port: http-admin}
+            {{- if eq $probe "readinessProbe" }}
+            {{- /* The file exists from the start of the container until the other pods can reach this one. */}}
+            exec: {command: [sh, -c, "! cat /tmp/not-ready 2> /dev/null && wget -q -Y off -O - http://127.0.0.1:{{ $ports.adminServer }}/ready"]}
+            {{- else }}
+            httpGet: {path: /live, port: http-admin}
+            {{- end }}
           {{- end }}
           {{- end }}
           {{- end }}

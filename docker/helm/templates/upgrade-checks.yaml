@@ -15,6 +15,14 @@
 {{- $name := include "fullname" . }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $ready := dig "status" "readyReplicas" 0 $running | int }}
+
+{{- /* The added pods could not log in at the old ones to get a vote, and the rollout would wait for the added pods. */}}
+{{- if and $running (include "toolsUseTls" .) (gt (int .Values.replicaCount) (int $running.spec.replicas)) }}
+{{- if not (contains "ZOO_TLS_CLIENT_ENABLE" (toJson $running.spec.template)) }}
+{{- fail "one upgrade cannot both turn on tls.client.enabled and raise replicaCount: upgrade in two steps" }}
+{{- end }}
+{{- end }}
+
 {{- /* A single pod has nobody to reject. If a pod is not ready, the upgrade may be the repair. */}}
 {{- if and (gt $ready 1) (eq $ready (dig "spec" "replicas" 0 $running | int)) }}
 {{- $advice := ", because old and new pods would reject each other: see `ferrokeeper help containers change-the-security-between-members`" }}

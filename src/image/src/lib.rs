@@ -9,6 +9,7 @@
 //! | Which directories hold the data? | `directories` | `entry_point`, `volumes` |
 //! | Which zoo.cfg do the variables ask for? | `zoo_cfg`, `pod::settings` | `entry_point` |
 //! | Does this pod found, join or resume an ensemble, and who leaves? | `pod::members` | `pod` |
+//! | May Kubernetes evict the next pod? | `pod::readiness` | `pod` |
 //!
 //! Corresponds to the entry points of the official image, of Bitnami's and of Confluent's.
 

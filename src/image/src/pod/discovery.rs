@@ -2,6 +2,7 @@
 //! the liveness probe.
 
 use std::io::{self, Read, Write};
+use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const LIVE: &str = "/live";
 const NEW: &str = "new\n";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 4096;
+/// This many lookups miss one of ten name servers about once in a thousand starts.
+const LOOKUPS: usize = 64;
 
 /// Asks the server of a pod. A new pod has no server yet, and is unreachable here.
 pub(super) fn ask_server(host: &str, client_port: u16) -> PodState {
@@ -40,6 +43,14 @@ pub(super) fn ask_server(host: &str, client_port: u16) -> PodState {
 /// Asks the server of a pod for its report, which also makes that server check itself.
 pub(super) fn ask_report(host: &str, client_port: u16) -> Option<Report> {
     Report::from_json(&four_letter::ask((host, client_port), None, Command::Rprt).ok()?)
+}
+
+/// Whether DNS has an address of this pod for the name, however often it is asked. A cluster has
+/// several name servers with a cache each, and a lookup reaches any one of them.
+pub(super) fn is_own_name(host: &str) -> bool {
+    // With the final dot, the name does not match the pod's own line in /etc/hosts.
+    let name = format!("{host}.");
+    (0..LOOKUPS).all(|_| UdpSocket::bind((name.as_str(), 0)).is_ok())
 }
 
 pub(super) fn ask_pod(host: &str, client_port: u16, admin_port: u16) -> PodState {

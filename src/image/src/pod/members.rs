@@ -86,7 +86,7 @@ impl Naming {
 
     /// The pod that a line names, or `None` for a member that the operator has added from
     /// elsewhere.
-    fn pod_of(&self, line: &ServerLine) -> Option<Ordinal> {
+    pub(super) fn pod_of(&self, line: &ServerLine) -> Option<Ordinal> {
         let ordinal = self.ordinal(line.id)?;
         let host = self.host(ordinal);
         line.addresses

@@ -14,15 +14,17 @@
 //! | `ENSEMBLE_PASSWORD` | the password of the user `super`, who changes the members |
 //! | `ENSEMBLE_SEED` | instead of the password: a secret to derive the password from |
 //! | `ENSEMBLE_SETTINGS` | a file with more lines for zoo.cfg, if any |
-//! | `ENSEMBLE_TLS_PORT` | in a job that is to use TLS: a file with the servers' TLS port |
+//! | `ENSEMBLE_TLS_PORT` | if the tools are to use TLS: the servers' TLS port, or in a job a file with that port |
 
 mod certificates;
 mod discovery;
-mod job_tls;
 mod members;
+mod readiness;
 mod settings;
 mod start;
+mod tool_tls;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -56,6 +58,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
 /// It is not on the volume, so the request ends with the pod.
 const RECOVERY_REQUEST: &str = "/tmp/recover";
+/// The chart's readiness probe fails while this file exists, and shows the text. With an image that
+/// does not write the file, the probe only asks `/ready`.
+const NOT_READY: &str = "/tmp/not-ready";
 
 pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
     let chart = ChartContainer::new(variables)?;
@@ -140,8 +145,8 @@ impl ChartContainer {
         Ok(format!("super:{password}"))
     }
 
-    /// Our program, with the logins of the administrator.
-    fn tool(&self) -> Result<Command> {
+    /// The variables for our program, with the SASL logins.
+    fn tool_variables(&self) -> Result<Variables> {
         let mut variables = self.variables().clone();
 
         // A member's start has written the file.
@@ -151,21 +156,27 @@ impl ChartContainer {
         if self.container.jaas_file().is_file() {
             variables.add_flags("JVMFLAGS", &self.container.jaas_flag());
         }
+        Ok(variables)
+    }
 
-        let tls_port = job_tls::port(&variables);
+    /// Our program, as the administrator's client.
+    fn tool(&self) -> Result<Command> {
+        let mut variables = self.tool_variables()?;
+
+        let tls_port = tool_tls::port(&variables);
         if tls_port.is_none() && variables.get("ENSEMBLE_TLS_PORT").is_some() {
             log("the running release names no TLS port, so this job connects without TLS");
         }
 
         if tls_port.is_some() {
-            let flags = job_tls::client_flags(&variables, self.container.conf_dir())?;
-            variables.add_flags("JVMFLAGS", &flags);
+            let flags = tool_tls::client_flags(&variables)?;
+            variables.add_flags("CLIENT_JVMFLAGS", &flags);
+        }
+        if tls_port.is_some() && variables.get("POD_NAME").is_none() {
             variables.set("FERROKEEPER_SERVER", self.servers(self.size()?));
         } else if variables.get("FERROKEEPER_SERVER").is_none() {
-            variables.set(
-                "FERROKEEPER_SERVER",
-                format!("localhost:{}", self.client_port),
-            );
+            let own = format!("localhost:{}", self.tool_port());
+            variables.set("FERROKEEPER_SERVER", own);
         }
         variables.set(
             "FERROKEEPER_AUTH",
@@ -174,15 +185,22 @@ impl ChartContainer {
         Ok(variables.command("ferrokeeper"))
     }
 
+    /// The port at which the tools log in.
+    fn tool_port(&self) -> u16 {
+        tool_tls::port(self.variables()).unwrap_or(self.client_port)
+    }
+
     /// The connect string of the first `count` pods.
     fn servers(&self, count: Ordinal) -> String {
-        let port = job_tls::port(self.variables()).unwrap_or(self.client_port);
+        let port = self.tool_port();
         let addresses = (0..count).map(|ordinal| format!("{}:{port}", self.naming.host(ordinal)));
         Vec::from_iter(addresses).join(",")
     }
 
-    /// Runs beside the server: makes it a voter, and keeps its key stores up to date.
+    /// Runs beside the server: makes the pod a voter and ready, and keeps the key stores up to
+    /// date.
     fn join_and_renew(&self) -> Result<()> {
+        let pod = self.pod()?;
         thread::scope(|scope| {
             for secret in PemSecret::mounted() {
                 scope.spawn(move || {
@@ -194,27 +212,70 @@ impl ChartContainer {
                     }
                 });
             }
-            self.join()
+            self.join(&pod);
+            self.become_ready(&pod)
         })
     }
 
     /// Waits until this pod's server follows, and gives it a vote. A failed attempt logs its
     /// reason, and is repeated.
-    fn join(&self) -> Result<()> {
-        let pod = self.pod()?;
-        let mut add = self.addition(&pod)?;
-
+    fn join(&self, pod: &Pod) {
         loop {
             if let PodState::Serving(members) = discovery::ask_server("localhost", self.client_port)
             {
                 if members.is_voter(pod.id()) {
-                    return Ok(());
+                    return;
                 }
-                if !succeeds(&mut add) {
-                    log("this pod has no vote yet: trying again");
+                // Each attempt reads the certificate, which may have been renewed.
+                match self.addition(pod).map(|mut add| succeeds(&mut add)) {
+                    Ok(true) => {}
+                    Ok(false) => log("this pod has no vote yet: trying again"),
+                    Err(error) => log(format!("this pod has no vote yet: {error:#}")),
                 }
             }
             thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// Waits until the ensemble can rely on this pod, and then lets the readiness probe pass.
+    fn become_ready(&self, pod: &Pod) -> Result<()> {
+        let began = Instant::now();
+        let mut logged = String::new();
+        while let Err(why) = self.check_readiness(pod, began.elapsed()) {
+            if why != logged {
+                log(format!("this pod is not ready, because {why}"));
+                logged = why;
+            }
+            thread::sleep(RETRY_INTERVAL);
+        }
+
+        log("this pod is ready");
+        fs::remove_file(NOT_READY).with_context(|| format!("cannot remove {NOT_READY}"))
+    }
+
+    /// Asks this pod's server and the other voters for their reports, and DNS for this pod's name.
+    fn check_readiness(&self, pod: &Pod, age_max: Duration) -> Result<(), String> {
+        let ask = |host: &str| discovery::ask_report(host, self.client_port);
+        let own = ask("localhost").unwrap_or_default();
+
+        let mut others = BTreeMap::new();
+        if let Some(members) = &own.member.membership {
+            for line in members.servers.values() {
+                if line.id != pod.id()
+                    && members.is_voter(line.id)
+                    && let Some(ordinal) = self.naming.pod_of(line)
+                {
+                    others.insert(line.id, ask(&self.naming.host(ordinal)));
+                }
+            }
+        }
+        readiness::check(&own, &others, age_max)?;
+
+        let host = self.naming.host(pod.ordinal);
+        if others.is_empty() || discovery::is_own_name(&host) {
+            Ok(())
+        } else {
+            Err(format!("a name server does not have its address as {host}"))
         }
     }
 
@@ -320,7 +381,7 @@ impl ChartContainer {
         // A server joins only an ensemble that lists it. The pod gets its vote once it has the
         // data.
         if !source.members.servers.contains_key(&pod.id()) {
-            let server = format!("--server={host}:{}", self.client_port);
+            let server = format!("--server={host}:{}", self.tool_port());
             let is_listed = succeeds(self.addition(&pod)?.args(["--wait=0", &server]));
             ensure!(is_listed, "no recovery was requested");
         }
@@ -351,7 +412,7 @@ impl ChartContainer {
     }
 
     fn recovery(&self, option: &str) -> Result<Command> {
-        let mut command = self.tool()?;
+        let mut command = self.tool_variables()?.command("ferrokeeper");
         command
             .args(["ensemble", "recover", option])
             .arg(self.container.zoo_cfg_file());

@@ -15,7 +15,8 @@ use storage::{Contents, INITIALIZE};
 
 use super::members::{Pod, PodState, Start};
 use super::{
-    ChartContainer, RECOVERY_REQUEST, RETRY_INTERVAL, certificates, discovery, settings, succeeds,
+    ChartContainer, NOT_READY, RECOVERY_REQUEST, RETRY_INTERVAL, certificates, discovery, settings,
+    succeeds,
 };
 use crate::directories::Directories;
 use crate::entry_point::{SERVER_COMMAND, create_dir, execute, write};
@@ -53,6 +54,8 @@ pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
         log("the recovery has failed: starting the server without it");
     }
 
+    let why = "the pod has no vote yet, or not all other pods reach it: see its log\n";
+    write(Path::new(NOT_READY), why)?;
     let background = chart
         .variables()
         .command("ferrokeeper")

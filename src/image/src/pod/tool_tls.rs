@@ -1,6 +1,7 @@
-//! TLS for the chart's jobs, which send the super user's password and receive all data.
+//! TLS for the tools in the chart's pods and jobs, which send the super user's password, and may
+//! receive all data.
 //!
-//! A job mounts the Secret that all servers share, and trusts only the certificate in that Secret.
+//! A tool reads the Secret that all servers share, and trusts only the certificate in that Secret.
 //! So the certificate needs no name of a pod, and the trust store, which is for clients'
 //! certificates, need not have the issuer.
 
@@ -17,17 +18,21 @@ use crate::entry_point::write_secret;
 use crate::log;
 use crate::variables::Variables;
 
-const ADVICE: &str = "see `ferrokeeper help containers a-job-cannot-use-tls`";
+const ADVICE: &str = "see `ferrokeeper help containers a-pod-or-job-cannot-use-tls`";
 
-/// The servers' TLS port, if the job is to use TLS. The port comes from the release that runs,
-/// because a hook already has the values of the next, which may only now turn TLS on.
+/// The servers' TLS port, if the tools are to use TLS. A job reads the port from a file of the
+/// release that runs, because a hook already has the values of the next, which may only now turn
+/// TLS on.
 pub(super) fn port(variables: &Variables) -> Option<u16> {
-    let file = variables.get("ENSEMBLE_TLS_PORT")?;
-    fs::read_to_string(file).ok()?.trim().parse().ok()
+    let port_or_file = variables.get("ENSEMBLE_TLS_PORT")?;
+    let from_file = || fs::read_to_string(port_or_file).ok()?.trim().parse().ok();
+    port_or_file.parse().ok().or_else(from_file)
 }
 
-/// Writes what the client needs into `dir`, and returns the client's flags.
-pub(super) fn client_flags(variables: &Variables, dir: &Path) -> Result<String> {
+/// Writes the files that the client needs, and returns the client's flags.
+pub(super) fn client_flags(variables: &Variables) -> Result<String> {
+    // Not on a member's volume, which outlives the pod.
+    let dir = Path::new("/tmp");
     let store = key_store(variables)?;
     let keys = store::read_keys(&store)
         .with_context(|| format!("cannot read the servers' certificate ({ADVICE})"))?;
@@ -46,6 +51,7 @@ pub(super) fn client_flags(variables: &Variables, dir: &Path) -> Result<String> 
         "client.secure=true".to_owned(),
         "ssl.hostnameVerification=false".to_owned(),
         format!("ssl.trustStore.location={}", trusted.display()),
+        "ssl.trustStore.type=PEM".to_owned(),
     ];
 
     // Presents the servers' certificate as the client's, except with `want`. That mode admits a
