@@ -16,7 +16,7 @@ from harness.project import FERROKEEPER
 from harness.sandbox import Crashed, Sandbox
 from harness.server import ferrokeeper
 from harness.waiting import eventually
-from operations.handbook.pages import HANDBOOK
+from operations.handbook.pages import HANDBOOK, blocks
 from packages.chart.cluster import NODE_ADDRESS, Cluster
 from packages.chart.helm import package, render
 from packages.chart.release import CLUSTER_PATIENCE, HISTORY_CHANGED, REGISTRY, Release, Witness, wait_until
@@ -245,6 +245,17 @@ def test_pods_are_ready_beside_one_that_is_down_and_after_a_restart_of_all(relea
     release.kubectl("delete", "pods", "--all")
     wait_until("three ready pods", lambda: len(release.ready_pods()) == 3)
     assert release.children("zk-2", "/") == ["kept", "zookeeper"]
+
+
+def test_connect_string_of_the_solr_cloud_reaches_every_pod(release):
+    """Neither Solr nor its operator runs here. Solr's status page sends these commands."""
+    [example] = [block for block in blocks(HANDBOOK / "containers.md") if "kind: SolrCloud" in block.code]
+    servers = re.search(r"internalConnectionString: (\S+)", example.code)[1].split(",")
+    release.install(3)
+    assert len(set(servers)) == 3
+    for server in servers:
+        ask = lambda word: release.exec("zk-0", "sh", "-c", f"echo {word} | nc {server.replace(':', ' ')}")
+        assert ask("ruok") == "imok" and "zk_server_state" in ask("mntr") and "clientPort=2181" in ask("conf")
 
 
 def test_upgrade_from_the_previous_release_and_rollback(sandbox, cluster, docker, release):
