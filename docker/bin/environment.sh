@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Finds the program and the configuration directory `conf`, and sources the files that ZooKeeper's scripts source there.
-# zkServer.sh and zkCli.sh source this file, after setting `bin` to their own directory.
+# zkServer.sh, zkCli.sh and zkCleanup.sh source this file, after setting `bin` to their own directory.
 [ ! -x "${bin:?}/ferrokeeper" ] || : "${FERROKEEPER:=$bin/ferrokeeper}"
 : "${FERROKEEPER:=ferrokeeper}"
 # An unpacked archive has conf and logs beside bin.
@@ -17,3 +17,9 @@ done
 export JVMFLAGS SERVER_JVMFLAGS CLIENT_JVMFLAGS
 # Health checks call these scripts to ask the local server, so ignore the variables that point the tools elsewhere.
 unset FERROKEEPER_SERVER FERROKEEPER_AUTH FERROKEEPER_CACERT FERROKEEPER_CERT FERROKEEPER_KEY
+
+# Prints a key's value in the zoo.cfg that the caller has named in `file`. As in the server, the last line counts.
+value() {
+  [ -f "$file" ] || return 0
+  sed -n "s/^[[:space:]]*$1[[:space:]]*[=:][[:space:]]*//p" "$file" | tail -n 1 | sed 's/[[:space:]]*$//'
+}

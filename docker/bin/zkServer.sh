@@ -26,20 +26,16 @@ case ${1:-} in
 esac
 [ -z "${ZOO_DATADIR_AUTOCREATE_DISABLE:-}" ] || JVMFLAGS="-Dzookeeper.datadir.autocreate=false ${JVMFLAGS:-}"
 
-# Prints a key's value in zoo.cfg. As in the server, the last line counts.
-value() {
-  [ -f "$file" ] || return 0
-  sed -n "s/^[[:space:]]*$1[[:space:]]*[=:][[:space:]]*//p" "${2:-$file}" | tail -n 1 | sed 's/[[:space:]]*$//'
-}
-
 pid_file() {
   echo "${ZOOPIDFILE:-$(value dataDir)/zookeeper_server.pid}"
 }
 
-# Tests whether the PID file names a running server. After a crash, another process may have got that PID.
+# Tests whether the PID file names a running server. After a crash, another process may have got that PID. A server that
+# ZooKeeper's own script has started is called `java`, and has a main class of ZooKeeper's on its command line.
 running() {
   pid=$(cat "$(pid_file)" 2> /dev/null) && [ -n "$pid" ] &&
-    tr '\0' ' ' 2> /dev/null < "/proc/$pid/cmdline" | grep -qF "${FERROKEEPER##*/} server "
+    tr '\0' ' ' 2> /dev/null < "/proc/$pid/cmdline" |
+    grep -qF -e "${FERROKEEPER##*/} server " -e "ferrokeeper server " -e " org.apache.zookeeper.server."
 }
 
 # Tests whether the server has exited. A zombie counts, because the first process of a container may never reap it.
@@ -77,10 +73,12 @@ stop() {
     echo "no zookeeper to stop (could not find file $(pid_file))"
     return
   fi
-  if running; then
-    kill "$pid"
-    until has_ended; do sleep 0.2; done
+  if ! running; then
+    echo "no zookeeper to stop (the file $(pid_file) names no running server)"
+    return
   fi
+  kill "$pid" || { echo "FAILED TO STOP"; exit 1; }
+  until has_ended; do sleep 0.2; done
   rm -f "$(pid_file)"
   echo STOPPED
 }

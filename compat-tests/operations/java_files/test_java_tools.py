@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from harness import java
+from harness.project import FERROKEEPER, ROOT
 from operations.java_files.files import (
     REBUILT,
     chop_log,
@@ -28,17 +29,7 @@ def server(sandbox):
     return sandbox.server({"dataLogDir": sandbox.directory("logs")}, "ferrokeeper", admin=True)
 
 
-@pytest.mark.zkserver_script
-@pytest.mark.parametrize("jvm", ["real", "stand-in"])
-def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
-    names = [f"n{number}" for number in range(5)]
-    for name in names:
-        create(server, name)
-        take_snapshot(server)
-    create(server, "last")
-    old_snapshots, old_logs = snapshots(server), logs(server)
-    assert (len(old_snapshots), len(old_logs)) == (6, 6)
-
+def run_apaches_zkcleanup(sandbox, server, jvm):
     scripts = sandbox.directory("scripts")
     # Debian's zkEnv.sh would override the variables.
     (scripts / "zkEnv.sh").touch()
@@ -50,6 +41,24 @@ def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
         "ZOOCFG": server.config,
     }
     sandbox.run([script, "-n", "3"], env=variables)
+
+
+@pytest.mark.zkserver_script
+@pytest.mark.parametrize("jvm", ["real", "stand-in", "our-script"])
+def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
+    names = [f"n{number}" for number in range(5)]
+    for name in names:
+        create(server, name)
+        take_snapshot(server)
+    create(server, "last")
+    old_snapshots, old_logs = snapshots(server), logs(server)
+    assert (len(old_snapshots), len(old_logs)) == (6, 6)
+
+    if jvm == "our-script":
+        script = [ROOT / "docker/bin/zkCleanup.sh", "--config", server.config.parent]
+        sandbox.run([*script, "-n", "3"], env={"FERROKEEPER": FERROKEEPER})
+    else:
+        run_apaches_zkcleanup(sandbox, server, jvm)
     # The last log that begins before the oldest snapshot stays.
     assert (snapshots(server), logs(server)) == (old_snapshots[3:], old_logs[2:])
 
