@@ -3,13 +3,14 @@
 #
 #   docker build --file docker/Dockerfile --tag ferrokeeper .
 #
-# The stage `packages` is no image. It has the archive and the Debian package:
+# The stage `packages` is no image. It has the archive, the Debian package and the RPM:
 #
 #   docker build --file docker/Dockerfile --target packages --output target/packages .
 
 # This line also pins the compiler of the workflows, and so that of a release.
 ARG BUILDER=rust:1.100.1-slim-bookworm
 ARG MICROMAMBA=mambaorg/micromamba:2
+ARG GOLANG=golang:1.27
 FROM $BUILDER AS tools
 RUN apt-get update && \
     apt-get install --yes --no-install-recommends busybox-static clang curl g++ libclang-dev libgssapi-krb5-2 python3 rsync
@@ -29,16 +30,18 @@ RUN --mount=type=bind,target=/context \
     bash docker/assemble "$CARGO_TARGET_DIR/release/ferrokeeper" /image
 
 FROM $MICROMAMBA AS micromamba
+FROM $GOLANG AS golang
 
 # The training for profile-guided optimisation would double the time. A checkout on Windows has no executable bits.
 FROM tools AS packager
 RUN --mount=type=bind,target=/context \
     --mount=type=bind,from=micromamba,source=/bin/micromamba,target=/usr/local/bin/micromamba \
+    --mount=type=bind,from=golang,source=/usr/local/go,target=/usr/local/go \
     --mount=type=cache,id=ferrokeeper-crates,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,id=ferrokeeper-build,target=/build,sharing=locked \
     rsync --recursive --checksum --delete --exclude=/target /context/ . && \
-    chmod +x docker/compile docker/debian/build docker/notices docker/release docker/sysroot && \
-    CARGO_TARGET_DIR="target/$(uname -m)" docker/release --no-image --no-training /packages
+    chmod +x docker/compile docker/notices docker/package/build docker/release docker/sysroot && \
+    PATH=$PATH:/usr/local/go/bin CARGO_TARGET_DIR="target/$(uname -m)" docker/release --no-image --no-training /packages
 
 FROM scratch AS packages
 COPY --from=packager /packages /

@@ -47,8 +47,48 @@ jobs:
       - run: curl --fail --location --output /dev/null http://127.0.0.1:8080/
       - run: docker build -f docker/Dockerfile --target packages --output target/packages .
       - run: sudo apt-get install ./target/packages/ferrokeeper_*.deb && ferrokeeper --version
+      - uses: actions/upload-artifact@v7
+        with:
+          name: rpm-${{ matrix.runner }}
+          path: target/packages/*.rpm
       - if: failure()
         run: docker compose -f docker/compose.yaml logs
+  # The tests install the RPM on Debian. This job installs it on a rebuild of RHEL, with systemd but without SELinux.
+  almalinux:
+    needs: compose
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          name: rpm-${{ matrix.runner }}
+      - run: docker run --detach --name alma --privileged --volume "$PWD:/packages:ro" almalinux/9-init
+      - name: Install, serve, back up, reinstall and remove
+        timeout-minutes: 20
+        run: |
+          docker exec --interactive alma tee /steps << 'END'
+          until systemctl start basic.target; do sleep 1; done
+          dnf install -y /packages/*.rpm
+          rpm --verify ferrokeeper
+          test "$(systemctl is-active ferrokeeper)" = inactive
+          systemctl enable --now ferrokeeper
+          ferrokeeper create /hello world
+          echo BACKUP_OPTIONS=/etc/ferrokeeper/zoo.cfg >> /etc/default/ferrokeeper-backup
+          systemctl start ferrokeeper-backup
+          /usr/share/ferrokeeper/bin/zkCleanup.sh --config /etc/ferrokeeper -n 3
+          dnf reinstall -y /packages/*.rpm
+          grep ^BACKUP_OPTIONS /etc/default/ferrokeeper-backup
+          test "$(ferrokeeper get /hello)" = world
+          dnf remove -y ferrokeeper
+          test "$(systemctl is-active ferrokeeper)" = inactive
+          ls /var/lib/ferrokeeper/version-2/log.*
+          END
+          docker exec alma bash -ex /steps
+      - if: failure()
+        run: docker exec alma journalctl --no-pager
   explore:
     needs: rust
     runs-on: ubuntu-24.04

@@ -60,6 +60,7 @@ CGROUP_CONTROLLERS = ("cpu", "cpuacct", "cpuset", "memory", "devices", "freezer"
 HUGE_PAGES_MODE = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 ROOT = Requirement("root", lambda: os.getuid() == 0)
+GO = version("Go", "1.27", "go env GOVERSION")
 X86_64 = succeeds("an x86-64 machine", '[ "$(uname -m)" = x86_64 ]')
 
 NEEDS = {
@@ -78,7 +79,7 @@ NEEDS = {
     "strace": [program("strace", "strace")],
     "tcpdump": [program("tcpdump", "tcpdump"), ROOT],
     "shellcheck": [program("shellcheck", "shellcheck")],
-    "go": [version("Go", "1.27", "go env GOVERSION")],
+    "go": [GO],
     "node": [version("Node.js", "26", "node --version"), program("npm")],
     "c_client": [file("/usr/include/zookeeper/zookeeper.h", "libzookeeper-mt-dev")],
     "libssl": [file("/usr/include/openssl/ssl.h", "libssl-dev")],
@@ -160,7 +161,10 @@ NEEDS = {
         ),
     ],
     "debootstrap": [ROOT, program("debootstrap", "debootstrap")],
+    "rpm": [program("rpmbuild", "rpm"), program("dnf", "dnf")],
+    "sudo": [ROOT, program("sudo", "sudo")],
     "dist": [
+        GO,
         program("clang++", "clang", "libclang-dev"),
         program("micromamba"),
     ],

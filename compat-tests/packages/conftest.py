@@ -6,18 +6,29 @@ from pathlib import Path
 import pytest
 
 from harness import java
-from harness.project import FERROKEEPER, ROOT, TESTS
+from harness.project import TESTS
 from harness.sandbox import Sandbox
+from packages import kinds
 from packages.docker import Docker, running_engine
 
 
 @pytest.fixture(scope="session")
-def package() -> Iterator[Path]:
-    """The Debian package. Its tests are in `xdist_group("debian")`."""
-    with Sandbox("package") as sandbox:
-        sandbox.run([ROOT / "docker/debian/build", sandbox.path], env={"FERROKEEPER": FERROKEEPER})
-        [file] = sandbox.path.glob("ferrokeeper_*.deb")
-        yield file
+def packages() -> Iterator[kinds.Build]:
+    """The Debian package, the RPM and the archive. Their tests are marked `go`, and in `xdist_group("debian")`."""
+    with Sandbox("packages") as sandbox:
+        yield kinds.build(sandbox)
+
+
+@pytest.fixture(scope="session")
+def older_packages() -> Iterator[kinds.Build]:
+    with Sandbox("older-packages") as sandbox:
+        yield kinds.build_older(sandbox)
+
+
+@pytest.fixture(scope="session")
+def package(packages: kinds.Build) -> Path:
+    """The Debian package."""
+    return packages.file("deb")
 
 
 @pytest.fixture(scope="session")

@@ -23,16 +23,22 @@ exec chroot root sh -c 'echo mounted; exec sleep infinity'
 
 
 class System:
-    """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox."""
+    """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox.
 
-    def __init__(self, sandbox: Sandbox) -> None:
+    An isolated system also has its own network, and its own processes, which all end with the sandbox.
+    """
+
+    def __init__(self, sandbox: Sandbox, is_isolated: bool = False) -> None:
         self.sandbox = sandbox
-        command = ["unshare", "--mount", "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
+        namespaces = ["--mount", "--net", "--pid"] if is_isolated else ["--mount"]
+        fork = ["--fork", "--kill-child"] if is_isolated else []
+        command = ["unshare", *namespaces, *fork, "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
         holder = sandbox.spawn(command, stdout=subprocess.PIPE)
         with required(holder.stdout) as output:
             assert output.readline() == b"mounted\n", sandbox.log_tails()
-        self.root = Path(f"/proc/{holder.pid}/root")
-        self.enter = ["nsenter", f"--target={holder.pid}", "--mount", "--root", "--wd"]
+        self.pid = int(sandbox.run(["pgrep", "--parent", holder.pid]).stdout) if is_isolated else holder.pid
+        self.root = Path(f"/proc/{self.pid}/root")
+        self.enter = ["nsenter", f"--target={self.pid}", *namespaces, "--root", "--wd"]
 
     def path(self, name: str) -> Path:
         return self.root / name.lstrip("/")

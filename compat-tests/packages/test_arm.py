@@ -13,6 +13,7 @@ pytestmark = [
     pytest.mark.release,
     pytest.mark.aarch64,
     pytest.mark.micromamba,
+    pytest.mark.go,
     pytest.mark.java,
     pytest.mark.openssl,
     pytest.mark.xdist_group("aarch64"),
@@ -29,6 +30,7 @@ def emulated(module_sandbox):
     variables = {"CARGO_TARGET_DIR": TARGET / "aarch64", "CARGO_BUILD_BUILD_DIR": TARGET / "aarch64"}
     sandbox.run([ROOT / "docker/release", "--target", "aarch64", sandbox.path], env=variables, patience=None)
     [archive] = sandbox.path.glob("*.tar.gz")
+    assert len([*sandbox.path.glob("*.aarch64.rpm"), *sandbox.path.glob("*_arm64.deb")]) == 2
     home = sandbox.directory("archive")
     sandbox.run(["tar", "--extract", "--file", archive, "--strip-components=1", "--directory", home])
     script = sandbox.path / "ferrokeeper"

@@ -9,12 +9,12 @@ import signal
 import pytest
 
 from harness.ports import free_port
-from harness.server import four_letter
+from harness.server import MAIN_CLASS, four_letter
 from harness.waiting import eventually
 from packages.installed import InstalledServer, assert_reads_its_write
 from packages.system import System
 
-pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("debian")]
+pytestmark = [pytest.mark.extended, pytest.mark.go, pytest.mark.xdist_group("debian")]
 
 CONFIG = "/etc/ferrokeeper/zoo.cfg"
 UNIT = "/lib/systemd/system/ferrokeeper.service"
@@ -49,6 +49,8 @@ def test_contents(sandbox, package):
         "./usr/share/doc/ferrokeeper/NOTICES.txt",
         "./usr/share/doc/ferrokeeper/sbom.cdx.json",
         "./usr/share/ferrokeeper/alerts.yml",
+        "./usr/share/ferrokeeper/dashboard.json",
+        "./usr/share/ferrokeeper/bin/zkCleanup.sh",
         "./usr/share/man/man1/ferrokeeper.1.gz",
         "./usr/share/man/man1/ferrokeeper-backup.1.gz",
         "./usr/share/zsh/vendor-completions/_ferrokeeper",
@@ -196,10 +198,36 @@ def test_zkserver_stop_ignores_a_stale_pid_file(sandbox, system):
     """After a crash, the pid in the file may belong to any process."""
     other = sandbox.spawn(["sleep", "infinity"])
     system.path("/var/lib/ferrokeeper/zookeeper_server.pid").write_text(f"{other.pid}\n")
-    system.run(ZK_SERVER, "stop", CONFIG)
+    assert "no zookeeper to stop" in system.output(ZK_SERVER, "stop", CONFIG)
     # The exit status shows which signal came first: a SIGTERM from the script, or this one.
     other.kill()
     assert other.wait() == -signal.SIGKILL
+
+
+def start_by_hand(system, directory, *command):
+    """Starts a server with this command, and writes its pid file. Returns the process and the client port."""
+    port = write_config_directory(system, directory)
+    server = system.sandbox.spawn([*system.enter, *command, f"{directory}/own.cfg"], log="server")
+    system.path(f"{directory}/run").mkdir()
+    system.path(f"{directory}/run/pid").write_text(str(server.pid))
+    wait_serving(port)
+    return server, port
+
+
+@pytest.mark.root
+def test_zkserver_stops_a_server_that_runs_as_java(system):
+    server, _ = start_by_hand(system, "/java", "/usr/lib/ferrokeeper/bin/java", "-cp", "zookeeper.jar", MAIN_CLASS)
+    assert "already running" in system.run(ZK_SERVER, "--config", "/java", "start", check=False).stdout
+    assert system.output(ZK_SERVER, "--config", "/java", "stop").endswith("STOPPED")
+    assert server.poll() == 0
+
+
+@pytest.mark.root
+def test_zkserver_stop_fails_for_the_server_of_another_user(system):
+    _, port = start_by_hand(system, "/foreign", "/usr/bin/ferrokeeper", "server")
+    done = system.run("setpriv", "--reuid=nobody", ZK_SERVER, "--config", "/foreign", "stop", check=False)
+    assert (done.returncode, done.stdout) == (1, "Stopping zookeeper ... FAILED TO STOP\n")
+    wait_serving(port)
 
 
 @pytest.mark.root

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import conda
 from harness.ports import free_port
 from harness.preload import panicking
 from harness.project import ROOT, TARGET
@@ -60,8 +61,16 @@ def root(sandbox, release):
     """A root directory with only the C library against which the release was linked."""
     root = sandbox.directory("root")
     pinned = sandbox.run([ROOT / "docker/sysroot", platform.machine()], env={"CARGO_TARGET_DIR": TARGET}).stdout.strip()
-    sandbox.run(["cp", "--recursive", "--dereference", *Path(pinned).glob("*/sysroot/lib*"), root])
+    copy_c_library(sandbox, Path(pinned), root)
     return root
+
+
+def copy_c_library(sandbox, prefix, root):
+    sandbox.run(["cp", "--recursive", "--dereference", *prefix.glob("*/sysroot/lib*"), root])
+
+
+def unpack_rpm(sandbox, release, root):
+    sandbox.run(["sh", "-c", 'rpm2archive - < "$0" | tar -xz', release.file("ferrokeeper-*.rpm")], cwd=root)
 
 
 def unpack_archive(sandbox, release, root):
@@ -93,11 +102,12 @@ def assert_serves(sandbox, root, program, config):
 @pytest.mark.docker
 @pytest.mark.dist
 @pytest.mark.openssl
+@pytest.mark.rpm
 @pytest.mark.xdist_group("docker")
 class TestRelease:
     def test_checksums(self, sandbox, release):
         has_profile_data = platform.machine() == "x86_64"
-        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 4 + has_profile_data
+        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 5 + has_profile_data
         sandbox.run(["sha256sum", "--check", "SHA256SUMS"], cwd=release.directory)
 
     @pytest.mark.root
@@ -116,6 +126,8 @@ class TestRelease:
         sandbox.run(["dpkg-deb", "--extract", release.file("ferrokeeper_*.deb"), root])
         sandbox.run(["cmp", root / "bin/ferrokeeper", root / "usr/bin/ferrokeeper"])
         program = (root / "bin/ferrokeeper").read_bytes()
+        unpack_rpm(sandbox, release, rpm := sandbox.directory("rpm"))
+        sandbox.run(["cmp", root / "bin/ferrokeeper", rpm / "usr/bin/ferrokeeper"])
         docker("load", "--quiet", "--input", release.file("ferrokeeper-*-image-*.tar.gz"))
         options = ["--rm", "--network=none", "--entrypoint=sha256sum"]
         assert docker("run", *options, release.image, "/usr/bin/ferrokeeper").split()[0] == sha256(program).hexdigest()
@@ -166,6 +178,18 @@ class TestRelease:
     @pytest.mark.root
     def test_debian_package_serves(self, sandbox, release, root):
         sandbox.run(["dpkg-deb", "--extract", release.file("ferrokeeper_*.deb"), root])
+        assert_has_notices(root / "usr/share/doc/ferrokeeper")
+        assert_serves(sandbox, root, "/usr/bin/ferrokeeper", "etc/ferrokeeper/zoo.cfg")
+
+    @pytest.mark.root
+    @pytest.mark.parametrize("glibc", ["2.28", "2.34"], ids=["rhel8", "rhel9"])
+    def test_rpm_serves(self, sandbox, release, glibc):
+        """conda-forge takes these C libraries from AlmaLinux."""
+        root = sandbox.directory("root")
+        package = {"x86_64": "sysroot_linux-64", "aarch64": "sysroot_linux-aarch64"}[platform.machine()]
+        copy_c_library(sandbox, conda.programs(f"glibc-{glibc}", f"{package}={glibc}").parent, root)
+        assert f"version {glibc}" in sandbox.run(["chroot", root, "/lib64/libc.so.6"]).stdout
+        unpack_rpm(sandbox, release, root)
         assert_has_notices(root / "usr/share/doc/ferrokeeper")
         assert_serves(sandbox, root, "/usr/bin/ferrokeeper", "etc/ferrokeeper/zoo.cfg")
 

@@ -24,7 +24,7 @@ from harness.session import Session, check
 from harness.waiting import eventually
 from packages.system import System
 
-pytestmark = [pytest.mark.root, pytest.mark.zkserver_script, pytest.mark.xdist_group("debian")]
+pytestmark = [pytest.mark.root, pytest.mark.go, pytest.mark.zkserver_script, pytest.mark.xdist_group("debian")]
 
 THE_LINE = "JAVA=/usr/lib/ferrokeeper/bin/java\n"
 ENVIRONMENT = "/etc/zookeeper/conf_example/environment"

@@ -11,7 +11,7 @@ from harness.types import StrPath, required
 
 KERNEL_PACKAGE = "linux-image-cloud-amd64"
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "xfs")
-DEBIAN_PACKAGES = ("systemd-sysv", "udev", "adduser")
+DEBIAN_PACKAGES = ("systemd-sysv", "udev", "sudo", "dnf", "rpm")
 
 
 def run(*command: StrPath, **options: Any) -> str:
@@ -43,13 +43,13 @@ def kernel_files() -> Path:
     return cached("guest-kernel", (KERNEL_PACKAGE, MODULES), download)
 
 
-def initramfs(directory: Path, package: Path | None = None) -> Path:
-    """Builds an initramfs with this Debian package, or else with the program under test and its libraries."""
+def initramfs(directory: Path, packages: Path | None = None) -> Path:
+    """Builds an initramfs with this directory of packages, or else with the program under test and its libraries."""
     root, archive = directory / "root", directory / "initramfs"
     shutil.copytree(kernel_files() / "root", root)
     shutil.copy(Path(__file__).with_name("init"), root)
-    if package:
-        shutil.copy(package, root / "ferrokeeper.deb")
+    if packages:
+        shutil.copytree(packages, root / "packages")
     else:
         run("strip", "--strip-debug", "-o", root / "bin/ferrokeeper", FERROKEEPER)
         run("cp", "--dereference", "--parents", *re.findall(r"\s(/\S+)", run("ldd", FERROKEEPER)), root)
@@ -59,7 +59,7 @@ def initramfs(directory: Path, package: Path | None = None) -> Path:
 
 
 def debian() -> Path:
-    """A disk image of Debian 12 with systemd."""
+    """A disk image of Debian 12 with systemd, and with RHEL's package manager beside its own."""
 
     def install(directory: Path) -> None:
         root = directory / "root"

@@ -1,5 +1,9 @@
-"""The Debian package under a real systemd, with the data on a volume of its own."""
+"""Each kind of installation under a real systemd, with the data on a volume of its own.
 
+The commands that install, upgrade and remove are those of the handbook.
+"""
+
+import shutil
 import signal
 
 import pytest
@@ -7,13 +11,15 @@ import pytest
 from ensemble.vms import images
 from ensemble.vms.guest import EMULATION_PATIENCE, Guest
 from ensemble.vms.members import DATA, GuestEnsemble
-from harness.project import FERROKEEPER, ROOT
 from harness.waiting import eventually
+from packages.kinds import KINDS, base_system, build, build_older, commands
 
 pytestmark = [
     pytest.mark.release,
     pytest.mark.vms,
     pytest.mark.debootstrap,
+    pytest.mark.go,
+    pytest.mark.rpm,
     pytest.mark.xdist_group("vms"),
     pytest.mark.timeout(1800),
 ]
@@ -28,21 +34,36 @@ def debian():
 
 
 @pytest.fixture(scope="module")
-def initramfs(module_sandbox):
-    module_sandbox.run([ROOT / "docker/debian/build", module_sandbox.path], env={"FERROKEEPER": FERROKEEPER})
-    [package] = module_sandbox.path.glob("ferrokeeper_*.deb")
-    return images.initramfs(module_sandbox.path, package)
+def builds(module_sandbox):
+    return {"old": build_older(module_sandbox), "new": build(module_sandbox)}
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def kind(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def initramfs(module_sandbox, builds, kind):
+    packages = module_sandbox.directory("guest-packages")
+    shutil.copy(base_system(module_sandbox), packages / "base.rpm")
+    for name, each in builds.items():
+        (packages / name).mkdir()
+        shutil.copy(each.file(kind), packages / name)
+    return images.initramfs(module_sandbox.directory("initramfs"), packages)
 
 
 @pytest.fixture
-def server(network, sandbox, debian, initramfs):
+def server(network, sandbox, debian, initramfs, kind):
     """A standalone server that systemd has started, with the znode /kept. The volume was mounted by hand."""
     guest = Guest(sandbox, 1, initramfs, "ext4", debian)
     [server] = GuestEnsemble(sandbox, [guest])
     guest.power_on()
     guest.wait_booted()
-    guest.run(f"dpkg --install /ferrokeeper.deb; mount {VOLUME} {DATA}")
-    assert unit(server, "ActiveState") == "inactive"
+    if kind == "rpm":
+        guest.run("sudo rpm --install /packages/base.rpm")
+    guest.run(f"cd /packages/new\n{commands(f'install-on-one-machine {kind}')}\nmount {VOLUME} {DATA}")
+    assert (unit(server, "ActiveState"), unit(server, "UnitFileState")) == ("inactive", "disabled")
     server.configure()
     guest.run("systemctl enable --now ferrokeeper")
     # No retry: the unit is active only once the port is open.
@@ -50,16 +71,19 @@ def server(network, sandbox, debian, initramfs):
     return server
 
 
-def test_package_under_systemd(server):
+def test_package_under_systemd(server, builds, kind):
     """The steps share a guest, because Debian boots slowly in an emulator."""
     back_up(server)
     reload(server)
     crash(server)
-    upgrade(server)
-    mount_late_by_script(server, {"datadir.autocreate": "false"}, EXIT_NO_DATA_DIRECTORY)
-    boot_before_the_volume_in_fstab(server)
-    mount_late_by_script(server, {"standaloneEnabled": "false"}, EXIT_BAD_CONFIGURATION)
-    purge(server)
+    for name in ("old", "new"):
+        change_version(server, kind, name, builds[name].program)
+    # The unit is the same in all kinds.
+    if kind == "deb":
+        mount_late_by_script(server, {"datadir.autocreate": "false"}, EXIT_NO_DATA_DIRECTORY)
+        boot_before_the_volume_in_fstab(server)
+        mount_late_by_script(server, {"standaloneEnabled": "false"}, EXIT_BAD_CONFIGURATION)
+    uninstall(server, kind)
 
 
 def back_up(server):
@@ -85,11 +109,17 @@ def crash(server):
     assert_serves_its_data(server)
 
 
-def upgrade(server):
-    before = unit(server, "MainPID")
-    server.guest.run("dpkg --install /ferrokeeper.deb")
+def change_version(server, kind, name, program):
+    """The service restarts with the other program, and the timer stays enabled."""
+    guest, local_ssh = server.guest, 'ssh() { sh -c "$2"; }'
+    guest.run(f"cd /packages/{name}\n{local_ssh}\n{commands(f'set-up-an-ensemble {kind}')}\ninstall_on here $file")
     assert_serves_its_data(server)
-    assert unit(server, "MainPID") != before
+    # The two programs differ in their size.
+    assert (
+        int(guest.run(f"stat --dereference --format=%s /proc/{unit(server, 'MainPID')}/exe")) == program.stat().st_size
+    )
+    assert guest.run("systemctl is-enabled ferrokeeper ferrokeeper-backup.timer").split() == ["enabled"] * 2
+    assert unit(server, "NeedDaemonReload") == "no"
 
 
 def mount_late_by_script(server, settings, exit_code):
@@ -122,8 +152,12 @@ def boot_before_the_volume_in_fstab(server):
     guest.run("rm /etc/fstab; systemctl daemon-reload")
 
 
-def purge(server):
-    server.guest.run(f"dpkg --purge ferrokeeper; ls {DATA}/version-2/log.*; journalctl --sync")
+def uninstall(server, kind):
+    server.guest.run(commands(f"uninstall {kind}"))
+    if kind == "deb":
+        server.guest.run("dpkg --purge ferrokeeper")
+    server.guest.run(f"ls {DATA}/version-2/log.* /var/lib/ferrokeeper-backup/data/*; journalctl --sync")
+    assert not server.guest.run("find /etc/systemd -name 'ferrokeeper*'")
     assert server.four_letter("ruok") is None
     assert "ferrokeeper" not in server.guest.run("systemctl list-timers --no-legend")
 

@@ -128,6 +128,7 @@ def test_another_image_is_never_built(machine):
 
 @pytest.mark.release
 @pytest.mark.debootstrap
+@pytest.mark.go
 @pytest.mark.timeout(HANGS_AFTER_S)
 def test_build_from_the_sources(machine, record_property):
     machine.run([TESTS / "packages/containers/rust-image", "stand-in", debian(), preload_library("cores")])
@@ -155,6 +156,7 @@ def test_build_from_the_sources(machine, record_property):
 
 @pytest.mark.release
 @pytest.mark.debootstrap
+@pytest.mark.go
 @pytest.mark.timeout(HANGS_AFTER_S)
 def test_packages_from_one_command(machine, record_property):
     """The stand-ins have the names of the official images, so the handbook's command runs as it is."""
@@ -163,14 +165,15 @@ def test_packages_from_one_command(machine, record_property):
     root = machine.sandbox.directory("micromamba")
     machine.shell(f'install -D "$(command -v micromamba)" {root}/bin/micromamba')
     machine.shell(f"tar --create --directory {root} bin | docker import - {images['MICROMAMBA']}")
+    machine.shell(f'mkdir -p {root}/usr/local; cp --recursive --dereference "$(go env GOROOT)" {root}/usr/local/go')
+    machine.shell(f"tar --create --directory {root} usr | docker import - {images['GOLANG']}")
 
-    install = [block.code for block in blocks(HANDBOOK / "operations.md") if block.section == "install"]
-    [command] = [code for code in install if "--target packages" in code]
+    [command] = [block.code for block in blocks(HANDBOOK / "install.md") if block.section == "build-the-packages"]
     _, peak_mib = with_peak_memory(machine, command)
     record_property("packages_build_mib", peak_mib)
 
     packages = machine.clone / "target/packages"
-    assert sorted(file.suffix for file in packages.iterdir()) == ["", ".deb", ".gz"]
+    assert sorted(file.suffix for file in packages.iterdir()) == ["", ".deb", ".gz", ".rpm"]
     machine.shell(f"cd {packages}; sha256sum --check SHA256SUMS; tar -xf *.tar.gz; dpkg-deb --extract *.deb deb")
     [program] = packages.glob("*/bin/ferrokeeper")
     assert program.read_bytes() == (packages / "deb/usr/bin/ferrokeeper").read_bytes()
