@@ -12,10 +12,10 @@ set_up() {
   "set_up_$kind"
   [ "$kind" = open ] || cli zk1 create /public readable
   is_set_up=true
-  expect_secured_after "operations set-up-an-ensemble"
+  expect_secured_after "install set-up-an-ensemble"
 }
 
-set_up_open() { follow operations set-up-an-ensemble; }
+set_up_open() { follow install set-up-an-ensemble; }
 
 set_up_secured() {
   set_up_open

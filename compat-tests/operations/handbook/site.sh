@@ -4,8 +4,7 @@
 #
 # Each machine has an address, an /etc/default, an /etc/ferrokeeper, an /etc/systemd and a /var/lib/ferrokeeper.
 # All share /var/backups. As under sudo, a command on a machine has neither the operator's variables nor the service's.
-# The servers are real, while ssh, sudo, systemctl, journalctl and apt-get are stand-ins: packages/ tests the units and the
-# package.
+# The servers are real, while ssh, sudo, systemctl and journalctl are stand-ins: packages/ tests the units and the packages.
 set -euo pipefail
 HERE=$(dirname "$0")
 ROOT=$HERE/../../..
@@ -114,8 +113,7 @@ run_backup_job() {
 
 journalctl() { cat "$SITE/journal"; }
 
-apt-get() { systemctl restart; }
-export -f sudo listens systemctl apt-get
+export -f sudo listens systemctl
 
 # On a starved machine a member may miss the timeout of these commands, which are safe to repeat. Only the trace
 # shows the failed attempts.

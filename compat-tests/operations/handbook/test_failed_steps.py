@@ -18,6 +18,7 @@ ssh() {
   [ "$*" != "$FAILING" ]
 }
 ferrokeeper() { echo server.{1,2,3}=host:1:2 | tr ' ' '\\n'; }
+install_on() { ssh "$1" install; }
 sleep() { :; }
 openssl() { :; }
 others="zk2 zk3" members="zk5 zk4" first=zk1 from=zk1 new_ids="4 5" data_dir=/data
@@ -25,14 +26,14 @@ touch zoo.cfg {zk1,zk2,zk3,zk4,zk5,member-ca,client-ca}.pem server.jaas
 printf '%s\\n' dataDir=/data '# Secret: password=' | tee zk{4,5,6}.cfg
 echo ';clientPort=2181' | tee zk{1,2,3}.plaintext
 """
-LOOP = re.compile(r"\bfor .*\b(ssh|read_member|start_added) ", re.S)
+LOOP = re.compile(r"\bfor .*\b(ssh|read_member|start_added|install_on) ", re.S)
 DEFINITIONS = ["security secure-a-running-ensemble", "operations add-a-member define"]
 
 
 def loops_over_hosts():
-    for page in ("operations", "backups", "recovery", "security"):
+    for page in ("install", "operations", "backups", "recovery", "security"):
         for block in blocks(HANDBOOK / f"{page}.md"):
-            if block.info[:2] == ["sh", "procedure"] and LOOP.search(block.code):
+            if block.info[:2] in (["sh", "procedure"], ["sh", "install"]) and LOOP.search(block.code):
                 yield pytest.param(block.code, id=f"{page}-{block.section}")
 
 

@@ -15,9 +15,9 @@ macro_rules! pages {
 /// If several pages have a heading, `help` shows that of the first page. `SUMMARY.md` has the order
 /// for readers.
 pub const PAGES: &[Page] = pages!(
-    "troubleshooting" "alarms" "operations" "recovery" "backups" "sizing" "failover" "monitoring" "tools" "security"
-    "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog" "concepts"
-    "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
+    "troubleshooting" "alarms" "operations" "install" "recovery" "backups" "sizing" "failover" "monitoring" "tools"
+    "security" "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog"
+    "concepts" "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
     "rehearse-migration" "first-ensemble" "undo-deleteall" "lost-majority"
 );
 

@@ -54,7 +54,7 @@ await_quiet() {
 # The job's machine, as the package leaves it.
 install_job() {
   rm -rf /var/lib/ferrokeeper-backup /var/lib/prometheus/node-exporter/* journal
-  cp "$ROOT/docker/debian/default-backup" /etc/default/ferrokeeper-backup
+  cp "$ROOT/docker/package/default-backup" /etc/default/ferrokeeper-backup
 }
 
 metrics=/var/lib/ferrokeeper-backup/ferrokeeper-backup.prom

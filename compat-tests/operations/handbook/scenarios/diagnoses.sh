@@ -25,8 +25,8 @@ for host in zk1 zk2; do
   printf '%s\n' "LD_PRELOAD=$DISK_LIBRARY" "FAULT_DISK=$SITE/$host/disk-faults" > $host/default/ferrokeeper
 done
 # A starved machine must add no slow requests to the staged one.
-sed -i 's/clientPort=2181/& slowRequest.thresholdMs=3600000/' "procedures/operations set-up-an-ensemble"
-follow operations set-up-an-ensemble
+sed -i 's/clientPort=2181/& slowRequest.thresholdMs=3600000/' "procedures/install set-up-an-ensemble"
+follow install set-up-an-ensemble
 ferrokeeper ensemble move-leader --to 3
 ferrokeeper ensemble --wait 5m
 ferrokeeper create --parents /app/config old

@@ -12,11 +12,11 @@ until [ "$(ferrokeeper events | grep -c 'maxClientCnxns is now 200')" = 3 ]; do 
 record operations reload-settings events
 follow operations rolling-restart
 cat zk{1,2,3}/pid >> pids
-# These two only check the commands, and restart the same binary. ensemble/upgrade changes the version.
-follow operations upgrade
-cat zk{1,2,3}/pid >> pids
-follow operations downgrade
-[ "$(sort -u pids zk{1,2,3}/pid | wc -l)" = 12 ]
+# This only checks the commands on each kind of site. packages/test_install.py installs real packages.
+install_on() { ssh "$1" systemctl restart; }
+export file=new
+follow install upgrade
+[ "$(sort -u pids zk{1,2,3}/pid | wc -l)" = 9 ]
 
 follow operations change-the-leader
 ferrokeeper ensemble --wait 5m

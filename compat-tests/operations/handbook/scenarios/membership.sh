@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Begins with the usual zoo.cfg of ZooKeeper.
-sed -i -E 's/(reconfigEnabled|standaloneEnabled)=\w+//g; s/"Digest.*//' "procedures/operations set-up-an-ensemble"
+sed -i -E 's/(reconfigEnabled|standaloneEnabled)=\w+//g; s/"Digest.*//' "procedures/install set-up-an-ensemble"
 set_up
 cli zk1 create /app data
 follow operations enable-reconfiguration

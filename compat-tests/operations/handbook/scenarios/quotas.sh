@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Sets quotas on an open ensemble whose tree is the same in every run.
-follow operations set-up-an-ensemble
+follow install set-up-an-ensemble
 follow security secure-a-running-ensemble
 for path in /orders/{config,locks/a,locks/b} /billing/config; do
   head -c 2000 /dev/zero | ferrokeeper create --parents "$path" -

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Beside a read-only zoo.cfg, the present list of members is in dataDir. The list in zoo.cfg is outdated here.
 export READ_ONLY_CONFIG=1
-follow operations set-up-an-ensemble
+follow install set-up-an-ensemble
 cli zk1 create /app data
 
 # A first reconfiguration leaves a list that the added member must not keep.

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Turns the session key on, replaces it, and turns it off, while a client holds an ephemeral znode.
-follow operations set-up-an-ensemble
+follow install set-up-an-ensemble
 follow security secure-a-running-ensemble
 for name in first second; do openssl rand -hex 32 | tee zk{1..3}/etc/$name.key > /dev/null; done
 mkfifo commands

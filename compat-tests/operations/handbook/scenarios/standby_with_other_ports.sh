@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034 # The procedures read these variables.
 # The standby site has another client port than the first site, whose member keeps its own in the failback.
-follow operations set-up-an-ensemble
+follow install set-up-an-ensemble
 ports_before=$(client_ports zk1)
 prepare 4
 ferrokeeper ensemble add 4 zk4 --observer --client-port 2182 --wait 0 > zk4.cfg

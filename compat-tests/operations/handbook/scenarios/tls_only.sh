@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 export no_proxy='*'
 
-follow operations set-up-an-ensemble
+follow install set-up-an-ensemble
 follow security secure-a-running-ensemble
 follow security issue-certificates-and-passwords
 record security offer-tls-and-logins

@@ -39,7 +39,7 @@ impl<'a> Ensemble<'a> {
         let survey = Survey::take(remote);
         let is_standalone = |report: &Report| report.role == Some(Role::Standalone);
         if survey.reports().any(is_standalone) {
-            bail!("the server is standalone: see `ferrokeeper help operations set-up-an-ensemble`");
+            bail!("the server is standalone: see `ferrokeeper help install set-up-an-ensemble`");
         }
         if survey.leader().is_none() {
             bail!(
