@@ -11,7 +11,7 @@ runs:
       shell: bash
     - uses: actions/setup-go@v7
       with:
-        go-version-file: compat-tests/clients/go/go.mod
+        go-version-file: docker/package/go.mod # nfpm needs a newer release than the Go client does.
         cache: false
     - uses: actions/setup-node@v7
       with:
