@@ -30,7 +30,11 @@ def test_has_the_files_of_the_debian_package(sandbox, packages):
     listing = sandbox.run(["dpkg-deb", "--contents", packages.file("deb")]).stdout
     listing = listing.replace(" ./lib/", " ./usr/lib/").replace("/vendor-completions", "/site-functions")
     debian = {words[5][1:]: words[0] for words in map(str.split, listing.splitlines()) if words[0][0] != "d"}
-    assert {path: mode for path, mode in entries(sandbox, packages.file("rpm")).items() if mode[0] != "d"} == debian
+    rpm = {path: mode for path, mode in entries(sandbox, packages.file("rpm")).items() if mode[0] != "d"}
+    # Linux ignores the permissions of a link.
+    for files in (debian, rpm):
+        assert files.pop("/usr/lib/ferrokeeper/bin/java")[0] == "l"
+    assert rpm == debian
 
 
 def test_owns_no_directory_of_the_system_or_with_data(sandbox, packages):
