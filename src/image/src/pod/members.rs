@@ -185,7 +185,8 @@ impl Pod {
 
         serving.into_iter().next().ok_or_else(|| match named {
             Some(named) => format!("{named} is not among the other pods that serve"),
-            None => "no other pod serves: wait for the recovered one".to_owned(),
+            None => "no other pod serves. If you have recovered a pod, wait until that pod serves. If the quorum is \
+                     lost, see `ensemble.sh recover`".to_owned(),
         })
     }
 

@@ -77,8 +77,10 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
         ["recover", "--yes"] => chart.request_recovery(true),
         ["join"] => chart.request_join(None, false),
         ["join", "--yes"] => chart.request_join(None, true),
-        ["join", source] => chart.request_join(Some(source), false),
-        ["join", source, "--yes"] => chart.request_join(Some(source), true),
+        ["join", source] if !source.starts_with('-') => chart.request_join(Some(source), false),
+        ["join", source, "--yes"] if !source.starts_with('-') => {
+            chart.request_join(Some(source), true)
+        }
         ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
         _ => bail!(USAGE),
     }
