@@ -39,11 +39,6 @@ pub(crate) fn replace_history<T>(
     };
 
     let change = Change::prepare(config, members)?;
-    // After a crash between the next two steps, the old list would spread with the new history.
-    // A read-only zoo.cfg may allow only the decided list, which is no reason to refuse.
-    if config.reconfig_enabled && config.membership.version > members.version {
-        write_without_version(config).ok();
-    }
     let replaced = replace_data()?;
     if let Some(change) = change {
         change.write().map_err(|e| {
@@ -69,19 +64,16 @@ pub(crate) fn quoted(members: &Membership) -> String {
     lines.map(|line| format!("  {line}\n")).collect()
 }
 
-/// Stores the list in force under version 0.
-fn write_without_version(config: &Config) -> Result<()> {
+/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
+fn drop_version(config: &Config) {
     let members = Membership {
         version: Zxid::ZERO,
         ..config.membership.clone()
     };
-    let change = Change::prepare(config, &members)?;
-    change.as_ref().map_or(Ok(()), Change::write)
-}
+    let written = Change::prepare(config, &members)
+        .and_then(|change| change.as_ref().map_or(Ok(()), Change::write));
 
-/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
-fn drop_version(config: &Config) {
-    if let Err(error) = write_without_version(config) {
+    if let Err(error) = written {
         // A refusal goes on with advice that does not apply here.
         let error = error.to_string();
         let why = error.lines().next().unwrap_or_default();
