@@ -55,6 +55,33 @@ def reconfigure(ensemble, **change):
         pass
 
 
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["emptied", "deleted"])
+def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo_cfg(sandbox, is_deleted):
+    ensemble = start_site(sandbox, is_read_only=False)
+    first, second, third = ensemble
+    ensemble.kill()
+    ensemble.start()
+    reconfigure(ensemble, joining=third.line)
+    for member in ensemble:
+        named = r"dynamicConfigFile=.*\.[2-9]0{7}[1-9a-f]"
+        eventually("the new list", lambda member=member, named=named: re.search(named, member.config.read_text()))
+        protect(member)
+
+    ensemble.kill()
+    for member in ensemble:
+        if is_deleted:
+            shutil.rmtree(member.data / "version-2")
+        else:
+            empty(member)
+    ensemble.start()
+    reconfigure(ensemble, leaving=str(third.sid))
+    eventually("the shorter list", lambda: listed_at(first) == listed_at(second) == {1, 2})
+
+    ensemble.kill()
+    ensemble.wait_serving(first.spawn(), second.spawn())
+    assert listed_at(first) == listed_at(second) == {1, 2}
+
+
 def replace(ensemble, old, is_read_only=False):
     """Replaces a stopped member by a new one with the next id."""
     new = ensemble.add("ferrokeeper")

@@ -105,6 +105,16 @@ impl ConfigFiles {
         Ok(Some(files))
     }
 
+    /// The version of the list that a read-only zoo.cfg names. This server cannot remove that list,
+    /// which would overrule any lower version at the next start.
+    pub(crate) fn fixed_version(&self, config: &Config) -> Zxid {
+        if self.is_in_data_dir {
+            config.source.dynamic_files.named_version()
+        } else {
+            Zxid::ZERO
+        }
+    }
+
     /// Notes that the files have a higher version than `config`. The next write then replaces
     /// their lists.
     pub(crate) fn discard_lists_at_next_write(&mut self, config: &Config) {

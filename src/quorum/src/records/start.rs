@@ -8,7 +8,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::locks::Mutex;
 use config::Config;
 use pipeline::Pipeline;
-use storage::{Epochs, INITIALIZE, LogHandle, StorageError, quarantine};
+use storage::{Epochs, INITIALIZE, LogHandle, StorageError, java, quarantine};
 use zab::{Durable, LogShape, identity};
 
 use super::{ConfigFiles, Records, SharedEpochs, Stores};
@@ -32,7 +32,7 @@ impl Records {
 
         let delivered = pipeline.context().tree.read().applied_zxid();
         start_as_member(&mut stores)?;
-        let durable = durable(config, &mut stores, delivered)?;
+        let durable = durable(config, config_files.as_ref(), &mut stores, delivered)?;
 
         let records = Records {
             context: pipeline.context().clone(),
@@ -62,13 +62,15 @@ impl Records {
 /// that lags.
 pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Option<Config> {
     let has_version = config.membership.version > Zxid::ZERO || config.last_seen.is_some();
-    // A member that has joined and still waits for the data misses no files, but has a quarantine.
-    let has_had_data =
-        || stores.files.damage().is_some() || quarantine::dir(&config.data_dir).exists();
     let is_deleted = || {
-        has_had_data()
-            && stores.epochs.record().identity.is_none()
-            && stores.log.last_zxid() == Zxid::ZERO
+        let has_lost_files = match stores.files.damage() {
+            Some(_) => java::files(&config.data_dir).is_empty(),
+            // A member that has joined, and never got the data, misses no files.
+            None => {
+                stores.log.last_zxid() == Zxid::ZERO && quarantine::dir(&config.data_dir).exists()
+            }
+        };
+        has_lost_files && stores.epochs.record().identity.is_none()
     };
     if !(config.reconfig_enabled && has_version && is_deleted()) {
         return None;
@@ -84,7 +86,12 @@ pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Opt
 /// The durable state. A missing epoch file defaults to the epoch of the last transaction. That
 /// epoch can also be higher than the files say, because a standalone server's counter overflows
 /// into the next epoch.
-fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Durable, JoinError> {
+fn durable(
+    config: &Config,
+    config_files: Option<&ConfigFiles>,
+    stores: &mut Stores,
+    delivered: Zxid,
+) -> Result<Durable, JoinError> {
     let log = shape(&stores.log)?;
     let epochs = &mut stores.epochs;
     let of_log = log.last().epoch();
@@ -96,7 +103,8 @@ fn durable(config: &Config, stores: &mut Stores, delivered: Zxid) -> Result<Dura
         .last_seen
         .as_ref()
         .map_or(Zxid::ZERO, |seen| seen.version);
-    let of_config = config.membership.version.max(seen).epoch();
+    let fixed = config_files.map_or(Zxid::ZERO, |files| files.fixed_version(config));
+    let of_config = config.membership.version.max(seen).max(fixed).epoch();
     let accepted_epoch = epochs.accepted().unwrap_or(of_log);
     let accepted_epoch = accepted_epoch.max(current_epoch).max(of_log).max(of_config);
 
