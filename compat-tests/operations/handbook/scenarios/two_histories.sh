@@ -34,9 +34,9 @@ expect_value /app new zk1 zk2 zk3
 part_histories
 follow recovery two-histories decide
 # shellcheck disable=SC2034 # The page uses it.
-options="--voters 3,1 --observers 2"
+options="--voters 3"
 follow recovery two-histories > dry-run
-grep 'server.2=.*:observer' dry-run
+[ "$(grep -o '^  server\..' dry-run)" = "  server.3" ]
 follow recovery two-histories decide
 follow recovery lost-quorum
 expect_value /app old zk1 zk2 zk3
