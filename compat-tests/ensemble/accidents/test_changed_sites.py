@@ -60,7 +60,7 @@ def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo
     ensemble = start_site(sandbox, is_read_only=False)
     first, second, third = ensemble
     ensemble.kill()
-    ensemble.start()
+    ensemble.wait_serving(*(member.spawn() for member in ensemble))
     reconfigure(ensemble, joining=third.line)
     for member in ensemble:
         named = r"dynamicConfigFile=.*\.[2-9]0{7}[1-9a-f]"
@@ -73,7 +73,7 @@ def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo
             shutil.rmtree(member.data / "version-2")
         else:
             empty(member)
-    ensemble.start()
+    ensemble.wait_serving(*(member.spawn() for member in ensemble))
     reconfigure(ensemble, leaving=str(third.sid))
     eventually("the shorter list", lambda: listed_at(first) == listed_at(second) == {1, 2})
 

@@ -257,7 +257,7 @@ def test_lagging_member_does_not_replace_the_newer_data_of_a_damaged_majority(st
         assert f"server {second.sid}: damaged" in tool(sandbox, "ensemble", "recover", "--yes", first.config).stdout
         ensemble.wait_serving(first.spawn(), second)
         lagging.stop()
-        tool(sandbox, "ensemble", "recover", "--yes", lagging.config)
+        tool(sandbox, "ensemble", "recover", "--yes", f"--join=127.0.0.1:{first.election_port}", lagging.config)
         lagging.spawn()
     ensemble.wait_serving()
     assert_nodes(ensemble, NODES)
