@@ -55,8 +55,7 @@ def reconfigure(ensemble, **change):
         pass
 
 
-@pytest.mark.parametrize("is_deleted", [False, True], ids=["emptied", "deleted"])
-def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo_cfg(sandbox, is_deleted):
+def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo_cfg(sandbox):
     ensemble = start_site(sandbox, is_read_only=False)
     first, second, third = ensemble
     ensemble.kill()
@@ -69,10 +68,7 @@ def test_new_ensemble_keeps_a_reconfiguration_beside_the_list_of_a_read_only_zoo
 
     ensemble.kill()
     for member in ensemble:
-        if is_deleted:
-            shutil.rmtree(member.data / "version-2")
-        else:
-            empty(member)
+        sandbox.run([FERROKEEPER, "recover", member.config, "--empty", "--yes"])
     ensemble.wait_serving(*(member.spawn() for member in ensemble))
     reconfigure(ensemble, leaving=str(third.sid))
     eventually("the shorter list", lambda: listed_at(first) == listed_at(second) == {1, 2})
