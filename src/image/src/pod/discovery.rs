@@ -2,7 +2,7 @@
 //! the liveness probe.
 
 use std::io::{self, Read, Write};
-use std::net::UdpSocket;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::members::PodState;
+use super::readiness::DnsRecord;
 
 const LIVE: &str = "/live";
 const NEW: &str = "new\n";
@@ -26,6 +27,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// This many lookups miss one of ten name servers about once in a thousand starts.
 const LOOKUPS: usize = 64;
+/// A lookup and a route need some port, though nothing is sent.
+const DISCARD_PORT: u16 = 9;
 
 /// Asks the server of a pod. A new pod has no server yet, and is unreachable here.
 pub(super) fn ask_server(host: &str, client_port: u16) -> PodState {
@@ -45,12 +48,34 @@ pub(super) fn ask_report(host: &str, client_port: u16) -> Option<Report> {
     Report::from_json(&four_letter::ask((host, client_port), None, Command::Rprt).ok()?)
 }
 
-/// Whether DNS has an address of this pod for the name, however often it is asked. A cluster has
-/// several name servers with a cache each, and a lookup reaches any one of them.
-pub(super) fn is_own_name(host: &str) -> bool {
+/// Looks up this pod's name several times. A cluster has several name servers with a cache each,
+/// and a lookup reaches any one of them.
+pub(super) fn look_up_own_name(host: &str) -> DnsRecord {
     // With the final dot, the name does not match the pod's own line in /etc/hosts.
     let name = format!("{host}.");
-    (0..LOOKUPS).all(|_| UdpSocket::bind((name.as_str(), 0)).is_ok())
+    let has_own_address = |_| {
+        let found = (name.as_str(), DISCARD_PORT).to_socket_addrs();
+        found.is_ok_and(|mut addresses| addresses.any(is_own_address))
+    };
+    if (0..LOOKUPS).all(has_own_address) {
+        DnsRecord::Current
+    } else {
+        DnsRecord::StaleOrMissing
+    }
+}
+
+/// Whether the kernel would send to this address from the same address. No packet is sent. Binding
+/// to the address would prove nothing with the setting `ip_nonlocal_bind`.
+fn is_own_address(address: SocketAddr) -> bool {
+    let any: IpAddr = match address {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
+        socket.connect(address)?;
+        socket.local_addr()
+    });
+    source.is_ok_and(|source| source.ip() == address.ip())
 }
 
 pub(super) fn ask_pod(host: &str, client_port: u16, admin_port: u16) -> PodState {

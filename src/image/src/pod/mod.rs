@@ -256,7 +256,7 @@ impl ChartContainer {
     }
 
     /// Asks this pod's server and the other voters for their reports, and DNS for this pod's name.
-    fn check_readiness(&self, pod: &Pod, age_max: Duration) -> Result<(), String> {
+    fn check_readiness(&self, pod: &Pod, waited: Duration) -> Result<(), String> {
         let ask = |host: &str| discovery::ask_report(host, self.client_port);
         let own = ask("localhost").unwrap_or_default();
 
@@ -271,14 +271,9 @@ impl ChartContainer {
                 }
             }
         }
-        readiness::check(&own, &others, age_max)?;
 
-        let host = self.naming.host(pod.ordinal);
-        if others.is_empty() || discovery::is_own_name(&host) {
-            Ok(())
-        } else {
-            Err(format!("a name server does not have its address as {host}"))
-        }
+        let dns = discovery::look_up_own_name(&self.naming.host(pod.ordinal));
+        readiness::check(&own, &others, dns, waited)
     }
 
     /// The command that adds this pod to the ensemble.

@@ -16,19 +16,35 @@ use std::time::Duration;
 use admin::report::Report;
 use base::ids::ServerId;
 
+/// How long a pod that serves waits for the others and for DNS: four times the 30 s for which
+/// CoreDNS caches an address. A longer wait would not be for a cache but for a fault, such as a
+/// broken link to one pod. That must not keep this pod from its clients, or block every eviction.
+const PATIENCE: Duration = Duration::from_mins(2);
+
+/// What the cluster's name servers return for this pod's name.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum DnsRecord {
+    Current,
+    StaleOrMissing,
+}
+
 /// Says why the pod with the report `own` is not ready yet. `others` has an entry for each other
-/// pod that is a voter. Only self-checks of the last `age_max` count, because an older one may have
-/// reached this pod's predecessor.
+/// pod that is a voter, and `waited` is the time since the first check. Only self-checks of that
+/// time count, because an older one may have reached this pod's predecessor.
 pub(super) fn check(
     own: &Report,
     others: &BTreeMap<ServerId, Option<Report>>,
-    age_max: Duration,
+    dns: DnsRecord,
+    waited: Duration,
 ) -> Result<(), String> {
     let (Some(own_id), Some(members), true) =
         (own.member.id, &own.member.membership, own.is_in_quorum())
     else {
         return Err("its server does not serve".to_owned());
     };
+    if others.is_empty() || waited >= PATIENCE {
+        return Ok(());
+    }
 
     // A pod that is down is no reason to wait. That pod makes these checks itself when it returns.
     let serving = Vec::from_iter(others.iter().filter_map(|(id, report)| {
@@ -42,12 +58,15 @@ pub(super) fn check(
     }
 
     for (id, report) in serving {
-        if !has_reached(report, own_id, age_max) {
+        if !has_reached(report, own_id, waited) {
             return Err(format!("server {id} has not reached this pod yet"));
         }
-        if !has_reached(own, id, age_max) {
+        if !has_reached(own, id, waited) {
             return Err(format!("this pod has not reached server {id} yet"));
         }
+    }
+    if dns == DnsRecord::StaleOrMissing {
+        return Err("a name server does not have this pod's address".to_owned());
     }
     Ok(())
 }
@@ -104,7 +123,7 @@ mod tests {
 
     fn is_ready(own: &Report, second: Option<Report>, third: Option<Report>) -> bool {
         let others = BTreeMap::from([(ServerId(2), second), (ServerId(3), third)]);
-        check(own, &others, AGE_MAX).is_ok()
+        check(own, &others, DnsRecord::Current, AGE_MAX).is_ok()
     }
 
     #[test]
@@ -120,6 +139,21 @@ mod tests {
             let (own, third) = (with_check(1, doubt), with_check(3, doubt));
             assert!(!is_ready(&report(1), Some(report(2)), Some(third)));
             assert!(!is_ready(&own, Some(report(2)), Some(report(3))));
+        }
+    }
+
+    #[test]
+    fn lasting_fault_keeps_only_a_pod_unready_that_does_not_serve() {
+        let unreachable = with_check(3, |check| check.probes.clear());
+        for (third, dns) in [
+            (unreachable, DnsRecord::Current),
+            (report(3), DnsRecord::StaleOrMissing),
+        ] {
+            let others =
+                BTreeMap::from([(ServerId(2), Some(report(2))), (ServerId(3), Some(third))]);
+            assert!(check(&report(1), &others, dns, AGE_MAX).is_err());
+            assert!(check(&report(1), &others, dns, PATIENCE).is_ok());
+            assert!(check(&Report::default(), &others, dns, PATIENCE).is_err());
         }
     }
 
