@@ -86,9 +86,19 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
     }
 }
 
+/// What a container of the chart belongs to.
+#[derive(Clone, Copy, PartialEq)]
+enum Workload {
+    /// A pod of the StatefulSet, which runs a server.
+    Member,
+    /// A backup job or a Helm hook, which only runs tools.
+    Job,
+}
+
 /// A container of the chart: a member's, or a job's.
 struct ChartContainer {
     container: Container,
+    workload: Workload,
     naming: Naming,
     client_port: u16,
 }
@@ -96,6 +106,10 @@ struct ChartContainer {
 impl ChartContainer {
     fn new(variables: Variables) -> Result<ChartContainer> {
         Ok(ChartContainer {
+            workload: match variables.get("POD_NAME") {
+                Some(_) => Workload::Member,
+                None => Workload::Job,
+            },
             naming: Naming {
                 stateful_set: variables.parse("ENSEMBLE_NAME")?,
                 domain: variables.parse("ENSEMBLE_DOMAIN")?,
@@ -152,7 +166,7 @@ impl ChartContainer {
         let mut variables = self.variables().clone();
 
         // A member's start has written the file.
-        if variables.get("POD_NAME").is_none() {
+        if self.workload == Workload::Job {
             self.container.write_jaas()?;
         }
         if self.container.jaas_file().is_file() {
@@ -165,7 +179,7 @@ impl ChartContainer {
     fn tool(&self) -> Result<Command> {
         let mut variables = self.tool_variables()?;
 
-        let tls_port = tool_tls::port(&variables);
+        let tls_port = self.tls_port();
         if tls_port.is_none() && variables.get("ENSEMBLE_TLS_PORT").is_some() {
             log("the running release names no TLS port, so this job connects without TLS");
         }
@@ -174,7 +188,7 @@ impl ChartContainer {
             let flags = tool_tls::client_flags(&variables)?;
             variables.add_flags("CLIENT_JVMFLAGS", &flags);
         }
-        if tls_port.is_some() && variables.get("POD_NAME").is_none() {
+        if tls_port.is_some() && self.workload == Workload::Job {
             variables.set("FERROKEEPER_SERVER", self.servers(self.size()?));
         } else if variables.get("FERROKEEPER_SERVER").is_none() {
             let own = format!("localhost:{}", self.tool_port());
@@ -189,7 +203,18 @@ impl ChartContainer {
 
     /// The port at which the tools log in.
     fn tool_port(&self) -> u16 {
-        tool_tls::port(self.variables()).unwrap_or(self.client_port)
+        self.tls_port().unwrap_or(self.client_port)
+    }
+
+    /// The servers' TLS port, if the tools are to use TLS. A job reads the port from a file of the
+    /// release that runs, because a hook already has the values of the next release, which may only
+    /// now turn TLS on.
+    fn tls_port(&self) -> Option<u16> {
+        let value = self.variables().get("ENSEMBLE_TLS_PORT")?;
+        match self.workload {
+            Workload::Member => value.parse().ok(),
+            Workload::Job => fs::read_to_string(value).ok()?.trim().parse().ok(),
+        }
     }
 
     /// The connect string of the first `count` pods.

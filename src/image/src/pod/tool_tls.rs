@@ -5,7 +5,6 @@
 //! So the certificate needs no name of a pod, and the trust store, which is for clients'
 //! certificates, need not have the issuer.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -19,15 +18,6 @@ use crate::log;
 use crate::variables::Variables;
 
 const ADVICE: &str = "see `ferrokeeper help containers a-pod-or-job-cannot-use-tls`";
-
-/// The servers' TLS port, if the tools are to use TLS. A job reads the port from a file of the
-/// release that runs, because a hook already has the values of the next, which may only now turn
-/// TLS on.
-pub(super) fn port(variables: &Variables) -> Option<u16> {
-    let port_or_file = variables.get("ENSEMBLE_TLS_PORT")?;
-    let from_file = || fs::read_to_string(port_or_file).ok()?.trim().parse().ok();
-    port_or_file.parse().ok().or_else(from_file)
-}
 
 /// Writes the files that the client needs, and returns the client's flags.
 pub(super) fn client_flags(variables: &Variables) -> Result<String> {
