@@ -252,8 +252,8 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
         None
     } else if !theirs.is_serving && source.is_prefix_of(own) && !own.history.is_damaged {
         Some(format!(
-            "server {id} does not serve, and this server has all of its data. Start this server, and the members elect \
-             a leader. To give up the newer data of this server instead, add --force"
+            "server {id} does not serve, and this server has all the data that server {id} has. Start this server, and the \
+             members elect a leader. To give up the newer data of this server instead, add --force"
         ))
     } else if !theirs.is_serving {
         Some(format!(
