@@ -94,6 +94,18 @@ def test_full_tree_refuses_growth_and_survives_a_restart(start_server):
     assert 900 < fill(server, "/late") < 1100
 
 
+def test_alert_for_a_full_heap_fires_before_writes_are_refused(start_server):
+    server = start_server(SMALL | prometheus.settings(), "ferrokeeper")
+
+    def is_firing():
+        samples = prometheus.scrape(server).samples
+        return samples['jvm_memory_bytes_used{area="heap",}'] / samples['jvm_memory_bytes_max{area="heap",}'] > 0.8
+
+    assert not is_firing()
+    assert fill(server, count=7000) == 7000
+    assert is_firing()
+
+
 @pytest.mark.extended
 def test_leader_refuses_for_the_smallest_voter(start_ensemble):
     ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"memory.limit": "1g"})

@@ -16,8 +16,6 @@ pub struct Usage {
     pub resident_bytes: u64,
     /// Resident anonymous (not file-backed) memory.
     pub heap_bytes: u64,
-    /// The machine's memory, or the cgroup limit if that is lower.
-    pub memory_bytes_max: u64,
     pub threads: u64,
 }
 
@@ -38,7 +36,6 @@ impl Usage {
             virtual_bytes: stat.field(23),
             resident_bytes: memory::resident_bytes().unwrap_or(0),
             heap_bytes: memory::held_bytes().unwrap_or(0),
-            memory_bytes_max: memory::available_bytes().unwrap_or(0),
             threads: stat.field(20),
         }
     }
@@ -111,8 +108,9 @@ mod tests {
     #[test]
     fn usage_is_plausible() {
         let usage = Usage::read();
-        assert!((1 << 20..usage.memory_bytes_max).contains(&usage.resident_bytes));
-        assert!(usage.memory_bytes_max >= usage.heap_bytes);
+        let available = memory::available_bytes().unwrap_or(0);
+        assert!((1 << 20..available).contains(&usage.resident_bytes));
+        assert!(available >= usage.heap_bytes);
         if !IS_PORTABLE {
             assert!(usage.start_unix_s > 1.5e9, "{}", usage.start_unix_s);
             assert!(usage.threads >= 1);

@@ -99,7 +99,8 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
 
     expose_own(status, role, &summary, &mut out);
     if status.config.metrics.exports_process_metrics {
-        runtime_metrics::expose(&mut out);
+        let tree_bytes_max = status.context.rules.tree_limit.content_bytes_max();
+        runtime_metrics::expose(tree_bytes_max, &mut out);
     }
     out.text()
 }

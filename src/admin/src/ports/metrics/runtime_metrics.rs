@@ -18,7 +18,10 @@ const THREAD_STATES: [&str; 6] = [
     "WAITING",
 ];
 
-pub(crate) fn expose(out: &mut Exposition) {
+/// `tree_bytes_max` is the size of the tree at which writes are refused. That size is reported as
+/// the maximum of the heap, so that the usual alert at 80 % fires first. The memory limit is too
+/// high for that, because the tree may take less than two thirds of the limit.
+pub(crate) fn expose(tree_bytes_max: usize, out: &mut Exposition) {
     let usage = Usage::read();
     out.single(
         "process_cpu_seconds_total",
@@ -37,7 +40,7 @@ pub(crate) fn expose(out: &mut Exposition) {
     }
 
     let heap = usage.heap_bytes as f64;
-    let max = usage.memory_bytes_max as f64;
+    let max = tree_bytes_max as f64;
     for (what, heap, other) in [
         ("used", heap, 0.0),
         ("committed", heap, 0.0),
