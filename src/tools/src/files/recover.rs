@@ -129,6 +129,17 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
         return Ok(());
     }
 
+    // A new volume belongs to root. A quarantine there would be root's too, and the server could
+    // not write to the directory `ferrokeeper` around the quarantine.
+    if is_blank(config) {
+        replace_history(config, None, || Ok(()))?;
+        return print_line(
+            "emptied: there was no data, so no directory was created. If the disk is new, give dataDir and dataLogDir \
+             to the server's user before you start the server. A member should also join another member first: see \
+             `ferrokeeper help replace-disk`",
+        );
+    }
+
     let copy = replace_history(config, None, || {
         quarantine::move_all(&storage, "the operator has reset the server").map_err(not_emptied)
     })?;
@@ -136,6 +147,14 @@ fn empty(config: &Config, arguments: &RecoverArgs) -> Result<()> {
     print_line(format!(
         "emptied: any previous data stays in {copy} until you delete it"
     ))
+}
+
+/// Whether dataDir and dataLogDir are known to lack the directories that a server creates.
+fn is_blank(config: &Config) -> bool {
+    [&config.data_dir, &config.data_log_dir]
+        .into_iter()
+        .flat_map(|dir| [dir.join(java::VERSION_DIR), dir.join("ferrokeeper")])
+        .all(|dir| matches!(dir.try_exists(), Ok(false)))
 }
 
 /// Whether a member without data would elect itself, as after a recovery with `--voters` that
