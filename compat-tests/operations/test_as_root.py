@@ -191,6 +191,52 @@ def test_config_check_does_not_vouch_for_the_access_of_the_user(run, member):
     assert run("config", "check", member.config).stdout.endswith("The configuration is valid.\n")
 
 
+@pytest.fixture
+def on_new_volume(sandbox, run):
+    """A member whose dataDir belongs to root, and has only myid."""
+    member = sandbox.ensemble(["ferrokeeper"] * 3, start=False)[1]
+    member.configure()
+    member.data.chmod(0o755)
+    return member
+
+
+def check_as_user(sandbox, member):
+    # The user may not be able to reach the build.
+    program = shutil.copy(FERROKEEPER, sandbox.path / "program")
+    return sandbox.run([*AS_USER, program, "config", "check", member.config], check=False)
+
+
+def test_emptying_creates_nothing_on_a_new_volume(sandbox, run, on_new_volume):
+    member = on_new_volume
+    assert "help replace-disk" in run("recover", member.config, "--empty", "--yes").stdout
+    assert [path.name for path in member.data.iterdir()] == ["myid"]
+    os.chown(member.data, USER, USER)
+    assert check_as_user(sandbox, member).stdout.endswith("The configuration is valid.\n")
+
+
+def test_config_check_does_not_call_a_new_volume_valid(sandbox, run, on_new_volume):
+    member = on_new_volume
+    finding = f"only root may write to {member.data}"
+    # The server may run as root.
+    report = run("config", "check", member.config).stdout
+    assert finding in report.partition("Not checked")[2] and "is valid" not in report
+    refused = check_as_user(sandbox, member)
+    assert refused.returncode == 2 and finding in refused.stdout.partition("Errors:")[2]
+
+    # As after a `chown` without -R.
+    (member.data / "ferrokeeper").mkdir(mode=0o755)
+    os.chown(member.data, USER, USER)
+    refused = run("config", "check", member.config, check=False)
+    assert refused.returncode == 2 and f"{finding}/ferrokeeper" in refused.stdout.partition("Errors:")[2]
+
+
+def test_config_check_accepts_roots_volume_that_a_group_may_write(sandbox, on_new_volume):
+    """Kubernetes prepares a volume in this way for `fsGroup`."""
+    os.chown(on_new_volume.data, 0, USER)
+    on_new_volume.data.chmod(0o2775)
+    assert check_as_user(sandbox, on_new_volume).stdout.endswith("The configuration is valid.\n")
+
+
 @pytest.mark.mounts
 def test_failed_emptying_names_the_copy(run, member):
     # A mount point cannot be deleted.

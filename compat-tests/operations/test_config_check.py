@@ -122,6 +122,11 @@ def missing_myid(member):
     (member.data / "myid").unlink()
 
 
+def blank_disk(member):
+    member.wipe()
+    missing_myid(member)
+
+
 def unlisted_myid(member):
     (member.data / "myid").write_text("9\n")
 
@@ -163,6 +168,7 @@ MEMBER = {
     emptied: None,
     foreign_admin_address: None,
     missing_myid: "myid",
+    blank_disk: "help replace-disk",
     unlisted_myid: "9",
     foreign_election_address: "does not have that address",
     election_port_under_two_names: None,
@@ -193,7 +199,16 @@ def test_file_for_another_machine_passes_with_a_reservation(sandbox):
     server = sandbox.server({"clientPortAddress": FOREIGN_ADDRESS}, "ferrokeeper", start=False)
     server.configure()
     status, report = check(sandbox, server)
-    assert status == 0 and FOREIGN_ADDRESS in report.partition("Not checked")[2] and "as far as" in report
+    assert status == 0 and FOREIGN_ADDRESS in report.partition("Not checked")[2] and "is valid" not in report
+
+
+def test_myid_is_not_required_on_a_machine_that_is_no_member(sandbox):
+    lines = {f"server.{sid}": f"203.0.113.{sid}:2888:3888" for sid in (1, 2, 3)}
+    server = sandbox.server(lines | {"initLimit": 10, "syncLimit": 5}, "ferrokeeper", start=False)
+    server.configure()
+    server.data.mkdir()
+    status, report = check(sandbox, server)
+    assert status == 0 and "myid" in report.partition("Not checked")[2], report
 
 
 def test_trial_loads_no_kerberos_library_with_a_krb5_conf_that_its_caller_has_not_chosen(sandbox):

@@ -154,9 +154,7 @@ fn judge(findings: Vec<Finding>, is_in_servers_place: bool, mut text: String) ->
     if is_valid && unchecked.is_empty() {
         text.push_str("The configuration is valid.\n");
     } else if is_valid {
-        text.push_str(
-            "The configuration is valid, as far as this user can check it on this machine.\n",
-        );
+        text.push_str("No error was found, but the check is incomplete: see \"Not checked\".\n");
     }
     Report { text, is_valid }
 }

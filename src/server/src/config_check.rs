@@ -5,10 +5,13 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use config::{Config, Finding, Impact, ListenAddress, MetricsProvider};
 use net::resolve::resolve;
 use storage::StorageError;
+use storage::java::VERSION_DIR;
 
 use crate::findings::{self, of_error};
 use crate::{ServerError, data, sasl};
@@ -22,7 +25,86 @@ pub fn run(config: &Config) -> Vec<Finding> {
         found.retain(|earlier| earlier.text != finding.text);
         found.push(finding);
     }
+    found.extend(of_missing_id(config));
+    found.extend(of_roots_directory(config));
     found
+}
+
+/// Finds a member's machine without `myid`, as after a disk replacement. On any other machine that
+/// file is not expected.
+fn of_missing_id(config: &Config) -> Option<Finding> {
+    let file = config.data_dir.join("myid");
+    let is_missing = config.data_dir.is_dir() && matches!(file.try_exists(), Ok(false));
+    if !config.is_distributed() || !is_missing {
+        return None;
+    }
+
+    let lines = config.membership.servers.values();
+    let is_member = lines
+        .flat_map(|line| &line.addresses)
+        .map(|at| ListenAddress::new(Some(at.host.as_str()), at.election_port))
+        .any(|address| !address.is_wildcard() && local_address(&address, config).is_ok());
+
+    let text = format!(
+        "{} is missing, although a server.N line names this machine: write that N to the file. If the disk is new, \
+         follow `ferrokeeper help replace-disk`",
+        file.display()
+    );
+    is_member.then(|| Finding::new(Impact::CannotStart, text))
+}
+
+/// Finds a directory without data in which only root may write, such as a new volume.
+///
+/// Without data, the files do not show which user runs the server, and that may be root. So this is
+/// an error in only two cases: the directory around root's has been given to another user, or a user
+/// who cannot write there checks a member that has its `myid`.
+fn of_roots_directory(config: &Config) -> Option<Finding> {
+    let files = data::storage_config(config);
+    if storage::is_any_there(&files) {
+        return None;
+    }
+
+    let dirs = [&config.data_dir, &config.data_log_dir];
+    let (dir, closed) = dirs
+        .into_iter()
+        .find_map(|dir| Some((dir, reserved_for_root(dir)?)))?;
+
+    // A server that runs as root may have been emptied, or may hide its files from this user.
+    let may_have_run = dirs.iter().any(|dir| dir.join(VERSION_DIR).exists());
+    let has_other_owner = dir.metadata().is_ok_and(|found| found.uid() != 0);
+    let is_member_denied = config.data_dir.join("myid").exists()
+        && matches!(
+            storage::check_access(&files),
+            Err(StorageError::CannotWriteDirectory { .. })
+        );
+    let impact = if !may_have_run && (has_other_owner || is_member_denied) {
+        Impact::CannotStart
+    } else {
+        Impact::Unchecked
+    };
+
+    let text = format!(
+        "only root may write to {}. Unless the server runs as root, give {} to the server's user with `chown -R`, \
+         and repeat this command as that user",
+        closed.display(),
+        dir.display()
+    );
+    Some(Finding::new(impact, text))
+}
+
+/// A directory that the server writes to, or else `base` in which the server would create that
+/// directory, if only root may write there.
+fn reserved_for_root(base: &Path) -> Option<PathBuf> {
+    const BY_GROUP_OR_OTHERS: u32 = 0o022;
+    let is_reserved = |dir: &PathBuf| {
+        dir.metadata()
+            .is_ok_and(|found| found.uid() == 0 && found.mode() & BY_GROUP_OR_OTHERS == 0)
+    };
+
+    [base.join("ferrokeeper"), base.join(VERSION_DIR)]
+        .into_iter()
+        .map(|dir| if dir.exists() { dir } else { base.to_owned() })
+        .find(is_reserved)
 }
 
 fn of_data(config: &Config) -> Option<Finding> {
