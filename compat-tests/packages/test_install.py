@@ -36,6 +36,7 @@ CONFIGS = ("/etc/ferrokeeper/zoo.cfg", "/etc/default/ferrokeeper", "/etc/default
 # Logs in as a user who has no rights but sudo. The variable with the name of a host has a process of that machine.
 SSH = """
 ssh() {
+  if [ "$1" = -t ]; then shift; fi
   nsenter --target "${!1}" --mount --net --pid --root --wd setpriv --reuid=login --regid=users --clear-groups \\
     env --ignore-environment --chdir=/home/login PATH=/usr/bin:/bin bash -c "${*:2}"
 }
@@ -100,6 +101,16 @@ def checksum(path):
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
+def replace_disk():
+    """The steps of "Replace a disk". Only the join gets the standard input, as only the join asks a question."""
+    steps = procedures()
+    script = "service=ferrokeeper config=/etc/ferrokeeper/zoo.cfg\n"
+    for step in ("decide", "prepare", "join", "start"):
+        [(_, block)] = steps[f"replace-disk give-a-member-a-new-disk {step}"]
+        script += block.code if step == "join" else f"{{\n{block.code}}} < /dev/null\n"
+    return script
+
+
 def test_every_block_is_known():
     """A new block needs a step in one of the tests below."""
     sections = ("install-on-one-machine", "set-up-an-ensemble", "uninstall")
@@ -140,7 +151,15 @@ def test_ensemble_from_installation_to_removal(sandbox, base_rpm, packages, olde
         assert operate("ferrokeeper get /kept").strip() == str(writes)
         operate(f"ferrokeeper set /kept {writes + 1}")
 
+    # A new volume is empty, and belongs to root.
     last = members[-1]
+    last.shell(f"systemctl stop ferrokeeper; rm -r {DATA}; mkdir {DATA}")
+    operator.shell(f". /session\n{replace_disk()}", input="yes\n")
+    assert operate("ferrokeeper cli --server zk3:2181 --quiet get /kept").strip() == "2"
+    assert last.output("find", DATA, "!", "-user", "ferrokeeper") == ""
+    operate("ferrokeeper cli --server zk3:2181 --quiet set /kept 3")
+    edited = configs()  # A join may rewrite zoo.cfg.
+
     last.shell(commands("run-zkcleanupsh"))
     last.shell(commands(f"uninstall {kind}"))
     assert not last.is_running()

@@ -52,7 +52,11 @@ ssh() {
     ${*:2}"
 }
 
-sudo() { "$@"; }
+# Every user is root here.
+sudo() {
+  if [ "$1" = -u ]; then shift 2; fi
+  "$@"
+}
 
 # listens HOST PORT
 listens() { (: < "/dev/tcp/$1/$2") 2> /dev/null; }
@@ -202,6 +206,16 @@ crash() {
     kill -KILL "$(cat "$host/pid")"
     flock "$host/pid" true
   done
+}
+
+# lose_disk VALUE FILE...: kills zk3, and deletes these files. Then waits until zk1 and zk2 have written VALUE to /app, and
+# sets the variables of "Replace a disk".
+lose_disk() {
+  crash zk3
+  rm -r "${@:2}"
+  until cli zk1 set /app "$1" && cli zk2 set /app "$1"; do sleep 0.1; done
+  follow replace-disk give-a-member-a-new-disk decide
+  user=root
 }
 
 # shellcheck source-path=SCRIPTDIR

@@ -38,7 +38,7 @@ def scenarios():
 
 @pytest.mark.standard
 def test_every_procedure_is_in_a_scenario():
-    scripts = "".join(script.read_text() for script in [*SCENARIOS, HERE / "kinds.sh"])
+    scripts = "".join(script.read_text() for script in [*SCENARIOS, HERE / "kinds.sh", HERE / "site.sh"])
     scripts = scripts.replace("\nrecord ", "\nfollow ")
     assert [name for name in procedures() if f"follow {name}\n" not in scripts.replace(" >", "\n")] == []
 

@@ -18,7 +18,7 @@ pub const PAGES: &[Page] = pages!(
     "troubleshooting" "alarms" "operations" "install" "recovery" "backups" "sizing" "failover" "monitoring" "tools"
     "security" "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog"
     "concepts" "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
-    "rehearse-migration" "first-ensemble" "undo-deleteall" "lost-majority"
+    "rehearse-migration" "first-ensemble" "undo-deleteall" "lost-majority" "replace-disk"
 );
 
 /// The indentation of a wrapped line whose last column is too narrow.

@@ -20,3 +20,15 @@ fails grep zk4 zk3/etc/zoo.cfg
 grep zk4 zk3/data/members.dynamic.*
 follow operations replace-a-member
 expect_value /app data zk1 zk3 zk4
+
+# The list in force dies with the disk, and zoo.cfg is still outdated. zk2 is no member any more.
+crash zk3
+rm -r zk3/data/*
+follow replace-disk give-a-member-a-new-disk decide
+# shellcheck disable=SC2034 # The procedure reads it.
+user=root
+follow replace-disk give-a-member-a-new-disk prepare
+follow replace-disk give-a-member-a-new-disk join
+grep zk4 zk3/data/members.dynamic.*
+follow replace-disk give-a-member-a-new-disk start
+expect_value /app data zk1 zk3 zk4
