@@ -245,7 +245,18 @@ impl Findings {
             _ => false,
         });
 
-        if !self.has_compared(Subject::Responses) {
+        let lacks_logins = self.counts.get(&Subject::Responses).is_some_and(|tally| {
+            let unknown = tally.unchecked.get(&Unchecked::Identity);
+            unknown.is_some_and(|count| *count > tally.compared() / UNCHECKED_PART)
+        });
+
+        if lacks_logins {
+            self.doubt(
+                "capture the clients' logins, on which too many responses depend: begin a new capture, make the clients \
+                 reconnect at once, and let them work for a while. Test clients with Kerberos yourself. See \
+                 `ferrokeeper help migration the-trial-lacks-the-logins`",
+            );
+        } else if !self.has_compared(Subject::Responses) {
             self.doubt("repeat the trial with a recent --capture of the plain client port: no response could be compared");
         } else if is_incomplete {
             self.doubt("capture for longer, and while clients connect, or test the clients whose traffic was not compared");
