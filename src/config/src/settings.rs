@@ -149,7 +149,9 @@ impl Settings {
         if flag.starts_with("-javaagent") {
             let text = format!(
                 "-javaagent in {variable} has no effect, because there is no JVM. In place of a JMX exporter, set \
-                 metricsProvider.className for Prometheus: see `ferrokeeper help monitoring`"
+                 metricsProvider.className for Prometheus, but only once this server has left Java: with that setting, \
+                 Java does not start unless it has the jar zookeeper-prometheus-metrics. See `ferrokeeper help migration \
+                 replace-a-jmx-exporter`"
             );
             diagnostics.general(Impact::Warning, text);
             return;

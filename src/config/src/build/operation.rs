@@ -155,7 +155,8 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         Some(other) => {
             let text = format!(
                 "{CLASS} has no effect: the class {other} cannot be loaded, so only the built-in metrics endpoints \
-                 are available. For Prometheus choose {PROMETHEUS}"
+                 are available. For Prometheus choose {PROMETHEUS}, with which Java does not start unless it has \
+                 the jar zookeeper-prometheus-metrics"
             );
             r.warn(CLASS, text);
             MetricsProvider::Default
