@@ -56,8 +56,8 @@ fn of_missing_id(config: &Config) -> Option<Finding> {
 /// Finds a directory without data in which only root may write, such as a new volume.
 ///
 /// Without data, the files do not show which user runs the server, and that may be root. So this is
-/// an error in only two cases: the directory around root's has been given to another user, or a user
-/// who cannot write there checks a member that has its `myid`.
+/// an error in only two cases. Either root's directory lies in a dataDir or dataLogDir of another
+/// user. Or the member has its `myid`, and the user of this command cannot write there.
 fn of_roots_directory(config: &Config) -> Option<Finding> {
     let files = data::storage_config(config);
     if storage::is_any_there(&files) {
