@@ -1,9 +1,9 @@
 //! The text of a membership, as members exchange it and as clients send it in a reconfig.
 
 use proto::membership::Membership;
-use proto::membership::change::{self, Limits};
+use proto::membership::change::{self, MembershipLimits};
 
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: MembershipLimits = MembershipLimits {
     standalone_enabled: false,
     multiple_addresses: true,
 };

@@ -8,7 +8,7 @@ use proto::additions::lease::{Lease, SessionUpdate};
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Revalidate};
 use proto::additions::tree_check::TreeCheck;
 use proto::quorum::{
-    ForwardedRequest, LearnerInfo, PacketKind, Progress, QuorumPacket, Revalidated, Touch,
+    DecoderState, ForwardedRequest, LearnerInfo, PacketKind, QuorumPacket, Revalidated, Touch,
 };
 
 const LENGTH_MAX: usize = 1024;
@@ -17,7 +17,7 @@ const LENGTH_MAX: usize = 1024;
 /// them.
 fn receive(stream: &[u8], piece_len: usize) -> (Vec<QuorumPacket>, bool) {
     let mut received = BytesMut::new();
-    let mut progress = Progress::default();
+    let mut progress = DecoderState::default();
     let mut packets = Vec::new();
     for piece in stream.chunks(piece_len.max(1)) {
         received.extend_from_slice(piece);

@@ -5,11 +5,11 @@
 
 use base::ids::Zxid;
 use datatree::tree::Tree;
-use storage::snapshot::{Limits, SnapshotReader, SnapshotWriter};
+use storage::snapshot::{SnapshotLimits, SnapshotReader, SnapshotWriter};
 
 use crate::seeds::golden;
 
-const LIMITS: Limits = Limits {
+const LIMITS: SnapshotLimits = SnapshotLimits {
     field_bytes_max: 1 << 20,
 };
 

@@ -20,18 +20,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomics::{AtomicI64, Ordering};
 
-pub type WallTime = Time<Wall>;
-pub type SessionTime = Time<Sessions>;
-pub type PeerTime = Time<Peer>;
+pub type WallTime = Time<WallClock>;
+pub type SessionTime = Time<SessionClock>;
+pub type PeerTime = Time<PeerClock>;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Wall;
+pub struct WallClock;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sessions;
+pub struct SessionClock;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Peer;
+pub struct PeerClock;
 
 /// A reading of the clock `C`. Serialised as milliseconds since the clock's zero.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use context::Role;
+use context::PipelineRole;
 
 /// A threshold is raised by up to this fraction. Lowering one would shorten the retained history.
 const FRACTION_MAX: f64 = 0.25;
@@ -17,8 +17,8 @@ const FRACTION_MAX: f64 = 0.25;
 pub(crate) struct Jitter(f64);
 
 impl Jitter {
-    pub(crate) fn draw(role: Role) -> Jitter {
-        if role == Role::Standalone {
+    pub(crate) fn draw(role: PipelineRole) -> Jitter {
+        if role == PipelineRole::Standalone {
             return Jitter(1.0);
         }
         let unit = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn thresholds_of_members_differ_and_never_fall() {
-        let drawn = BTreeSet::from_iter((0..1000).map(|_| Jitter::draw(Role::Looking).raise(100)));
+        let drawn =
+            BTreeSet::from_iter((0..1000).map(|_| Jitter::draw(PipelineRole::Looking).raise(100)));
         assert!(drawn.len() > 20, "{drawn:?}");
         assert!(
             drawn.iter().all(|value| (100..=125).contains(value)),

@@ -5,7 +5,7 @@ use std::io;
 
 use base::ids::ServerId;
 use proto::ErrorCode;
-use proto::membership::change::{self, ChangeError, Limits};
+use proto::membership::change::{self, ChangeError, MembershipLimits};
 use proto::membership::{Membership, ServerLine};
 
 use crate::four_letter;
@@ -26,7 +26,7 @@ pub struct Change<'a> {
 impl Change<'_> {
     /// The membership that results if the leader's settings allow the change.
     fn apply_to(&self, current: &Membership) -> Result<Membership, ChangeError> {
-        let limits = Limits {
+        let limits = MembershipLimits {
             standalone_enabled: false,
             multiple_addresses: true,
         };

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use base::atomics::{AtomicBool, Ordering};
 use base::ids::{ConnId, SessionId, Zxid};
 use base::locks::{Mutex, MutexGuard, Rank};
-use base::time::{AtomicTime, SessionTime, Sessions, WallTime};
+use base::time::{AtomicTime, SessionClock, SessionTime, WallTime};
 use datatree::auth::Id;
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -127,7 +127,7 @@ pub struct Client {
     /// When the client connected.
     pub since: WallTime,
     /// When the client last sent something.
-    heard_at: AtomicTime<Sessions>,
+    heard_at: AtomicTime<SessionClock>,
     pub stats: ClientStats,
     /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's
     /// format.

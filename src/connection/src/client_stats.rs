@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 
 use base::ids::{AtomicZxid, Zxid};
-use base::time::{AtomicTime, SessionTime, Sessions};
+use base::time::{AtomicTime, SessionClock, SessionTime};
 
 #[derive(Default)]
 pub struct ClientStats {
@@ -12,7 +12,7 @@ pub struct ClientStats {
     pub last_op: AtomicI32,
     pub last_xid: AtomicI32,
     pub last_zxid: AtomicZxid,
-    pub last_response_at: AtomicTime<Sessions>,
+    pub last_response_at: AtomicTime<SessionClock>,
     pub last_latency_ms: AtomicI64,
     pub min_latency_ms: AtomicI64,
     pub max_latency_ms: AtomicI64,

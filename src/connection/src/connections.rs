@@ -23,12 +23,12 @@ use crate::drain::Drain;
 use crate::flow::buffer_budget::BufferBudget;
 use crate::flow::gate::Gate;
 use crate::flow::liveness::Liveness;
-use crate::flow::pacer::Limits;
+use crate::flow::pacer::FlowLimits;
 use crate::watchers::{SharedWatchers, ThreadWatches, Watchers};
 
 /// All client connections of a server, and what they share.
 pub struct Connections {
-    pub limits: Limits,
+    pub limits: FlowLimits,
     pub gate: Arc<Gate>,
     pub liveness: Liveness,
     pub drain: Drain,
@@ -51,7 +51,7 @@ impl Connections {
     pub fn new(context: &Arc<Context>) -> Connections {
         let memory = &context.settings.memory;
         Connections {
-            limits: Limits::new(&context.settings),
+            limits: FlowLimits::new(&context.settings),
             gate: Arc::new(Gate::new(context.clock)),
             liveness: Liveness::new(context.settings.tick),
             drain: Drain::default(),

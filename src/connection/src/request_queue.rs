@@ -16,7 +16,7 @@ use proto::ErrorCode;
 use smallvec::SmallVec;
 
 use super::send_buffer::OUT_BYTES_HIGH;
-use crate::flow::admission::{Admission, Permit};
+use crate::flow::admission::{Admission, AdmissionPermit};
 use crate::flow::throttle::HeldPermits;
 use crate::handshake::SessionTerms;
 use crate::job::Job;
@@ -187,7 +187,7 @@ pub struct RequestQueue {
     /// Estimated size of the queued reads with their responses, and of the queued syncs.
     read_bytes: usize,
     /// Held while `read_bytes` may exceed [`READ_BYTES_FREE`].
-    borrowed: Option<Permit>,
+    borrowed: Option<AdmissionPermit>,
     overrun: Overrun,
     /// Total length of the queued writes, and an upper bound on the length of each.
     write_bytes: usize,

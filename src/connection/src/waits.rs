@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::time::WallTime;
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::access::users;
 use datatree::ops::{self, Write};
 use datatree::tree::path;
@@ -27,7 +27,7 @@ use telemetry::slow_log::{Cause, SlowRequest};
 
 use crate::client::{Client, ClientState};
 use crate::flow::Blocked;
-use crate::flow::pacer::Limits;
+use crate::flow::pacer::FlowLimits;
 use crate::request_path::path_of;
 use crate::request_queue::Waiting;
 use crate::send_buffer::SendStatus;
@@ -71,7 +71,7 @@ impl<'a> WaitRecorder<'a> {
         input: &[u8],
         consumed: usize,
         blocked: Option<Blocked>,
-        limits: &Limits,
+        limits: &FlowLimits,
     ) {
         let cause = blocked.and_then(|blocked| Self::input_cause(blocked, limits));
         let has_ended = |wait: &mut (Cause, Instant)| consumed > 0 || Some(wait.0) != cause;
@@ -87,7 +87,7 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    fn input_cause(blocked: Blocked, limits: &Limits) -> Option<Cause> {
+    fn input_cause(blocked: Blocked, limits: &FlowLimits) -> Option<Cause> {
         match blocked {
             Blocked::Quorum => Some(Cause::Quorum),
             Blocked::Output => Some(Cause::Client),
@@ -100,7 +100,7 @@ impl<'a> WaitRecorder<'a> {
 
     /// Records what a closing connection still waits for. `disk_busy` is the age of a log write
     /// that has not ended.
-    pub fn close(&mut self, input: &[u8], limits: &Limits, disk_busy: Duration) {
+    pub fn close(&mut self, input: &[u8], limits: &FlowLimits, disk_busy: Duration) {
         self.input(input, 0, None, limits);
         if let Some(Waiting::Write {
             since, op, bytes, ..
@@ -151,7 +151,7 @@ impl<'a> WaitRecorder<'a> {
         let stalled = self.context.slow_log.stalled_since(since) + disk_busy;
         let cause = match self.context.role() {
             _ if 2 * stalled >= self.now - since => Cause::Disk,
-            Role::Standalone => Cause::Cpu,
+            PipelineRole::Standalone => Cause::Cpu,
             _ => Cause::Quorum,
         };
         self.record(cause, since, request);

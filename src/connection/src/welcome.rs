@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use base::ids::SessionId;
 use base::time::AsMillis;
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::ops::put_frame;
 use datatree::session::Session;
 use datatree::session::owner::Owner;
@@ -80,7 +80,7 @@ fn put_response(
         time_out: session.map_or(0, |_| terms.timeout.millis_i32()),
         session_id: session.unwrap_or(SessionId::NONE),
         passwd: (&password).into(),
-        read_only: Trailing((!terms.legacy).then_some(context.role() == Role::ReadOnly)),
+        read_only: Trailing((!terms.legacy).then_some(context.role() == PipelineRole::ReadOnly)),
     };
     put_frame(state.out(), &response);
 }

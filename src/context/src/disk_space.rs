@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use base::atomics::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use base::time::{AtomicTime, SessionTime, Sessions};
+use base::time::{AtomicTime, SessionClock, SessionTime};
 use datatree::ops::{self, Write};
 use storage::{Headroom, LogHandle};
 
@@ -25,7 +25,7 @@ pub struct DiskSpace {
     /// The part of `left` that is reserved for requests that free space.
     reserved: AtomicI64,
     poll_below: AtomicI64,
-    poll_at: AtomicTime<Sessions>,
+    poll_at: AtomicTime<SessionClock>,
     /// The size of the tree at the last poll, and when the checkpoint thread last reserved space
     /// for a snapshot.
     tree_bytes: AtomicU64,
@@ -41,7 +41,7 @@ struct Shortage {
     is_low: AtomicBool,
     is_scarce: AtomicBool,
     /// When free space was last seen below the reserve.
-    refused_at: AtomicTime<Sessions>,
+    refused_at: AtomicTime<SessionClock>,
 }
 
 impl Default for DiskSpace {

@@ -32,7 +32,7 @@ use telemetry::stats::Stats;
 
 pub use crate::disk_space::DiskSpace;
 use crate::role::CurrentRole;
-pub use crate::role::Role;
+pub use crate::role::PipelineRole;
 pub use crate::settings::Settings;
 
 /// The data, the settings and the telemetry of one server.
@@ -52,7 +52,7 @@ pub struct Context {
     role: CurrentRole,
     pub rules: Rules,
     pub settings: Settings,
-    pub clock: Clock<time::Sessions>,
+    pub clock: Clock<time::SessionClock>,
     pub stats: Box<Stats>,
     pub alarms: Alarms,
     pub events: Arc<Events>,
@@ -86,7 +86,7 @@ impl Context {
             sessions,
             disk_space: DiskSpace::default(),
             leases: Rank::AboveLeaves.mutex(Leases::default()),
-            role: CurrentRole::new(Role::Standalone),
+            role: CurrentRole::new(PipelineRole::Standalone),
             rules,
             settings,
             clock,
@@ -119,12 +119,12 @@ impl Context {
     }
 
     #[inline]
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> PipelineRole {
         self.role.get()
     }
 
     /// Changes the role. The caller proves that it holds the tree's write lock.
-    pub fn set_role(&self, role: Role, _locked: &mut Tree) {
+    pub fn set_role(&self, role: PipelineRole, _locked: &mut Tree) {
         self.role.set(role);
     }
 
@@ -161,15 +161,18 @@ impl Context {
     /// Whether the current role accepts clients.
     pub fn serves_clients(&self) -> bool {
         match self.role() {
-            Role::Looking => false,
-            Role::Leading => self.settings.leader_serves,
-            Role::Standalone | Role::Learner | Role::ReadOnly => true,
+            PipelineRole::Looking => false,
+            PipelineRole::Leading => self.settings.leader_serves,
+            PipelineRole::Standalone | PipelineRole::Learner | PipelineRole::ReadOnly => true,
         }
     }
 
     /// Whether this server expires global sessions.
     pub fn owns_sessions(&self) -> bool {
-        matches!(self.role(), Role::Standalone | Role::Leading)
+        matches!(
+            self.role(),
+            PipelineRole::Standalone | PipelineRole::Leading
+        )
     }
 
     /// Whether these identities satisfy the `schemes` that are enforced for their connection.

@@ -6,7 +6,7 @@
 use base::atomics::{AtomicU8, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum PipelineRole {
     /// No ensemble: a transaction is committed once it is durable.
     Standalone,
     /// Prepares the transactions for all members.
@@ -20,29 +20,29 @@ pub enum Role {
     ReadOnly,
 }
 
-const ROLES: [Role; 5] = [
-    Role::Standalone,
-    Role::Leading,
-    Role::Learner,
-    Role::Looking,
-    Role::ReadOnly,
+const ROLES: [PipelineRole; 5] = [
+    PipelineRole::Standalone,
+    PipelineRole::Leading,
+    PipelineRole::Learner,
+    PipelineRole::Looking,
+    PipelineRole::ReadOnly,
 ];
 
-/// An atomic [`Role`]. A new role publishes what was prepared for it, such as the sessions' new
+/// An atomic [`PipelineRole`]. A new role publishes what was prepared for it, such as the sessions' new
 /// deadlines, to the readers that do not hold the tree's lock.
 pub(crate) struct CurrentRole(AtomicU8);
 
 impl CurrentRole {
-    pub(crate) fn new(role: Role) -> Self {
+    pub(crate) fn new(role: PipelineRole) -> Self {
         CurrentRole(AtomicU8::new(role as u8))
     }
 
     #[inline]
-    pub(crate) fn get(&self) -> Role {
+    pub(crate) fn get(&self) -> PipelineRole {
         ROLES[usize::from(self.0.load(Ordering::Acquire))]
     }
 
-    pub(crate) fn set(&self, role: Role) {
+    pub(crate) fn set(&self, role: PipelineRole) {
         self.0.store(role as u8, Ordering::Release);
     }
 }
@@ -67,14 +67,15 @@ mod weak_memory {
         assert_needs(&[Weakened::Release, Weakened::Acquire], || {
             let sessions = Sessions::new(millis(1000), 1, WallTime::ZERO);
             sessions.track(ID, millis(3000), SessionTime::ZERO);
-            let shared = Arc::new((CurrentRole::new(Role::Looking), sessions));
+            let shared = Arc::new((CurrentRole::new(PipelineRole::Looking), sessions));
             let driver = spawn(&shared, |(role, sessions)| {
                 sessions.track_created(ID, millis(3000), NOW);
-                role.set(Role::Leading);
+                role.set(PipelineRole::Leading);
             });
 
             let (role, sessions) = &*shared;
-            let expires = role.get() == Role::Leading && sessions.next_expired(NOW).is_some();
+            let expires =
+                role.get() == PipelineRole::Leading && sessions.next_expired(NOW).is_some();
             driver.join();
             !expires
         });

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use base::time::{AsMillis, SessionTime};
 use proto::additions::lease::Lease;
 
-use crate::{Context, Leases, Output, Role};
+use crate::{Context, LeaseRole, Leases, Output};
 
 /// The leader's or observer master's end of a link: pairs responses with pings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -98,7 +98,7 @@ impl Leases {
     }
 
     pub(crate) fn take_lease(&mut self, lease: Lease, now: SessionTime) {
-        let Role::Learning { responses, .. } = &mut self.role else {
+        let LeaseRole::Learning { responses, .. } = &mut self.role else {
             return;
         };
 

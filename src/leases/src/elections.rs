@@ -10,7 +10,7 @@ use proto::additions::lease::{IdRange, SessionUpdate, Silence};
 
 use crate::contact::{Grant, Responses};
 use crate::reports::repeat_touches;
-use crate::{Context, Greeting, Learner, Leases, Output, Role, Terms};
+use crate::{Context, Learner, LearnerGreeting, LeaseRole, Leases, Output, Terms};
 
 /// Whether the times at which sessions were last heard are of use to another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -34,7 +34,7 @@ impl Leases {
 
         // The silences are taken first, because the list is empty once the knowledge is reset.
         let own = self.silences(ctx);
-        self.role = Role::Leading { since: ctx.now };
+        self.role = LeaseRole::Leading { since: ctx.now };
         self.knowledge = Knowledge::Incomplete;
         self.update_leaders_contact(ctx);
 
@@ -53,7 +53,7 @@ impl Leases {
             self.send_silences(upstream, ctx);
         }
 
-        self.role = Role::Learning {
+        self.role = LeaseRole::Learning {
             upstream,
             responses: Responses::default(),
         };
@@ -73,7 +73,7 @@ impl Leases {
     }
 
     pub(crate) fn end_role(&mut self) {
-        self.role = Role::Looking;
+        self.role = LeaseRole::Looking;
         self.learners.clear();
         self.relayed = Vec::new();
         // An observer's report must not reach the next leader without its touches, which may be
@@ -81,7 +81,12 @@ impl Leases {
         self.reports.clear();
     }
 
-    pub(crate) fn joined(&mut self, link: LinkId, greeting: Greeting, ctx: &mut Context<'_>) {
+    pub(crate) fn joined(
+        &mut self,
+        link: LinkId,
+        greeting: LearnerGreeting,
+        ctx: &mut Context<'_>,
+    ) {
         let learner = Learner {
             greeting,
             grant: Grant::default(),

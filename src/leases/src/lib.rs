@@ -51,7 +51,7 @@ pub use testing::PlainTable;
 /// One member's part in the rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Leases {
-    role: Role,
+    role: LeaseRole,
     /// The start is a valid contact: a member serves only after a quorum has named its leader since
     /// then.
     contact: SessionTime,
@@ -73,7 +73,7 @@ pub struct Leases {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-enum Role {
+enum LeaseRole {
     /// The server has had no role in an ensemble.
     #[default]
     Standalone,
@@ -89,7 +89,7 @@ enum Role {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Learner {
-    greeting: Greeting,
+    greeting: LearnerGreeting,
     grant: Grant,
     /// Applies once the next ping response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
@@ -99,14 +99,14 @@ struct Learner {
 
 /// What a learner says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Greeting {
+pub struct LearnerGreeting {
     pub server: ServerId,
     pub is_follower: bool,
     /// `None` for a Java server, and with `election.seamless=false`.
     pub lessee: Option<Lessee>,
 }
 
-impl Greeting {
+impl LearnerGreeting {
     fn is_leased(self) -> bool {
         self.lessee.is_some()
     }
@@ -158,7 +158,7 @@ pub enum Input {
     /// The role is over, with all its links.
     RoleEnded,
     /// A learner was sent UPTODATE.
-    Joined(LinkId, Greeting),
+    Joined(LinkId, LearnerGreeting),
     Left(LinkId),
     /// Leader or observer master: the leases are due for renewal.
     Heartbeat,
@@ -261,9 +261,9 @@ impl Leases {
     /// only an input can allow that. The times must not be from before the last step.
     pub fn expiry(&self, session: &SessionTimes) -> Option<SessionTime> {
         let since = match self.role {
-            Role::Standalone => SessionTime::MIN,
-            Role::Leading { since } => since,
-            Role::Looking | Role::Learning { .. } => return None,
+            LeaseRole::Standalone => SessionTime::MIN,
+            LeaseRole::Leading { since } => since,
+            LeaseRole::Looking | LeaseRole::Learning { .. } => return None,
         };
 
         // Without the silences of a quorum this leader may lack a touch, so timeouts count from the
@@ -311,7 +311,7 @@ impl Leases {
             if let Some(silences) = update.silences {
                 self.collect_silences(server, &silences, ids, ctx);
             }
-        } else if matches!(self.role, Role::Learning { upstream, .. } if upstream == link) {
+        } else if matches!(self.role, LeaseRole::Learning { upstream, .. } if upstream == link) {
             for (touch, age) in reports::with_ages(update.touched, update.ages_ms.0) {
                 ctx.sessions.hear(link, touch, age, ctx.now);
             }
@@ -322,7 +322,7 @@ impl Leases {
     }
 
     fn leads(&self) -> bool {
-        matches!(self.role, Role::Leading { .. })
+        matches!(self.role, LeaseRole::Leading { .. })
     }
 
     fn tell_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {

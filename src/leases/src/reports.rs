@@ -13,7 +13,7 @@ use proto::additions::lease::{ReportAge, SessionUpdate};
 use proto::quorum::Touch;
 
 use crate::bounds::LastReport;
-use crate::{Context, Leases, Output, Role};
+use crate::{Context, LeaseRole, Leases, Output};
 
 /// Younger touches count as new, so that no ages are sent while the pings are on time.
 const AGE_MIN: Duration = Duration::from_millis(250);
@@ -27,7 +27,7 @@ impl Leases {
         let touches = self.take_touches(ctx);
         let (touches, ages_ms) = split_ages(self.send_earlier_parts(&touches, ctx));
 
-        if let Role::Learning {
+        if let LeaseRole::Learning {
             upstream,
             responses,
         } = &mut self.role
@@ -63,7 +63,7 @@ impl Leases {
         touches: &'a [AgedTouch],
         ctx: &mut Context<'_>,
     ) -> &'a [AgedTouch] {
-        let Role::Learning { upstream, .. } = self.role else {
+        let LeaseRole::Learning { upstream, .. } = self.role else {
             return touches;
         };
 

@@ -16,7 +16,7 @@ const FOLLOWER: Terms = Terms {
     is_leased: true,
 };
 const JAVA_LINK: LinkId = LinkId(4);
-const JAVA_OBSERVER: Greeting = Greeting {
+const JAVA_OBSERVER: LearnerGreeting = LearnerGreeting {
     server: ServerId(4),
     is_follower: false,
     lessee: None,
@@ -122,8 +122,8 @@ impl Member {
     }
 }
 
-fn greeting_of(follower: &Member) -> Greeting {
-    Greeting {
+fn greeting_of(follower: &Member) -> LearnerGreeting {
+    LearnerGreeting {
         server: follower.id,
         is_follower: true,
         lessee: Some(Lessee(0)),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use connection::client::Client;
-use connection::flow::admission::Permit;
+use connection::flow::admission::AdmissionPermit;
 use connection::flow::throttle::HeldPermits;
 
 /// The connection that waits for a transaction, and the permits of its request. The default has
@@ -16,7 +16,7 @@ pub(crate) struct Completion {
     held: HeldPermits,
     /// The admission permit of a whole batch. Its last transaction carries the permit, which is so
     /// released once all are applied.
-    admission: Option<Permit>,
+    admission: Option<AdmissionPermit>,
 }
 
 impl Completion {
@@ -29,7 +29,7 @@ impl Completion {
         }
     }
 
-    pub(crate) fn hold(&mut self, permit: Permit) {
+    pub(crate) fn hold(&mut self, permit: AdmissionPermit) {
         self.admission = Some(permit);
     }
 

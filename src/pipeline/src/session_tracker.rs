@@ -11,7 +11,7 @@ use base::time_slice::TimeSlice;
 use connection::client::Client;
 use connection::flow::liveness::{Expiry, Liveness};
 use connection::waits::WaitRecorder;
-use context::Role;
+use context::PipelineRole;
 use datatree::ops::Write;
 use datatree::session::Session;
 use leases::{SessionTable, SessionTimes};
@@ -191,7 +191,7 @@ impl SessionTracker<'_> {
 
     /// Extends or expires a session that has reached its deadline. `role_before` was read before
     /// that deadline.
-    fn check_session(self, session: Arc<Session>, role_before: Role, now: SessionTime) {
+    fn check_session(self, session: Arc<Session>, role_before: PipelineRole, now: SessionTime) {
         let context = &self.0.context;
         if let Some(deadline) = self.extended_deadline(&session, now) {
             return context.sessions.prolong(session, deadline);
@@ -261,7 +261,7 @@ impl SessionTracker<'_> {
         let disk_stall = || self.0.sync.keeps_from_clients_for();
         let context = &self.0.context;
 
-        let is_decided_by_leases = context.role() == Role::Leading && !session.is_local();
+        let is_decided_by_leases = context.role() == PipelineRole::Leading && !session.is_local();
         if is_decided_by_leases && self.may_hold_locks(session, now) {
             return Some(now + REPORT_POLL);
         }

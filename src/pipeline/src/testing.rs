@@ -13,7 +13,7 @@ use config::{GroupCommitSettings, LargeRequestSettings, Reloadable, RequestThrot
 use connection::client::{Client, Phase, Sink};
 use connection::flow::pacer::Grants;
 use context::settings::LiveSettings;
-use context::{Role, Settings};
+use context::{PipelineRole, Settings};
 use datatree::auth::{AuthSettings, Providers};
 use datatree::ops::{Rules, Write, put};
 use datatree::session::Sessions;
@@ -363,7 +363,7 @@ pub trait Shorthand {
         &self.pipeline().context().sessions
     }
 
-    fn role(&self) -> Role {
+    fn role(&self) -> PipelineRole {
         self.pipeline().context().role()
     }
 

@@ -151,7 +151,7 @@ impl QuorumPacket {
         src: &mut BytesMut,
         length_max: usize,
     ) -> Result<Option<QuorumPacket>, PacketError> {
-        QuorumPacket::decode_resuming(src, length_max, &mut Progress::default())
+        QuorumPacket::decode_resuming(src, length_max, &mut DecoderState::default())
     }
 
     /// Like [`QuorumPacket::decode`], but resumes where the previous call stopped. For callers that
@@ -159,7 +159,7 @@ impl QuorumPacket {
     pub fn decode_resuming(
         src: &mut BytesMut,
         length_max: usize,
-        progress: &mut Progress,
+        progress: &mut DecoderState,
     ) -> Result<Option<QuorumPacket>, PacketError> {
         let shape = match Scan::new(src, length_max).packet(progress) {
             Ok(shape) => shape,
@@ -275,7 +275,7 @@ struct Shape {
 
 /// A connection's decoder state between calls.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct DecoderState {
     /// The count and byte length of the already validated identities of an incomplete packet. There
     /// may be half a million.
     ids: usize,
@@ -345,7 +345,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn packet(&mut self, progress: &mut Progress) -> Result<Shape, Stop> {
+    fn packet(&mut self, progress: &mut DecoderState) -> Result<Shape, Stop> {
         self.kind = PacketKind(self.i32()?);
         let zxid = Zxid(i64::from_be_bytes(self.array()?));
         let data = self.range("data")?;
@@ -362,7 +362,7 @@ impl<'a> Scan<'a> {
         })
     }
 
-    fn ids(&mut self, count: i32, progress: &mut Progress) -> Result<usize, Stop> {
+    fn ids(&mut self, count: i32, progress: &mut DecoderState) -> Result<usize, Stop> {
         let kind = self.kind;
         let too_many = Stop::Wrong(PacketError::Ids { kind, count });
         let Ok(count) = usize::try_from(count) else {
@@ -739,7 +739,7 @@ mod tests {
             }
             let mut src = BytesMut::new();
             let mut decoded = Vec::new();
-            let mut progress = Progress::default();
+            let mut progress = DecoderState::default();
             for piece in wire.chunks(piece) {
                 src.put_slice(piece);
                 while let Some(packet) = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress).unwrap() {
@@ -831,7 +831,7 @@ mod tests {
             ..QuorumPacket::new(PacketKind::REQUEST, Zxid::NONE)
         });
         src.truncate(src.len() - 1);
-        let mut progress = Progress::default();
+        let mut progress = DecoderState::default();
         let mut decode =
             |src: &mut BytesMut| QuorumPacket::decode_resuming(src, LENGTH_MAX, &mut progress);
         assert_eq!(decode(&mut src), Ok(None));
@@ -844,7 +844,7 @@ mod tests {
     #[test]
     fn consecutive_requests_share_equal_identities() {
         let mut src = BytesMut::new();
-        let mut progress = Progress::default();
+        let mut progress = DecoderState::default();
         let mut decoded = |names: &[&str]| {
             let id = |name: &&str| Id {
                 scheme: Text::from("sasl"),

@@ -99,7 +99,7 @@ pub struct QuorumPeer {
     /// The client ports. Set by [`QuorumPeer::begin`].
     listeners: OnceLock<Box<dyn Listeners>>,
     feed: DriverHandle,
-    clock: Clock<time::Peer>,
+    clock: Clock<time::PeerClock>,
     /// Runs deferred work outside the core lock.
     deferred: CombiningLock<Deferred>,
     /// Wakes the timer thread. Used with the core.

@@ -10,7 +10,7 @@ use net::election::ElectionNetConfig;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{Dialling, LinkLimits};
-use proto::membership::change::Limits;
+use proto::membership::change::MembershipLimits;
 use zab::{Heartbeat, PeerConfig};
 
 use crate::jitter::{fresh_identity, random_delay};
@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub observer_master_port: Option<u16>,
     pub link_limits: LinkLimits,
     /// Restrictions on the reconfigurations that clients may request.
-    pub change_limits: Limits,
+    pub change_limits: MembershipLimits,
     /// After this long without a leader, serve clients that allow read-only mode. `None`: never.
     pub read_only_after: Option<Duration>,
     /// `syncEnabled=false`: a serving observer does not wait for the disk, because nothing relies
@@ -83,7 +83,7 @@ impl Settings {
             leaving_limit: config.tick / 2,
             auth,
             observer_master_port: ensemble.observer_master_port,
-            change_limits: Limits {
+            change_limits: MembershipLimits {
                 standalone_enabled: config.standalone_enabled,
                 multiple_addresses: ensemble.multiple_addresses,
             },

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use admin::Status;
 use base::time::WallTime;
 use config::Config;
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::tree::missing_acls::MissingAcls;
 use pipeline::Pipeline;
 use quorum::{DataDirHealth, QuorumPeer};
@@ -94,7 +94,7 @@ impl AlarmMonitor {
         }
 
         let tree = context.tree.read();
-        if context.role() != Role::Looking {
+        if context.role() != PipelineRole::Looking {
             self.checked_tree = Some(context.installs());
             if let Some(missing) = MissingAcls::find(&tree) {
                 tracing::warn!("{missing}");

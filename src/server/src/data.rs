@@ -14,7 +14,7 @@ use datatree::ops::Rules;
 use datatree::tree::Tree;
 use pipeline::Pipeline;
 use quorum::Stores;
-use storage::snapshot::Limits;
+use storage::snapshot::SnapshotLimits;
 use storage::{Epochs, Install, Log, Opened, Replay, StateStore, Storage, StorageConfig};
 
 use crate::error::ServerError;
@@ -167,7 +167,7 @@ pub fn storage_config(config: &Config) -> StorageConfig {
             .map_or(defaults.log_file_bytes, |bytes| bytes as usize),
         extended_types: config.extended_types_enabled,
         has_digest: config.tree_digest_enabled,
-        limits: Limits {
+        limits: SnapshotLimits {
             field_bytes_max: config
                 .field_bytes_max()
                 .max(defaults.limits.field_bytes_max),

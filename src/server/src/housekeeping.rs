@@ -12,7 +12,7 @@ use base::hooks;
 use base::ids::ServerId;
 use base::locks::{Condvar, Mutex};
 use config::Config;
-use context::Role;
+use context::PipelineRole;
 use pipeline::Pipeline;
 use storage::release_thread_memory_if_asked;
 use telemetry::events::Events;
@@ -195,7 +195,7 @@ impl Housekeeper {
         let full_for = now - self.last_had_space;
         if let Some(member) = member
             && full_for >= DISK_FULL_GRACE
-            && context.role() == Role::Leading
+            && context.role() == PipelineRole::Leading
         {
             // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();

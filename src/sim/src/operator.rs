@@ -7,7 +7,7 @@ use base::ids::{ServerId, Zxid};
 use datatree::ops;
 use datatree::ops::members::Members;
 use proto::client::ReconfigRequest;
-use proto::membership::change::Limits;
+use proto::membership::change::MembershipLimits;
 use proto::membership::{Membership, Role, ServerLine};
 use zab::{Peer, Status, quorum};
 
@@ -15,7 +15,7 @@ use crate::network::NodeIx;
 use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: MembershipLimits = MembershipLimits {
     standalone_enabled: false,
     multiple_addresses: false,
 };

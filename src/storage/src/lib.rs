@@ -105,7 +105,7 @@ pub use install::Install;
 pub use log::{Log, LogHandle, LogReader, LostFile, Purge, Runs};
 pub use os::memory::{release_memory, release_thread_memory_if_asked};
 pub use os::priority::{lower_background_priority, set_background_threads};
-use snapshot::Limits;
+use snapshot::SnapshotLimits;
 pub use start::{Opened, Storage, open, open_locked, preview, repair, view};
 pub use state::{Checkpoint, CheckpointBatch, DbMetrics, StateStore, StateView};
 
@@ -134,7 +134,7 @@ pub struct StorageConfig {
     /// `digest.enabled`.
     pub has_digest: bool,
     /// The size limit for one transaction, and for one field of a snapshot.
-    pub limits: Limits,
+    pub limits: SnapshotLimits,
     /// `snapshot.trust.empty`.
     pub trusts_missing_snapshot: bool,
     /// `snapshot.atStop`, which declares that dataLogDir may be new at any start.
@@ -166,7 +166,7 @@ impl StorageConfig {
             extended_types: false,
             has_digest: true,
             // Generous, so that files stay readable after `jute.maxbuffer` was lowered.
-            limits: Limits {
+            limits: SnapshotLimits {
                 field_bytes_max: 256 << 20,
             },
             trusts_missing_snapshot: false,

@@ -17,7 +17,7 @@ use base::locks::Mutex;
 use base::time::{AsMillis, Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::metrics::Tally;
+use crate::metrics::LabeledCounters;
 
 /// Both limits apply to each cause, so the records cover at least 100 seconds of overload.
 const RECORDS_MAX: usize = 300;
@@ -72,7 +72,7 @@ pub struct SlowLog {
     by_cause: Mutex<BTreeMap<Cause, VecDeque<SlowRequest>>>,
     disk_stalls: Mutex<VecDeque<Range<Instant>>>,
     /// Counts all slow requests, also those that are not kept.
-    pub counts: Tally<Cause>,
+    pub counts: LabeledCounters<Cause>,
 }
 
 impl Default for SlowLog {
@@ -80,7 +80,7 @@ impl Default for SlowLog {
         SlowLog {
             by_cause: Mutex::default(),
             disk_stalls: Mutex::default(),
-            counts: Tally::new(Cause::ALL),
+            counts: LabeledCounters::new(Cause::ALL),
         }
     }
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use base::ids::{LinkId, ServerId, SessionId};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time::{SessionTime, millis};
-use leases::{Context, Greeting, Input, Leases, Output, PlainTable, Settings, Terms, Voters};
+use leases::{
+    Context, Input, LearnerGreeting, Leases, Output, PlainTable, Settings, Terms, Voters,
+};
 use proto::additions::lease::{Lease, Lessee, SessionUpdate};
 use proto::quorum::Touch;
 
@@ -217,7 +219,7 @@ impl Ensemble {
             }
             Event::JavaJoins => {
                 self.has_java = true;
-                let greeting = Greeting {
+                let greeting = LearnerGreeting {
                     server: ServerId(9),
                     is_follower: false,
                     lessee: None,
@@ -287,7 +289,7 @@ impl Ensemble {
         };
         let is_new =
             self.members[learner].has_restarted && !is_enabled(InjectedBug::RestartKeepsLessee);
-        let greeting = Greeting {
+        let greeting = LearnerGreeting {
             server: ServerId(learner as i64),
             is_follower: terms.is_follower,
             lessee: Some(Lessee(2 * learner as i64 + i64::from(is_new))),

@@ -14,7 +14,7 @@ use config::Config;
 use datatree::tree::Tree;
 use net::http::Body;
 use pipeline::Pipeline;
-use storage::snapshot::{Limits, SnapshotReader, StateWriter};
+use storage::snapshot::{SnapshotLimits, SnapshotReader, StateWriter};
 use storage::{PacedFile, StateStore, StateView, StorageConfig, Urgency};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -178,7 +178,7 @@ impl Backup {
             tree.without_digest()
         };
         let field_bytes_max = self.config.field_bytes_max();
-        let mut reader = SnapshotReader::file(tree, Limits { field_bytes_max });
+        let mut reader = SnapshotReader::file(tree, SnapshotLimits { field_bytes_max });
 
         let account = &self.pipeline.context().settings.memory.tree;
         while let Some(chunk) = body.next().await? {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::ids::{Epoch, SessionId, Zxid};
 use base::time::WallTime;
 use checkpoint::recovery::{TtlsDisabled, check_types, remove_orphans};
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::ops::outstanding::Pending;
 use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
 use datatree::tree::Tree;
@@ -59,7 +59,7 @@ pub fn restore(
 ) -> Result<(), RestoreError> {
     let context = pipeline.context().clone();
     let replica = pipeline.replica();
-    if context.role() != Role::Standalone {
+    if context.role() != PipelineRole::Standalone {
         return Err(RestoreError::NotStandalone);
     }
 
@@ -209,7 +209,7 @@ mod tests {
             );
             restore(&rig.pipeline, other, Arc::new(state)).unwrap();
             assert!(!told.recv().unwrap(), "there is nobody to ask");
-            assert_eq!(rig.pipeline.role(), Role::Standalone);
+            assert_eq!(rig.pipeline.role(), PipelineRole::Standalone);
             let peer = opened(&rig);
             rig.send(&peer, &create(1, "/a", 0));
             wait_until(|| rig.answers(&peer) == [(1, OK)]);

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::common::pools::ENSEMBLE_THREADS;
-use crate::report::{RelayedReport, Report, Role};
+use crate::report::{RelayedReport, Report, ReportedRole};
 
 const SRVR_TIMEOUT: Duration = Duration::from_millis(500);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -160,5 +160,5 @@ async fn ask_srvr(host: &str, port: u16) -> Option<Report> {
 pub(crate) fn parse(text: &str) -> Option<Report> {
     let mut report = Report::from_json(text).or_else(|| Report::from_srvr(text))?;
     report.received_at = Some(Instant::now());
-    (report.role != Some(Role::Standalone)).then_some(report)
+    (report.role != Some(ReportedRole::Standalone)).then_some(report)
 }

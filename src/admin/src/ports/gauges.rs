@@ -5,14 +5,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use telemetry::metrics::Value::{Float, Int};
-use telemetry::metrics::{Sink, Value};
+use telemetry::metrics::{MetricSink, Value};
 use telemetry::process::{max_file_descriptors, open_file_descriptors};
 
 use crate::report::Summary;
 use crate::status::Status;
 
 /// Emits all numbers of `mntr`.
-pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
+pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut MetricSink<'_>) {
     gauges(status, summary, sink);
 
     // Prometheus gets the accounts as labels instead.
@@ -33,7 +33,7 @@ pub(crate) fn monitor(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
     status.metrics().dump(sink);
 }
 
-pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut Sink<'_>) {
+pub(crate) fn gauges(status: &Status, summary: &Summary, sink: &mut MetricSink<'_>) {
     let stats = &status.context.stats;
     let latency_ms = stats.latency_ms.totals();
     sink("avg_latency", Float(latency_ms.average()));

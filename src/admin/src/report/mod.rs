@@ -26,7 +26,7 @@ use proto::four_letter::NOT_SERVING;
 use proto::membership::address::listen_address;
 use proto::membership::{ListenAddress, Membership};
 use quorum::recovery::HistoryReport;
-pub use quorum::view::{Mode, Role};
+pub use quorum::view::{Mode, ReportedRole};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use telemetry::alarms::AlarmKind;
@@ -48,7 +48,7 @@ pub struct Report {
     pub is_java: bool,
     pub state: ServerState,
     /// A member has its role before it serves. `None` while looking, and in read-only mode.
-    pub role: Option<Role>,
+    pub role: Option<ReportedRole>,
     /// Java does not report the leader's id.
     pub leader: Option<ServerId>,
     /// How many znodes have arrived, while a learner receives a snapshot.
@@ -194,7 +194,7 @@ pub struct Summary {
     /// With the revision and the date of the build.
     pub version: Option<String>,
     /// `None` while the server does not serve.
-    pub role: Option<Role>,
+    pub role: Option<ReportedRole>,
     pub zxid: Zxid,
     /// Java counts the root twice: a fresh server has 5.
     pub nodes: u64,
@@ -260,7 +260,7 @@ impl Report {
 
     /// Whether the server says that it leads a quorum.
     pub(crate) fn leads(&self) -> bool {
-        self.is_in_quorum() && self.role == Some(Role::Leader)
+        self.is_in_quorum() && self.role == Some(ReportedRole::Leader)
     }
 
     /// Names the role of a server that serves, and otherwise its progress towards one.
@@ -291,7 +291,7 @@ impl Report {
 
         let summary = Summary {
             version: value("Zookeeper version").map(str::to_owned),
-            role: Some(Role::parse(value("Mode")?)?),
+            role: Some(ReportedRole::parse(value("Mode")?)?),
             zxid: Zxid(parse_hex(value("Zxid")?)?),
             nodes: number("Node count"),
             connections: number("Connections"),
@@ -327,7 +327,7 @@ impl From<Summary> for Report {
         let role = summary.role;
         let state = match role {
             None => ServerState::NotServing,
-            Some(Role::ReadOnly) => ServerState::ReadOnly,
+            Some(ReportedRole::ReadOnly) => ServerState::ReadOnly,
             Some(_) => ServerState::Serving,
         };
 
@@ -335,9 +335,9 @@ impl From<Summary> for Report {
             version: version.unwrap_or_default().to_owned(),
             is_java,
             state,
-            role: role.filter(|role| *role != Role::ReadOnly),
+            role: role.filter(|role| *role != ReportedRole::ReadOnly),
             // A Java leader's zxid has the new epoch from the start. A follower's need not.
-            epoch: (role == Some(Role::Leader)).then_some(summary.zxid.epoch()),
+            epoch: (role == Some(ReportedRole::Leader)).then_some(summary.zxid.epoch()),
             zxid: Some(summary.zxid),
             nodes: Some(summary.nodes),
             // Not the connection that asks.

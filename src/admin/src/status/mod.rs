@@ -12,7 +12,7 @@ use base::locks::Mutex;
 use base::time::Millis;
 use config::{Config, ConfigSource, ListenAddress, MetricsProvider};
 use connection::Connections;
-use context::{Context, Role as PipelineRole};
+use context::{Context, PipelineRole};
 use pipeline::Pipeline;
 use quorum::QuorumPeer;
 use quorum::view::Position;
@@ -30,8 +30,8 @@ use crate::monitors::memory::MemoryMonitor;
 use crate::monitors::recent_requests::RecentRequests;
 use crate::report::key_fingerprints::KeyFingerprints;
 use crate::report::{
-    Alarm, Announced, MemberReport, PendingSettings, ProcessReport, Report, Role, ServerState,
-    Summary,
+    Alarm, Announced, MemberReport, PendingSettings, ProcessReport, Report, ReportedRole,
+    ServerState, Summary,
 };
 
 /// The Java server's default trace mask.
@@ -109,11 +109,11 @@ impl Status {
     }
 
     /// `None` while the server has no leader, synchronises or shuts down.
-    pub fn role(&self) -> Option<Role> {
+    pub fn role(&self) -> Option<ReportedRole> {
         match self.peer() {
             Some(peer) => peer.role.filter(|_| peer.is_serving),
-            None if self.member.is_some() => Some(Role::ReadOnly),
-            None => Some(Role::Standalone),
+            None if self.member.is_some() => Some(ReportedRole::ReadOnly),
+            None => Some(ReportedRole::Standalone),
         }
     }
 
@@ -140,7 +140,7 @@ impl Status {
 
     /// Reads the figures of `srvr`. `role` is what the caller has seen, so that one response does
     /// not mix two roles.
-    pub(crate) fn summary(&self, role: Option<Role>) -> Summary {
+    pub(crate) fn summary(&self, role: Option<ReportedRole>) -> Summary {
         let tree = self.context.tree.read();
         let zxid = tree.last_zxid();
         let nodes = tree.node_count() as u64 + 1;
@@ -229,19 +229,21 @@ impl Status {
         report
     }
 
-    fn state(&self, role: Option<Role>, position: Option<&Position>) -> ServerState {
+    fn state(&self, role: Option<ReportedRole>, position: Option<&Position>) -> ServerState {
         let contact_age = position.and_then(|position| position.contact_age);
         let serves_clients = self.context.serves_clients();
 
         match role {
             _ if self.is_stopping.load(Ordering::Relaxed) => ServerState::Stopping,
-            Some(Role::ReadOnly) => ServerState::ReadOnly,
+            Some(ReportedRole::ReadOnly) => ServerState::ReadOnly,
             None if position.is_some_and(|position| position.role.is_none()) => {
                 ServerState::Looking
             }
             None => ServerState::Syncing,
             // The pipeline takes up a role a moment after the state machine.
-            Some(Role::Follower | Role::Observer) if !serves_clients => ServerState::Syncing,
+            Some(ReportedRole::Follower | ReportedRole::Observer) if !serves_clients => {
+                ServerState::Syncing
+            }
             Some(_) if contact_age.is_some_and(|age| age > CONTACT_AGE_MAX) => {
                 ServerState::NoContact
             }

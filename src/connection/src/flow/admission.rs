@@ -113,11 +113,11 @@ impl Admission {
     /// Counts requests that have entered the write path. Cannot fail: the decision was made before
     /// they were prepared.
     #[inline]
-    pub fn charge(self: &Arc<Self>, requests: usize, bytes: usize) -> Permit {
+    pub fn charge(self: &Arc<Self>, requests: usize, bytes: usize) -> AdmissionPermit {
         self.requests.fetch_add(requests, Ordering::Relaxed);
         self.charged_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
-        Permit {
+        AdmissionPermit {
             admission: self.clone(),
             requests,
             bytes,
@@ -126,7 +126,7 @@ impl Admission {
 
     /// Lends capacity for the responses of reads that are queued behind writes. Half of the
     /// capacity is always left to writes.
-    pub(crate) fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
+    pub(crate) fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         (self.bytes() + bytes <= self.bytes_max() / 2).then(|| self.charge(0, bytes))
     }
 
@@ -147,13 +147,13 @@ impl Admission {
 
 /// Capacity on the write path, which is released when the permit is dropped.
 #[must_use = "the capacity is released when the permit is dropped"]
-pub struct Permit {
+pub struct AdmissionPermit {
     admission: Arc<Admission>,
     requests: usize,
     bytes: usize,
 }
 
-impl Drop for Permit {
+impl Drop for AdmissionPermit {
     #[inline]
     fn drop(&mut self) {
         let admission = &*self.admission;
@@ -183,7 +183,7 @@ pub struct Waiter {
 
 impl Waiter {
     /// Ready with a reservation, which covers the write until its transaction is charged.
-    pub fn poll(&mut self, waker: &Waker) -> Poll<Permit> {
+    pub fn poll(&mut self, waker: &Waker) -> Poll<AdmissionPermit> {
         let admission = &self.admission;
         if !admission.queue.lock().poll_head(self.position, waker) {
             return Poll::Pending;

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use base::ids::{AtomicZxid, ConnId, Zxid};
 use base::locks::Mutex;
-use base::time::{AtomicDuration, AtomicTime, Clock, SessionTime, Sessions};
+use base::time::{AtomicDuration, AtomicTime, Clock, SessionClock, SessionTime};
 use leases::lease;
 
 /// Each renewal raises the estimate of the contact's age by at most this, so that a single stall
@@ -41,21 +41,21 @@ const NEVER: SessionTime = SessionTime::MAX;
 ///
 /// Readers take no lock. They load a field that publishes others before they load those.
 pub struct Gate {
-    clock: Clock<Sessions>,
+    clock: Clock<SessionClock>,
     /// The last contact with the quorum. [`NEVER`] in a role without leases. Publishes
     /// `leased_at`.
-    contact: AtomicTime<Sessions>,
+    contact: AtomicTime<SessionClock>,
     /// When leases last began to apply. The contact is then still that of a much earlier role.
-    leased_at: AtomicTime<Sessions>,
+    leased_at: AtomicTime<SessionClock>,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the
     /// tree's write lock. Shutting publishes `silence_hold`. Opening publishes `opened_at`, and the
     /// new role's `contact`.
-    leaderless_since: AtomicTime<Sessions>,
+    leaderless_since: AtomicTime<SessionClock>,
     /// The lowest zxid that a handshake waits for, or [`Zxid::MAX`]. Publishes nothing: the tree's
     /// lock orders a registration before the transaction that it waits for.
     awaited_zxid: AtomicZxid,
     /// When the member last got a leader.
-    opened_at: AtomicTime<Sessions>,
+    opened_at: AtomicTime<SessionClock>,
     /// For how long connections are held because the other members are silent. Otherwise zero. The
     /// change to zero publishes `leaderless_since`, so that a long hold does not look overdue.
     silence_hold: AtomicDuration,
@@ -66,7 +66,7 @@ pub struct Gate {
 
 impl Gate {
     /// Starts open and without a lease, as on a standalone server.
-    pub fn new(clock: Clock<Sessions>) -> Gate {
+    pub fn new(clock: Clock<SessionClock>) -> Gate {
         Gate {
             clock,
             contact: AtomicTime::new(NEVER),

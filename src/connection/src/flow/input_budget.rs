@@ -83,7 +83,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    pub fn poll(&mut self, waker: &Waker) -> Poll<Permit> {
+    pub fn poll(&mut self, waker: &Waker) -> Poll<InputPermit> {
         let budget = &self.budget;
         let account = &self.budget.account;
         let mut queue = budget.queue.lock();
@@ -98,7 +98,7 @@ impl Waiter {
         }
 
         queue.permits += 1;
-        Poll::Ready(Permit {
+        Poll::Ready(InputPermit {
             budget: budget.clone(),
             reservation: account.reserve(self.bytes),
         })
@@ -118,12 +118,12 @@ impl Drop for Waiter {
 }
 
 /// The memory for one large request, which is released when the permit is dropped.
-pub struct Permit {
+pub struct InputPermit {
     budget: Arc<InputBudget>,
     reservation: Reservation,
 }
 
-impl Drop for Permit {
+impl Drop for InputPermit {
     fn drop(&mut self) {
         self.reservation.resize(0);
         let mut queue = self.budget.queue.lock();
@@ -134,7 +134,7 @@ impl Drop for Permit {
     }
 }
 
-/// The progress of a connection that holds a [`Permit`].
+/// The progress of a connection that holds a [`InputPermit`].
 #[derive(Default)]
 pub(crate) struct Transfer {
     pub received_bytes: u64,

@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use base::atomics::{AtomicBool, Ordering};
 use base::locks::Mutex;
-use base::time::{AtomicTime, SessionTime, Sessions};
-use context::Role;
+use base::time::{AtomicTime, SessionClock, SessionTime};
+use context::PipelineRole;
 use datatree::session::Session;
 
 /// The pauses that are remembered: more than the disk causes during the lifetime of almost any
@@ -51,7 +51,7 @@ pub struct Liveness {
     /// Newest last.
     pauses: Mutex<VecDeque<Pause>>,
     /// Time of the last check for a process pause; zero before the first.
-    checked_at: AtomicTime<Sessions>,
+    checked_at: AtomicTime<SessionClock>,
     is_expiry_suspended: AtomicBool,
 }
 
@@ -129,11 +129,11 @@ impl Liveness {
 
     /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or
     /// this server for a local session.
-    pub fn expire(&self, session: &Session, role: Role) -> Expiry {
-        let owns_sessions = matches!(role, Role::Standalone | Role::Leading);
+    pub fn expire(&self, session: &Session, role: PipelineRole) -> Expiry {
+        let owns_sessions = matches!(role, PipelineRole::Standalone | PipelineRole::Leading);
         if session.end_local() {
             Expiry::EndLocal
-        } else if role == Role::ReadOnly {
+        } else if role == PipelineRole::ReadOnly {
             Expiry::Forget
         } else if !owns_sessions || self.is_expiry_suspended.load(Ordering::Relaxed) {
             Expiry::Keep
@@ -211,9 +211,9 @@ fn may_have_unread_ping(connection: &impl Connection, session: &Session, now: Se
 #[derive(Default)]
 pub struct PollWatermark {
     /// Publishes nothing. The lock of `waker` orders a request and the check for one.
-    asked_at: AtomicTime<Sessions>,
+    asked_at: AtomicTime<SessionClock>,
     /// Publishes [`Connection::heard_at`] of the thread's connections.
-    polled_until: AtomicTime<Sessions>,
+    polled_until: AtomicTime<SessionClock>,
     waker: Mutex<Option<Waker>>,
 }
 

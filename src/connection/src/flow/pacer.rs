@@ -9,7 +9,7 @@ use base::locks::Mutex;
 use base::time::SessionTime;
 use context::Settings;
 
-use super::admission::{self, Admission, Permit};
+use super::admission::{self, Admission, AdmissionPermit};
 use super::blocked::Blocked;
 use super::connection_throttle::ConnectionThrottle;
 use super::input_budget::{self, InputBudget};
@@ -17,7 +17,7 @@ use super::scheduler::{self, CpuShare, Debt, ThreadScheduler};
 use super::throttle::{self, LargeRequests, RequestThrottle, Waited};
 
 /// The limits that all connections of a server share.
-pub struct Limits {
+pub struct FlowLimits {
     pub input: Arc<InputBudget>,
     pub admission: Arc<Admission>,
     /// `None`: disabled.
@@ -27,14 +27,14 @@ pub struct Limits {
     pub connection_throttle: Option<Mutex<ConnectionThrottle>>,
 }
 
-impl Limits {
-    pub(crate) fn new(settings: &Settings) -> Limits {
+impl FlowLimits {
+    pub(crate) fn new(settings: &Settings) -> FlowLimits {
         let admission = Admission::new(
             settings.outstanding_max,
             settings.memory.outstanding.clone(),
         );
 
-        Limits {
+        FlowLimits {
             input: InputBudget::new(settings.memory.input.clone()),
             admission: Arc::new(admission),
             throttle: settings.request_throttle.map(RequestThrottle::new),
@@ -60,7 +60,7 @@ impl Limits {
 #[derive(Default)]
 pub struct Grants {
     /// The reservation of a large write that has waited for admission.
-    pub admission: Option<Permit>,
+    pub admission: Option<AdmissionPermit>,
     pub cpu: CpuShare,
     /// Set while the connection waits for the throttle.
     pub throttled: Option<Waited>,
@@ -80,7 +80,7 @@ pub struct Pacer {
     grants: Grants,
     wait: Option<Wait>,
     /// Unlike the grants, kept until the request is consumed: the request occupies the memory.
-    input: Option<input_budget::Permit>,
+    input: Option<input_budget::InputPermit>,
 }
 
 impl Pacer {
@@ -121,7 +121,7 @@ impl Pacer {
     /// Joins the queue, if any, that the batch ran into. The request keeps only the grants that
     /// precede that queue.
     #[inline]
-    pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &Limits, unread_bytes: usize) {
+    pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &FlowLimits, unread_bytes: usize) {
         match blocked {
             None
             | Some(

@@ -211,7 +211,7 @@ fn io_thread_is_woken_for_a_watermark_after_its_last_report() {
 #[derive(Default)]
 struct OnBusyThread {
     watermark: PollWatermark,
-    heard_at: AtomicTime<time::Sessions>,
+    heard_at: AtomicTime<time::SessionClock>,
 }
 
 impl Connection for OnBusyThread {

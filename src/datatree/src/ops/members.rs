@@ -5,11 +5,11 @@
 
 use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
-use proto::membership::change::Limits;
+use proto::membership::change::MembershipLimits;
 
 pub struct Members {
     id: ServerId,
-    pub limits: Limits,
+    pub limits: MembershipLimits,
     is_quorum: QuorumRule,
     /// The version of the active configuration.
     committed: Zxid,
@@ -25,7 +25,7 @@ pub type QuorumRule = fn(&Membership, &dyn Fn(ServerId) -> bool) -> bool;
 impl Members {
     pub fn new(
         id: ServerId,
-        limits: Limits,
+        limits: MembershipLimits,
         is_quorum: QuorumRule,
         committed: &Membership,
     ) -> Self {

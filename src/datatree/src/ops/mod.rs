@@ -48,7 +48,7 @@ pub use apply::{apply, leading_bytes, leading_path, path_of};
 pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
 use base::atomics::{AtomicBool, Ordering};
 use base::hashing::RandomState;
-use base::time::{AtomicTime, Wall, WallTime};
+use base::time::{AtomicTime, WallClock, WallTime};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;
 pub use global::needs_global_session;
@@ -102,7 +102,7 @@ impl Rules {
 /// Rate-limits a warning that would otherwise be logged for every request.
 #[derive(Default)]
 pub struct LogRateLimit {
-    logged_at: AtomicTime<Wall>,
+    logged_at: AtomicTime<WallClock>,
 }
 
 impl LogRateLimit {

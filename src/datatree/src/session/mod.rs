@@ -40,11 +40,11 @@ pub struct Session {
     /// [`AtomicDuration`].
     timeout_ms: AtomicI32,
     is_renegotiated: AtomicBool,
-    expires_at: AtomicTime<time::Sessions>,
+    expires_at: AtomicTime<time::SessionClock>,
     /// Extra time granted beyond the timeout since the client was last heard from.
     given: AtomicDuration,
     /// The bucket in which the session is checked next. Changed only under the table lock.
-    check_at: AtomicTime<time::Sessions>,
+    check_at: AtomicTime<time::SessionClock>,
     /// The session is being closed, and later requests are rejected. Publishes the `scope` of a
     /// local session that has ended.
     closing: AtomicBool,
@@ -55,9 +55,9 @@ pub struct Session {
     ownership: Mutex<Ownership>,
     /// No member is known to have heard the client after this time. Outlives roles, unlike the
     /// expiry. Publishes a new timeout, and the expiry that it has shortened, to later touches.
-    heard_at: AtomicTime<time::Sessions>,
+    heard_at: AtomicTime<time::SessionClock>,
     /// The last touch that was queued for the other members.
-    touched_at: AtomicTime<time::Sessions>,
+    touched_at: AtomicTime<time::SessionClock>,
     /// The session is queued for the next report to the leader, or for the leader's next ping.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding. Publishes

@@ -113,7 +113,7 @@ pub struct ElectionNet {
 struct Shared {
     config: ElectionNetConfig,
     /// The parts that a reconfiguration changes.
-    configs: Mutex<Configs>,
+    configs: Mutex<ElectionAddresses>,
     peers: Mutex<Peers>,
     inbox: Arc<inbox::SharedInbox>,
     handshakes: Arc<ConnectionSlots>,
@@ -133,7 +133,7 @@ struct Shared {
     runtime: Handle,
 }
 
-struct Configs {
+struct ElectionAddresses {
     addresses: Addresses,
     /// The addresses where this server listens, or tries to.
     listens: Vec<PeerAddress>,
@@ -164,7 +164,7 @@ impl ElectionNet {
         let own = line.or(config.unlisted.as_ref());
         let own = own.ok_or(ElectionNetError::NotListed(config.id))?;
 
-        let configs = Configs {
+        let configs = ElectionAddresses {
             addresses: config.adopt(committed, last_seen),
             listens: own.addresses.clone(),
         };
@@ -278,7 +278,7 @@ impl Shared {
     }
 }
 
-impl Configs {
+impl ElectionAddresses {
     fn addresses(&self, id: ServerId) -> Vec<String> {
         self.addresses.get(&id).cloned().unwrap_or_default()
     }

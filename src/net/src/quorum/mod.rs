@@ -21,7 +21,7 @@ use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::{Mutex, Rank};
 use base::memory::Account;
 use bytes::{Buf, BytesMut};
-use proto::quorum::{PacketKind, Progress, QuorumPacket};
+use proto::quorum::{DecoderState, PacketKind, QuorumPacket};
 use send_queue::{Batch, Item, SendQueue};
 pub use send_queue::{Chunks, is_stub};
 use socket2::SockRef;
@@ -538,7 +538,7 @@ async fn read(
     limits: LinkLimits,
 ) -> Result<(), End> {
     let mut packets = Vec::new();
-    let mut progress = Progress::default();
+    let mut progress = DecoderState::default();
     // A SNAP packet is followed by a raw stream, not by packets.
     let mut in_snapshot = false;
     // The consumer of the packets applies no timeout until the packet after that stream, so this
@@ -614,7 +614,7 @@ async fn read(
 /// Decodes all complete packets up to a SNAP. Returns the kind of the last one.
 fn decode_up_to_snapshot(
     buffer: &mut BytesMut,
-    progress: &mut Progress,
+    progress: &mut DecoderState,
     limits: LinkLimits,
     whole_bytes_max: usize,
     packets: &mut Vec<QuorumPacket>,

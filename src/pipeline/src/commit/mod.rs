@@ -20,7 +20,7 @@ use std::time::Duration;
 use apply_queue::ApplyQueue;
 use base::ids::Zxid;
 use base::time::{AsMillis, WallTime};
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use storage::{LogHandle, StorageError};
 use uncommitted::Uncommitted;
 
@@ -197,7 +197,11 @@ impl CommitProcessor {
     /// Records how old proposals are when they become durable. Skips catch-up traffic, whose
     /// transactions may be old.
     fn measure_ack(&self, group: &Group, quorum: &dyn Quorum) {
-        if matches!(self.context.role(), Role::Leading | Role::Learner) && quorum.acknowledges() {
+        if matches!(
+            self.context.role(),
+            PipelineRole::Leading | PipelineRole::Learner
+        ) && quorum.acknowledges()
+        {
             let metrics = &self.context.stats.metrics;
             group.record_ages(WallTime::now(), &[&metrics.proposal_ack_creation_latency]);
         }
@@ -213,11 +217,11 @@ impl CommitProcessor {
 
         let arrived = &metrics.propagation_latency;
         match self.context.role() {
-            Role::Leading => {
+            PipelineRole::Leading => {
                 group.record_ages(WallTime::now(), &[arrived, &metrics.quorum_ack_latency])
             }
-            Role::Learner => group.record_ages(WallTime::now(), &[arrived]),
-            Role::Standalone | Role::Looking | Role::ReadOnly => {}
+            PipelineRole::Learner => group.record_ages(WallTime::now(), &[arrived]),
+            PipelineRole::Standalone | PipelineRole::Looking | PipelineRole::ReadOnly => {}
         }
     }
 

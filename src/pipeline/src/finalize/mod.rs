@@ -21,7 +21,7 @@ use connection::Connections;
 use connection::client::{Client, ClientState};
 use connection::outbox::flush_clients;
 use connection::request_queue::Waiting;
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::ops::{self, Applied};
 use datatree::tree::Tree;
 use proto::OpCode;
@@ -249,7 +249,7 @@ impl FinalProcessor {
         records: &mut Vec<AuditRecord>,
     ) {
         let id = match self.context.role() {
-            Role::Learner | Role::Looking => WriteId::Forwarded(header.cxid),
+            PipelineRole::Learner | PipelineRole::Looking => WriteId::Forwarded(header.cxid),
             _ => WriteId::Prepared(header.zxid),
         };
         let key = (header.client_id, id);
@@ -312,7 +312,7 @@ impl FinalProcessor {
 
         // If this member submits no fences, the leader may submit one for a new connection here.
         // That fence must not close the connection.
-        let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
+        let applies = self.forwarder.fences() || self.context.role() == PipelineRole::Looking;
         if applies
             && let Some(conn) = session.conn()
             && let Some(client) = dispatcher.watchers.clients.get(&conn)

@@ -23,10 +23,10 @@ use base::locks::{Mutex, Rank};
 use base::time::{AsMillis, SessionTime, WallTime};
 use connection::Watchers;
 use connection::client::Client;
-use connection::flow::admission::Permit;
+use connection::flow::admission::AdmissionPermit;
 use connection::handshake::PendingHandshake;
 use connection::request_queue::Waiting;
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::auth::Id;
 use datatree::session::Session;
 use hashbrown::HashMap;
@@ -83,7 +83,7 @@ struct Waiters {
     resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
     /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients
     /// count as outstanding even if their connection closes.
-    syncing: VecDeque<(Syncer, Option<Permit>)>,
+    syncing: VecDeque<(Syncer, Option<AdmissionPermit>)>,
     /// Syncs that the leader has acknowledged, waiting for this server to apply all earlier
     /// transactions.
     synced: VecDeque<Synced>,
@@ -92,7 +92,7 @@ struct Waiters {
     unreported_syncs: Vec<Zxid>,
     /// The number and the permit of each write that is not delivered yet, even if its connection
     /// has closed.
-    writes: VecDeque<(i32, Permit)>,
+    writes: VecDeque<(i32, AdmissionPermit)>,
 }
 
 /// The origin of a request to the leader.
@@ -219,7 +219,7 @@ impl Forwarder {
 
     /// Keeps a write's permit until the write is delivered. The caller has held the tree's lock
     /// since [`Forwarder::write`], so the delivery cannot have happened yet.
-    pub(crate) fn hold_until_delivered(&self, number: i32, permit: Permit) {
+    pub(crate) fn hold_until_delivered(&self, number: i32, permit: AdmissionPermit) {
         if self.numbers.is_in_flight(number) {
             self.waiting.lock().writes.push_back((number, permit));
         }
@@ -228,7 +228,10 @@ impl Forwarder {
     /// Returns the local connection whose forwarded request has become this transaction, if any.
     /// Finalize asks about each transaction whose completion names no client.
     pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
-        if !matches!(self.context.role(), Role::Learner | Role::Looking) {
+        if !matches!(
+            self.context.role(),
+            PipelineRole::Learner | PipelineRole::Looking
+        ) {
             return None;
         }
 
@@ -375,7 +378,7 @@ impl Forwarder {
         session: SessionId,
         xid: i32,
         body: &[u8],
-        permit: Permit,
+        permit: AdmissionPermit,
     ) {
         let syncer = Syncer::Here(Synced::Respond(client.clone()));
         self.sync_for(syncer, Some(permit), || {
@@ -390,7 +393,7 @@ impl Forwarder {
 
     /// Queues the requester, and sends under the same lock, so that the queue order matches the
     /// order on the wire.
-    fn sync_for(&self, syncer: Syncer, permit: Option<Permit>, send: impl FnOnce()) {
+    fn sync_for(&self, syncer: Syncer, permit: Option<AdmissionPermit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((syncer, permit));
         send();

@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use base::ids::{Epoch, SessionId, Zxid};
 use connection::client::ClientState;
 use connection::request_queue::Waiting;
-use context::Role;
+use context::PipelineRole;
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
@@ -133,11 +133,11 @@ impl Forwarder {
 
     /// Suspends a connection's queue. Call under the tree's write lock, when the role `ended` is
     /// over. Returns false if the connection must be closed.
-    pub(crate) fn suspend(&self, ended: Role, state: &mut ClientState) -> bool {
+    pub(crate) fn suspend(&self, ended: PipelineRole, state: &mut ClientState) -> bool {
         state.queue.suspend();
         self.has_suspended
             .fetch_or(!state.queue.is_empty(), Ordering::Relaxed);
-        ended != Role::Leading || !state.queue.has_writes()
+        ended != PipelineRole::Leading || !state.queue.has_writes()
     }
 
     /// Checks whether a held connection can go on. Call under the tree's write lock, before the

@@ -10,7 +10,7 @@ use base::time::{AsMillis, WallTime};
 use connection::client::Client;
 use connection::flow::cost::Cost;
 use connection::flow::throttle::{HeldPermits, Large, ThrottlePermit, held};
-use context::Role;
+use context::PipelineRole;
 use datatree::auth::Id;
 use datatree::ops::{Forwarding, Write, Written};
 use datatree::tree::Tree;
@@ -106,7 +106,7 @@ impl<'a> Batch<'a> {
     ) -> bool {
         let context = &self.stages.context;
         let forwarder = &self.stages.forwarder;
-        if context.role() == Role::Learner {
+        if context.role() == PipelineRole::Learner {
             let permit = self
                 .stages
                 .connections

@@ -16,7 +16,7 @@ use connection::drain::DrainClass;
 use connection::handshake::{PendingHandshake, SessionTerms};
 use connection::request_queue::Waiting;
 use connection::welcome::{refuse_session, session_opened, welcome};
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::ops::Write;
 use datatree::session::Session;
 use datatree::session::owner::Owner;
@@ -214,7 +214,7 @@ fn can_serve(batch: &Batch<'_>, client: &Client, pending: &PendingHandshake) -> 
     }
     context.stats.metrics.connection_request_count.add(1);
 
-    if context.role() == Role::ReadOnly && !pending.allows_read_only {
+    if context.role() == PipelineRole::ReadOnly && !pending.allows_read_only {
         tracing::info!(
             "Refusing session request for not-read-only client {}",
             client.remote
@@ -246,9 +246,9 @@ impl Handshake<'_> {
     fn open(self, batch: &mut Batch<'_>) {
         let role = self.context.role();
         let prep = &batch.stages.prep;
-        if self.context.settings.local_sessions && role != Role::Standalone {
+        if self.context.settings.local_sessions && role != PipelineRole::Standalone {
             self.open_local();
-        } else if role == Role::ReadOnly
+        } else if role == PipelineRole::ReadOnly
             || prep.refuses(Write::CreateSession, &[], prep.waiting_bytes())
         {
             self.state.finish();
@@ -271,7 +271,7 @@ impl Handshake<'_> {
         let id = self.context.sessions.new_id();
         self.wait_for_quorum();
 
-        if self.context.role() == Role::Learner {
+        if self.context.role() == PipelineRole::Learner {
             batch.forwarded = true;
             let forwarder = &batch.stages.forwarder;
             return forwarder.open_session(self.client, id, self.terms.timeout);
@@ -291,7 +291,7 @@ impl Handshake<'_> {
         let remote = self.client.remote;
         let is_local = || context.sessions.get(id).is_some_and(|one| one.is_local());
 
-        if context.role() == Role::ReadOnly && batch.tree.session_timeout(id).is_some() {
+        if context.role() == PipelineRole::ReadOnly && batch.tree.session_timeout(id).is_some() {
             tracing::info!("Refusing global session reconnection in RO mode {remote}");
             self.state.finish();
         } else if !pending.is_password_valid {
@@ -300,7 +300,7 @@ impl Handshake<'_> {
         } else if lacks_space_for_fence(batch, id) {
             tracing::warn!(%remote, "refusing to resume session {id}: the disk of dataLogDir is full");
             self.state.finish();
-        } else if context.role() == Role::Learner && !is_local() {
+        } else if context.role() == PipelineRole::Learner && !is_local() {
             // The handshake continues in `revalidated`.
             self.wait_for_quorum();
             batch.forwarded = true;
@@ -327,7 +327,9 @@ impl Handshake<'_> {
                 }
                 Some(resumed)
             }
-            None if context.role() == Role::ReadOnly && !context.settings.local_sessions => {
+            None if context.role() == PipelineRole::ReadOnly
+                && !context.settings.local_sessions =>
+            {
                 // Without a leader there is no way to tell whether the session is still valid.
                 let session = sessions.track(id, self.terms.timeout, context.now());
                 Some(self.attach(&session))
@@ -506,7 +508,7 @@ fn submit_fence(
     }
 
     let body = fence::body();
-    if batch.stages.context.role() == Role::Learner {
+    if batch.stages.context.role() == PipelineRole::Learner {
         batch.forwarded = true;
         return Some(forwarder.write(session.id, OpCode::MULTI, &body, &[]));
     }

@@ -8,7 +8,7 @@
 use base::time::{AsMillis, WallTime};
 use connection::client::{Client, ClientState};
 use connection::request_queue::Waiting;
-use context::Role;
+use context::PipelineRole;
 use datatree::ops::{self, Write};
 use datatree::session::Session;
 use proto::{ErrorCode, OpCode};
@@ -52,7 +52,7 @@ pub(crate) fn upgrade_for(
 
     tracing::info!("Upgrading session {}", session.id);
     let body = session.timeout().millis_i32().to_be_bytes();
-    if context.role() == Role::Learner {
+    if context.role() == PipelineRole::Learner {
         forwarder.request(session.id, 0, OpCode::CREATE_SESSION, &body, &[]);
         batch.forwarded = true;
     } else {

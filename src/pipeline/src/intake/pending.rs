@@ -10,7 +10,7 @@
 
 use base::ids::SessionId;
 use connection::handshake::PendingHandshake;
-use context::Role;
+use context::PipelineRole;
 
 use super::batch::Batch;
 
@@ -31,9 +31,9 @@ pub(super) fn must_wait(pending: &PendingHandshake, batch: &Batch<'_>) -> bool {
     }
 
     let is_near = || match context.role() {
-        Role::Leading => batch.stages.prep.prepared() >= Some(pending.zxid_seen),
-        Role::Learner => pending.zxid_seen.epoch() == batch.tree.last_zxid().epoch(),
-        Role::Standalone | Role::Looking | Role::ReadOnly => false,
+        PipelineRole::Leading => batch.stages.prep.prepared() >= Some(pending.zxid_seen),
+        PipelineRole::Learner => pending.zxid_seen.epoch() == batch.tree.last_zxid().epoch(),
+        PipelineRole::Standalone | PipelineRole::Looking | PipelineRole::ReadOnly => false,
     };
     is_ahead(pending, batch) && context.serves_clients() && is_near()
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use base::ids::Zxid;
 use connection::client::{Client, ClientState};
 use connection::request_queue::{ForwardedWrite, Submission, Waiting};
-use context::Role;
+use context::PipelineRole;
 use datatree::auth::Id;
 use datatree::ops::Write;
 use datatree::session::Session;
@@ -54,7 +54,7 @@ pub(crate) fn start(stages: &Stages) -> u64 {
 /// Resends the requests of all suspended queues. The caller must hold no lock.
 pub(crate) fn resend_all(stages: &Stages) {
     if stages.forwarder.take_suspended() {
-        if stages.context.role() == Role::Learner {
+        if stages.context.role() == PipelineRole::Learner {
             enforce_resend_limits(stages);
         }
         for client in stages.connections.all() {
@@ -161,7 +161,7 @@ impl Resender<'_, '_> {
                 };
 
                 let ephemeral_error = self.update_session(*op, body)?;
-                let id = if context.role() == Role::Learner {
+                let id = if context.role() == PipelineRole::Learner {
                     (*number, _) = self.batch.forward(self.session.id, *op, body, ids);
                     WriteId::Forwarded(*number)
                 } else {

@@ -12,7 +12,7 @@ use connection::flow::cost::Cost;
 use connection::flow::throttle::Large;
 use connection::reply::header_frame;
 use connection::request_queue::{ForwardedWrite, Submission, Waiting};
-use context::{Context, Role};
+use context::{Context, PipelineRole};
 use datatree::ops::{self, Read, Route, Write, Written};
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
@@ -140,19 +140,19 @@ impl<'a, 'b> Router<'a, 'b> {
         let role = self.context.role();
         match route {
             // Java's leader checks the session owner for reads as well as writes.
-            Route::Read(_) if role == Role::Leading && self.has_moved() => {
+            Route::Read(_) if role == PipelineRole::Leading && self.has_moved() => {
                 self.state.close_in_order();
             }
-            _ if role == Role::ReadOnly && needs_leader(op) => {
+            _ if role == PipelineRole::ReadOnly && needs_leader(op) => {
                 self.refuse(request.xid, ErrorCode::NOT_READ_ONLY);
             }
             // A member without a leader must not serve a sync as a plain read either.
-            Route::Read(Read::Sync) if role != Role::Standalone => self.sync(request),
+            Route::Read(Read::Sync) if role != PipelineRole::Standalone => self.sync(request),
             Route::Read(op) if self.state.queue.is_empty() => self.read_now(op, &request),
             Route::Read(op) => self.queue_read(op, request)?,
             // A Java leader would never respond.
             Route::Write(Write::Raise)
-                if role == Role::Learner && !self.has_ferrokeeper_leader() =>
+                if role == PipelineRole::Learner && !self.has_ferrokeeper_leader() =>
             {
                 self.refuse(request.xid, ErrorCode::UNIMPLEMENTED);
             }
@@ -281,7 +281,7 @@ impl<'a, 'b> Router<'a, 'b> {
         if prep.refuses(op, body, self.batch.waiting_bytes()) {
             return self.refuse(*xid, ErrorCode::SYSTEM_ERROR);
         }
-        if context.role() == Role::ReadOnly {
+        if context.role() == PipelineRole::ReadOnly {
             // All other writes were rejected earlier.
             return self.refuse(*xid, ErrorCode::NOT_READ_ONLY);
         }
@@ -302,7 +302,7 @@ impl<'a, 'b> Router<'a, 'b> {
             Some(Err(NoUpgrade::Ended)) => return,
         };
 
-        if context.role() == Role::Learner {
+        if context.role() == PipelineRole::Learner {
             self.forward(op, request, ephemeral_error);
         } else {
             self.prepare(op, request, ephemeral_error);
@@ -312,7 +312,7 @@ impl<'a, 'b> Router<'a, 'b> {
     /// With `enableEagerACLCheck`, a member rejects a write locally if the ACL forbids it.
     fn eager_acl_error(&self, op: Write, body: &[u8]) -> Option<ErrorCode> {
         let context = self.context;
-        if !context.settings.eager_acl_check || context.role() == Role::Standalone {
+        if !context.settings.eager_acl_check || context.role() == PipelineRole::Standalone {
             return None;
         }
         ops::early_refusal(&self.batch.tree, &context.rules, self.state.ids(), op, body)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base::time::{AsMillis, SessionTime};
 use connection::client::{Client, Phase};
-use context::Role;
+use context::PipelineRole;
 use datatree::session::Session;
 use datatree::tree::Tree;
 use leases::lease;
@@ -37,9 +37,9 @@ pub enum Clients {
 impl Stages {
     /// Shuts the gate, and holds or closes each connection. Call under the tree's write lock, when
     /// the role `ended` is over or another attempt to find a leader begins.
-    pub(crate) fn begin_hold(&self, ended: Role, clients: Clients) {
+    pub(crate) fn begin_hold(&self, ended: PipelineRole, clients: Clients) {
         let now = self.context.now();
-        if matches!(ended, Role::Leading | Role::Learner) {
+        if matches!(ended, PipelineRole::Leading | PipelineRole::Learner) {
             *self.election_cost.lock() = Some(ElectionCost {
                 since: now,
                 held: 0,
@@ -50,20 +50,23 @@ impl Stages {
         self.connections.gate.shut(now);
         let holds = matches!(clients, Clients::Hold)
             && self.context.settings.seamless_elections
-            && matches!(ended, Role::Leading | Role::Learner | Role::Looking);
+            && matches!(
+                ended,
+                PipelineRole::Leading | PipelineRole::Learner | PipelineRole::Looking
+            );
         for client in self.connections.all() {
             if !holds || !self.suspend(ended, &client) {
                 self.close_held(&client);
             }
         }
 
-        if ended == Role::ReadOnly {
+        if ended == PipelineRole::ReadOnly {
             self.context.sessions.clear();
         }
     }
 
     /// Suspends a connection's requests. Returns false if the connection cannot be held.
-    fn suspend(&self, ended: Role, client: &Client) -> bool {
+    fn suspend(&self, ended: PipelineRole, client: &Client) -> bool {
         let mut state = client.state();
         if state.phase() != Phase::Connecting {
             return self.forwarder.suspend(ended, &mut state);
@@ -71,7 +74,7 @@ impl Stages {
 
         // A learner forgets what it has asked. If a createSession still commits, that session
         // expires unused.
-        if ended == Role::Learner && state.has_handshake() {
+        if ended == PipelineRole::Learner && state.has_handshake() {
             state.repeat_handshake();
         }
         state.waiting_handshake().is_some()
@@ -81,7 +84,7 @@ impl Stages {
     ///
     /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions
     /// of the held connections, of the tree, and the local sessions.
-    pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
+    pub(crate) fn resume_held(&self, role: PipelineRole, tree: &Tree) {
         self.forwarder.set_joined_at(tree.last_zxid());
 
         let mut held = BTreeSet::new();
@@ -115,8 +118,14 @@ impl Stages {
         }
     }
 
-    fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
-        let serves = role != Role::Leading || self.context.settings.leader_serves;
+    fn can_resume(
+        &self,
+        client: &Client,
+        session: &Session,
+        role: PipelineRole,
+        tree: &Tree,
+    ) -> bool {
+        let serves = role != PipelineRole::Leading || self.context.settings.leader_serves;
         // This must precede `is_alive`, because it takes back an undecided close or upgrade of the
         // session.
         let can_resend = self

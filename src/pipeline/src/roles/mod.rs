@@ -4,7 +4,7 @@
 mod hold;
 
 use base::ids::{Epoch, Zxid};
-use context::Role;
+use context::PipelineRole;
 use datatree::ops::keeper::Reach;
 use datatree::tree::Tree;
 pub use hold::Clients;
@@ -43,37 +43,37 @@ impl Stages {
             // prep -> sync -> commit, once durable -> finalize
             NewRole::Standalone => {
                 let applied = tree.applied_zxid();
-                self.begin_term(Role::Standalone, &mut tree, applied);
+                self.begin_term(PipelineRole::Standalone, &mut tree, applied);
                 self.prep.start_after(applied);
-                Role::Standalone
+                PipelineRole::Standalone
             }
             // prep -> sync and commit in parallel -> finalize, once a quorum has acknowledged
             NewRole::Leading(epoch) => {
-                self.begin_term(Role::Leading, &mut tree, Zxid::new(epoch, 0));
+                self.begin_term(PipelineRole::Leading, &mut tree, Zxid::new(epoch, 0));
                 self.context.stats.proposal_bytes.reset();
                 self.prep.start_epoch(epoch);
-                Role::Leading
+                PipelineRole::Leading
             }
             // forward -> the leader -> sync and commit in parallel -> finalize, once the leader has
             // committed
             NewRole::Learner(epoch) => {
-                self.begin_term(Role::Learner, &mut tree, Zxid::new(epoch, 0));
-                Role::Learner
+                self.begin_term(PipelineRole::Learner, &mut tree, Zxid::new(epoch, 0));
+                PipelineRole::Learner
             }
             // Only reads, in local sessions.
             NewRole::ReadOnly => {
-                self.begin_hold(Role::Looking, Clients::Close);
+                self.begin_hold(PipelineRole::Looking, Clients::Close);
                 // The driver restores the lease before the next role serves.
                 self.connections.gate.set_quorum_contact(None);
                 self.context.sessions.clear();
                 self.context.rules.extensions.set_reach(Reach::Nowhere);
-                Role::ReadOnly
+                PipelineRole::ReadOnly
             }
             // No requests.
             NewRole::Looking(clients) => {
                 let ended = self.context.role();
                 // First, because some readers of the role do not hold the tree's lock.
-                self.context.set_role(Role::Looking, &mut tree);
+                self.context.set_role(PipelineRole::Looking, &mut tree);
                 self.begin_hold(ended, clients);
                 self.prep.stop();
                 self.forwarder.forget();
@@ -90,7 +90,7 @@ impl Stages {
 
     /// Prepares the tree and the sessions for a role that serves. Each session gets a full timeout,
     /// until a quorum has told the new leader which clients are silent.
-    fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
+    fn begin_term(&self, role: PipelineRole, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);
         let now = self.context.now();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::ids::{Epoch, Zxid};
-use context::Role;
+use context::PipelineRole;
 use proto::Txn;
 
 use super::member::*;
@@ -72,7 +72,7 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
     leader.write();
     assert!(leader.told.proposed.lock().is_empty());
     assert_eq!(leader.pipeline().outstanding(), 1, "the logged one");
-    assert_eq!(leader.pipeline().role(), Role::Looking);
+    assert_eq!(leader.pipeline().role(), PipelineRole::Looking);
     // Under the next leader, the logged transaction turns out to be committed.
     leader.pipeline().learn(Epoch(2));
     leader.deliver(&logged[0]);

@@ -149,7 +149,7 @@ fn session_outlives_its_timeout_while_a_report_is_missing() {
     let session = pipeline.sessions().get(id).unwrap();
     let heard_at = pipeline.now();
     pipeline.sessions().touch(&session, heard_at);
-    let greeting = leases::Greeting {
+    let greeting = leases::LearnerGreeting {
         server: base::ids::ServerId(2),
         is_follower: true,
         lessee: Some(proto::additions::lease::Lessee(2)),

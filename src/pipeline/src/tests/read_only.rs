@@ -1,7 +1,7 @@
 //! Read-only mode of a member without a leader.
 
 use base::ids::Epoch;
-use context::Role;
+use context::PipelineRole;
 use proto::client::ConnectResponse;
 
 use super::member::{Server, has_ended, sync};
@@ -142,7 +142,7 @@ fn leaving_read_only_mode_disconnects_clients() {
     assert!(has_ended(&peer));
     server.pipeline().disconnect(&peer.client);
     server.pipeline().lead(Epoch(2));
-    assert_eq!(server.pipeline().role(), Role::Leading);
+    assert_eq!(server.pipeline().role(), PipelineRole::Leading);
     let back = greeted(&server, global, true);
     assert_eq!(answer(&back), Some((global.0, false)));
     let over = greeted(&server, SessionId(session), true);

@@ -15,7 +15,7 @@ use super::{HostText, Membership, MembershipError, ServerLine, entries};
 
 /// The settings that decide which memberships are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct MembershipLimits {
     /// If true, at least two voters are required.
     pub standalone_enabled: bool,
     /// Whether a server may have several addresses.
@@ -50,7 +50,7 @@ fn check_length(list: &str) -> Result<(), ChangeError> {
 }
 
 /// Replaces all members. `text` has one entry per member, separated by commas or newlines.
-pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
+pub fn replace(text: &str, limits: MembershipLimits) -> Result<Membership, ChangeError> {
     check_length(text)?;
 
     let text = text.replace(',', "\n");
@@ -86,7 +86,7 @@ pub fn adjust(
     last: &Membership,
     joining: Option<&str>,
     leaving: Option<&str>,
-    limits: Limits,
+    limits: MembershipLimits,
 ) -> Result<Membership, ChangeError> {
     if last.is_hierarchical() {
         let why = "incremental reconfig is not supported with hierarchical quorums (groups)";
@@ -144,7 +144,7 @@ pub fn describe(before: &Membership, after: &Membership) -> String {
 }
 
 /// `server.5=host:2888:3888;2181`. Text before the last dot is ignored.
-fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
+fn joiner(text: &str, limits: MembershipLimits) -> Result<ServerLine, ChangeError> {
     let sides: Vec<&str> = parts(text, '=').collect();
     let &[key, value] = &sides[..] else {
         return Err(BadArguments(format!(
@@ -160,7 +160,7 @@ fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
     Ok(line)
 }
 
-fn enough(next: Membership, limits: Limits) -> Result<Membership, ChangeError> {
+fn enough(next: Membership, limits: MembershipLimits) -> Result<Membership, ChangeError> {
     let needed = 1 + usize::from(limits.standalone_enabled);
     if next.voters().count() < needed {
         Err(BadArguments(format!(
@@ -252,11 +252,11 @@ mod tests {
 
     use super::*;
 
-    const ENSEMBLE: Limits = Limits {
+    const ENSEMBLE: MembershipLimits = MembershipLimits {
         standalone_enabled: false,
         multiple_addresses: false,
     };
-    const USUAL: Limits = Limits {
+    const USUAL: MembershipLimits = MembershipLimits {
         standalone_enabled: true,
         multiple_addresses: false,
     };

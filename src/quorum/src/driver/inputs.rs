@@ -19,7 +19,7 @@ use zab::{Input, Mark, Output, Write};
 
 use super::Core;
 use crate::election::Duplicates;
-use crate::role::Role;
+use crate::role::DriverRole;
 use crate::status::Heard;
 use crate::{QuorumPeer, recovery};
 
@@ -108,7 +108,7 @@ impl Quorum for QuorumPeer {
         };
 
         self.ask_for_syncs(&mut core);
-        if let Role::Leading { acks, .. } = &mut core.role {
+        if let DriverRole::Leading { acks, .. } = &mut core.role {
             acks.proposed(&txns);
         }
 
@@ -248,7 +248,7 @@ impl Events for FromLeader {
         let backlog = self.member.replica.backlog();
         // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its
         // memory allows.
-        let serves = self.member.context.role() == context::Role::Learner;
+        let serves = self.member.context.role() == context::PipelineRole::Learner;
         let is_within_limit = serves || backlog.bytes <= JOINING_BYTES_MAX;
         is_within_limit && !backlog.is_full && !self.member.sync.awaits_release()
     }

@@ -38,7 +38,7 @@ use zab::{Input, Mark, Output, Peer, Status, Write};
 
 use crate::QuorumPeer;
 use crate::links::Links;
-use crate::role::{Extensions, Role, Sessions};
+use crate::role::{DriverRole, Extensions, Sessions};
 use crate::settings::Settings;
 use crate::status::Monitor;
 use crate::sync::streams::{self, History, Snapshot};
@@ -46,7 +46,7 @@ use crate::sync::streams::{self, History, Snapshot};
 /// The state machine, and the state that changes in step with it.
 pub(crate) struct Core {
     pub peer: Peer,
-    pub role: Role,
+    pub role: DriverRole,
     pub outbox: Outbox,
     pub sessions: Sessions,
     pub extensions: Extensions,
@@ -70,11 +70,11 @@ impl Core {
         settings: &Arc<Settings>,
         pipeline: &Pipeline,
         links: &Arc<Links>,
-        clock: Clock<time::Peer>,
+        clock: Clock<time::PeerClock>,
     ) -> Core {
         let context = pipeline.context();
         Core {
-            role: Role::new(Status::Looking, settings, context),
+            role: DriverRole::new(Status::Looking, settings, context),
             outbox: Outbox::new(pipeline, links),
             sessions: Sessions::new(settings, pipeline, &peer),
             extensions: Extensions::new(settings, pipeline),
@@ -175,7 +175,7 @@ impl QuorumPeer {
         match input {
             Input::Persisted(Mark::Log(zxid)) => {
                 core.order.durable(*zxid);
-                if let Role::Leading { acks, .. } = &mut core.role {
+                if let DriverRole::Leading { acks, .. } = &mut core.role {
                     acks.durable(*zxid, WallTime::now);
                 }
             }
@@ -189,7 +189,7 @@ impl QuorumPeer {
             Input::Packet(link, packet) => match packet.kind {
                 PacketKind::HANDOVER => self.note_planned_stop(*link, packet),
                 PacketKind::ACK => {
-                    if let Role::Leading { acks, .. } = &mut core.role {
+                    if let DriverRole::Leading { acks, .. } = &mut core.role {
                         acks.acked(*link, packet.zxid, WallTime::now);
                     }
                 }

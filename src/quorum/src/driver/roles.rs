@@ -20,7 +20,7 @@ use zab::{Input, LearnerStatus, Peer, RoleEnd, Status};
 use super::inputs::{FromLeader, FromLearner};
 use super::{Core, Deferred, Task};
 use crate::links::Destination;
-use crate::role::Role;
+use crate::role::DriverRole;
 use crate::status::LearnerQueueMetrics;
 use crate::{Listeners, QuorumPeer};
 
@@ -69,7 +69,7 @@ impl QuorumPeer {
         }
 
         // This ends the tasks of the previous role, and so closes its port.
-        core.role = Role::new(status, &self.settings, &self.context);
+        core.role = DriverRole::new(status, &self.settings, &self.context);
         self.listen(core);
         self.restart_read_only_timer(core);
 
@@ -152,7 +152,9 @@ impl QuorumPeer {
     }
 
     pub(super) fn dial(&self, core: &mut Core, leader: ServerId) {
-        let (Role::Following { dialing, .. } | Role::Observing { dialing }) = &mut core.role else {
+        let (DriverRole::Following { dialing, .. } | DriverRole::Observing { dialing }) =
+            &mut core.role
+        else {
             unreachable!("only a learner dials");
         };
 
@@ -195,7 +197,7 @@ impl QuorumPeer {
         };
 
         let metrics = &self.context.stats.metrics;
-        if let Role::Leading { acks, .. } = &mut core.role
+        if let DriverRole::Leading { acks, .. } = &mut core.role
             && !learner.is_observer
         {
             acks.greeted(link, server, metrics);
@@ -267,7 +269,7 @@ impl QuorumPeer {
         self.replica.set_role(NewRole::Leading(epoch));
 
         if let Some(ending) = self.records.end_restored_sessions()
-            && let Role::Leading { restored, .. } = &mut self.core.lock().role
+            && let DriverRole::Leading { restored, .. } = &mut self.core.lock().role
         {
             *restored = Some(ending);
         }
@@ -340,7 +342,7 @@ impl QuorumPeer {
     /// `QuorumPeer.run` that starts a `ReadOnlyZooKeeperServer`. After a silence, Java would have
     /// begun that period `syncLimit` later.
     fn restart_read_only_timer(&self, core: &mut Core) {
-        if let Role::Looking { read_only_timer } = &mut core.role
+        if let DriverRole::Looking { read_only_timer } = &mut core.role
             && let Some(grace) = self.settings.read_only_after
         {
             let until_sync_limit = match core.left_at {
@@ -400,7 +402,7 @@ impl QuorumPeer {
         }
 
         self.replica.set_role(NewRole::ReadOnly);
-        if self.context.role() != context::Role::ReadOnly {
+        if self.context.role() != context::PipelineRole::ReadOnly {
             return;
         }
 
@@ -414,7 +416,7 @@ impl QuorumPeer {
         let is_foreign = core.monitor.report_exclusion(&core.peer);
         let is_tree_unusable = is_foreign || core.peer.voter_with_data().is_some();
         if is_tree_unusable
-            && self.context.role() == context::Role::ReadOnly
+            && self.context.role() == context::PipelineRole::ReadOnly
             && core.peer.status() == Status::Looking
         {
             core.outbox.defer(Deferred::Became(Status::Looking));

@@ -14,7 +14,7 @@ use telemetry::alarms::AlarmKind;
 use zab::{DataDirHealth, Input};
 
 use crate::QuorumPeer;
-use crate::role::Role;
+use crate::role::DriverRole;
 use crate::status::tree_check::alarm_text;
 
 impl QuorumPeer {
@@ -148,9 +148,9 @@ impl QuorumPeer {
         self.records.note_committed();
 
         let is_restored = self.records.epochs.read(Epochs::is_restored);
-        if is_restored && self.context.role() == context::Role::Leading {
+        if is_restored && self.context.role() == context::PipelineRole::Leading {
             let sessions = match &self.core.lock().role {
-                Role::Leading { restored, .. } => restored.clone(),
+                DriverRole::Leading { restored, .. } => restored.clone(),
                 _ => None,
             };
             if let Some(sessions) = sessions {

@@ -23,7 +23,7 @@ use crate::status::Acks;
 
 /// The driver's state that exists in one role only. Replaced at each [`zab::Output::Became`]. A
 /// role's tasks end with the role.
-pub(crate) enum Role {
+pub(crate) enum DriverRole {
     Looking {
         /// Starts read-only mode if no leader is found in time.
         read_only_timer: Option<Task>,
@@ -53,32 +53,32 @@ pub(crate) struct Learners {
     last_links: BTreeMap<ServerId, LinkId>,
 }
 
-impl Role {
-    pub(crate) fn new(status: Status, settings: &Settings, context: &Context) -> Role {
+impl DriverRole {
+    pub(crate) fn new(status: Status, settings: &Settings, context: &Context) -> DriverRole {
         let metrics = &context.stats.metrics;
         match status {
-            Status::Looking => Role::Looking {
+            Status::Looking => DriverRole::Looking {
                 read_only_timer: None,
             },
-            Status::Leading => Role::Leading {
+            Status::Leading => DriverRole::Leading {
                 since: Instant::now(),
                 learners: Learners::default(),
                 acks: Acks::new(settings.ack_logging_frequency, settings.id, metrics),
                 restored: None,
             },
-            Status::Following(_) => Role::Following {
+            Status::Following(_) => DriverRole::Following {
                 dialing: None,
                 observers: Learners::default(),
             },
-            Status::Observing(_) => Role::Observing { dialing: None },
+            Status::Observing(_) => DriverRole::Observing { dialing: None },
         }
     }
 
     pub(crate) fn learners(&mut self) -> Option<&mut Learners> {
         match self {
-            Role::Leading { learners, .. } => Some(learners),
-            Role::Following { observers, .. } => Some(observers),
-            Role::Looking { .. } | Role::Observing { .. } => None,
+            DriverRole::Leading { learners, .. } => Some(learners),
+            DriverRole::Following { observers, .. } => Some(observers),
+            DriverRole::Looking { .. } | DriverRole::Observing { .. } => None,
         }
     }
 
@@ -90,7 +90,7 @@ impl Role {
     /// A link is down. Returns the learner that served on the link, unless the learner has a newer
     /// one.
     pub(crate) fn left(&mut self, link: LinkId) -> Option<ServerId> {
-        if let Role::Leading { acks, .. } = self {
+        if let DriverRole::Leading { acks, .. } = self {
             acks.left(link);
         }
         let mut last_links = self.learners()?.last_links.iter();

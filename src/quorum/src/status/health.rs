@@ -19,7 +19,7 @@ use crate::sync::streams::epoch_ends;
 
 /// Why a member is not serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outage {
+pub struct NotServing {
     /// The alarm to raise if the outage lasts. `None` if another alarm already names the cause.
     pub alarm: Option<AlarmKind>,
     pub text: String,
@@ -39,7 +39,7 @@ const NOT_A_MEMBER: &str = "this server was removed from the ensemble, or has ye
 
 impl QuorumPeer {
     /// Why the member is not serving. `None` while the member serves as part of a quorum.
-    pub fn outage(&self) -> Option<Outage> {
+    pub fn outage(&self) -> Option<NotServing> {
         if self.core.lock().peer.serving().is_some() {
             return None;
         }
@@ -62,7 +62,7 @@ impl QuorumPeer {
         } else {
             (Some(AlarmKind::NoQuorum), NO_QUORUM.to_owned())
         };
-        Some(Outage { alarm, text })
+        Some(NotServing { alarm, text })
     }
 
     fn sync_progress(&self) -> Option<String> {

@@ -20,7 +20,7 @@ use proto::membership::{ListenAddress, ServerLine};
 use zab::Status;
 
 use crate::QuorumPeer;
-use crate::view::{Mode, Position, Role};
+use crate::view::{Mode, Position, ReportedRole};
 
 /// This server's view of a member.
 pub struct MemberView {
@@ -43,9 +43,9 @@ impl QuorumPeer {
 
         let role = match peer.status() {
             Status::Looking => None,
-            Status::Leading => Some(Role::Leader),
-            Status::Following(_) => Some(Role::Follower),
-            Status::Observing(_) => Some(Role::Observer),
+            Status::Leading => Some(ReportedRole::Leader),
+            Status::Following(_) => Some(ReportedRole::Follower),
+            Status::Observing(_) => Some(ReportedRole::Observer),
         };
         let is_receiving = role.is_some() && !peer.has_tree();
         let observers = learners.iter().filter(|l| l.is_observer && l.is_synced);
@@ -64,7 +64,7 @@ impl QuorumPeer {
             observers: observers.collect(),
             learners,
             leading_for: match core.role {
-                crate::role::Role::Leading { since, .. } => since.elapsed(),
+                crate::role::DriverRole::Leading { since, .. } => since.elapsed(),
                 _ => Duration::ZERO,
             },
             pending_syncs: peer.pending_sync_count(),
@@ -108,10 +108,14 @@ impl QuorumPeer {
                 host: host.unwrap_or_default(),
                 client,
                 mode: match learner {
-                    _ if Some(server.id) == position.leader => Some(Mode::Serving(Role::Leader)),
+                    _ if Some(server.id) == position.leader => {
+                        Some(Mode::Serving(ReportedRole::Leader))
+                    }
                     Some(learner) if !learner.is_synced => Some(Mode::Joining),
-                    Some(learner) if learner.is_observer => Some(Mode::Serving(Role::Observer)),
-                    Some(_) => Some(Mode::Serving(Role::Follower)),
+                    Some(learner) if learner.is_observer => {
+                        Some(Mode::Serving(ReportedRole::Observer))
+                    }
+                    Some(_) => Some(Mode::Serving(ReportedRole::Follower)),
                     None => None,
                 },
             }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use base::ids::{Epoch, ServerId};
 use proto::additions::identity::EnsembleId;
 use proto::membership::Membership;
-use telemetry::metrics::{Sink, Value};
+use telemetry::metrics::{MetricSink, Value};
 use zab::LearnerStatus;
 
 base::named_enum! {
     /// A server's role as operators know it.
-    pub enum Role {
+    pub enum ReportedRole {
         Standalone = "standalone",
         Leader = "leader",
         Follower = "follower",
@@ -23,7 +23,7 @@ base::named_enum! {
 /// A member's role, or its progress towards one, as the dashboard shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    Serving(Role),
+    Serving(ReportedRole),
     /// Has a leader, and is not yet synchronised.
     Joining,
     Looking,
@@ -38,7 +38,7 @@ impl Mode {
         }
     }
 
-    pub fn role(self) -> Option<Role> {
+    pub fn role(self) -> Option<ReportedRole> {
         match self {
             Mode::Serving(role) => Some(role),
             Mode::Joining | Mode::Looking => None,
@@ -49,7 +49,7 @@ impl Mode {
 /// A member's place in the ensemble, at one instant.
 pub struct Position {
     /// `None` while looking. A member has its role before it serves.
-    pub role: Option<Role>,
+    pub role: Option<ReportedRole>,
     /// Whether the member serves clients. Also false while the member withholds a tree that is
     /// wrong.
     pub is_serving: bool,
@@ -79,9 +79,9 @@ impl Position {
     /// The role and the phase of ZAB as text, for example `leading - broadcast`.
     pub fn peer_state(&self) -> String {
         let state = match self.role {
-            Some(Role::Leader) => "leading",
-            Some(Role::Follower) => "following",
-            Some(Role::Observer) => "observing",
+            Some(ReportedRole::Leader) => "leading",
+            Some(ReportedRole::Follower) => "following",
+            Some(ReportedRole::Observer) => "observing",
             _ => return "looking".to_owned(),
         };
         if self.is_serving {
@@ -92,13 +92,13 @@ impl Position {
     }
 
     /// The ensemble gauges for the current role.
-    pub fn gauges(&self, sink: &mut Sink<'_>) {
+    pub fn gauges(&self, sink: &mut MetricSink<'_>) {
         let mut int = |name: &str, value: usize| sink(name, Value::Int(value as i64));
         int("quorum_size", self.membership.voters().count());
 
         let synced = self.learners.iter().filter(|learner| learner.is_synced);
         match (self.role, self.master.or(self.leader)) {
-            (Some(Role::Leader), _) => {
+            (Some(ReportedRole::Leader), _) => {
                 let followers = Vec::from_iter(synced.filter(|learner| !learner.is_observer));
                 let votes = |id| self.membership.is_voter(id);
                 let non_voting = followers.iter().filter(|f| !f.server.is_some_and(votes));
@@ -112,8 +112,10 @@ impl Position {
                 int("pending_syncs", self.pending_syncs);
                 int("leader_uptime", self.leading_for.as_millis() as usize);
             }
-            (Some(Role::Follower), _) => int("synced_observers", synced.count()),
-            (Some(Role::Observer), Some(master)) => int("observer_master_id", master.0 as usize),
+            (Some(ReportedRole::Follower), _) => int("synced_observers", synced.count()),
+            (Some(ReportedRole::Observer), Some(master)) => {
+                int("observer_master_id", master.0 as usize)
+            }
             _ => {}
         }
     }

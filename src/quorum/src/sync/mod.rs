@@ -28,7 +28,7 @@ use datatree::tree::Tree;
 use pipeline::{Clients, JobLength, NewRole, Pipeline, Replica};
 use proto::additions::piggyback::EpochEnds;
 use proto::quorum::{PacketKind, QuorumPacket};
-use storage::snapshot::{Limits, SnapshotReader};
+use storage::snapshot::{SnapshotLimits, SnapshotReader};
 use storage::{Log, StorageError};
 use zab::TreeVerdict;
 
@@ -44,7 +44,7 @@ pub(crate) struct Synchroniser {
     context: Arc<Context>,
     replica: Arc<dyn Replica>,
     records: Arc<Records>,
-    limits: Limits,
+    limits: SnapshotLimits,
     extended_types: bool,
     /// Present only while the state machine expects a snapshot.
     reader: Mutex<Option<(LinkId, SnapshotReader)>>,
@@ -68,7 +68,7 @@ impl Synchroniser {
             context: pipeline.context().clone(),
             replica: pipeline.replica(),
             records: records.clone(),
-            limits: Limits { field_bytes_max },
+            limits: SnapshotLimits { field_bytes_max },
             extended_types: config.extended_types_enabled,
             reader: Mutex::default(),
             awaits_release: AtomicBool::new(false),

@@ -58,7 +58,7 @@ impl Learner {
         let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
         learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
         learner.hears(PacketKind::UPTODATE).await;
-        until(|| member.context.role() != Role::Looking).await;
+        until(|| member.context.role() != PipelineRole::Looking).await;
         learner
     }
 
@@ -155,7 +155,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let account = &member.context.settings.memory.backlogs;
     until(|| account.used() == 0).await;
     assert_eq!(account.refusals(), 1);
-    assert_eq!(member.context.role(), Role::Learner);
+    assert_eq!(member.context.role(), PipelineRole::Learner);
     member.leave();
     follower.disk.stop();
 }
@@ -465,7 +465,7 @@ async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     member.begin(inbox, NoListeners);
-    until(|| member.context.role() == Role::Leading).await;
+    until(|| member.context.role() == PipelineRole::Leading).await;
     let kind = PacketKind::OBSERVERINFO;
     let account = &member.context.settings.memory.backlogs;
     let mut learners = Vec::new();

@@ -52,9 +52,9 @@ async fn the_extensions_outlast_a_role() {
     let link = member.links.all()[0].id;
     let mut core = member.core.lock();
     member.step(&mut core, Input::Down(link));
-    assert_eq!(serves(), (Role::Learner, Reach::Everywhere));
+    assert_eq!(serves(), (PipelineRole::Learner, Reach::Everywhere));
     member.finish(core);
-    assert_eq!(serves(), (Role::Looking, Reach::Everywhere));
+    assert_eq!(serves(), (PipelineRole::Looking, Reach::Everywhere));
     member.leave();
     follower.disk.stop();
 }
@@ -76,7 +76,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
         }
     };
     let come_and_go = async {
-        while member.context.role() != Role::Leading {
+        while member.context.role() != PipelineRole::Leading {
             tokio::task::yield_now().await;
         }
         reaches(Reach::Everywhere).await;

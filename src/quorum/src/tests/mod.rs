@@ -16,7 +16,7 @@ use base::memory::{Account, MemoryBudget};
 use base::time::{SessionTime, millis};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
-use context::Role;
+use context::PipelineRole;
 use context::settings::{rules, settings};
 use leases::SessionTable;
 use net::peer_stream::PeerSecurity;
@@ -346,7 +346,7 @@ async fn stopping_member_accepts_no_new_proposals() {
 #[tokio::test]
 async fn follower_records_metrics_for_leader_packets() {
     let mut follower = Follower::serving().await;
-    while follower.member.context.role() != Role::Learner {
+    while follower.member.context.role() != PipelineRole::Learner {
         tokio::task::yield_now().await;
     }
     let metrics = follower.member.context.stats.metrics.clone();
@@ -381,7 +381,7 @@ async fn follower_records_metrics_for_leader_packets() {
 async fn follower_sends_touches_when_pings_are_late() {
     let mut follower = Follower::serving().await;
     let member = follower.member.clone();
-    while member.context.role() != Role::Learner {
+    while member.context.role() != PipelineRole::Learner {
         tokio::task::yield_now().await;
     }
     let session = SessionId(7);
@@ -440,7 +440,7 @@ async fn late_read_only_mode_leaves_the_next_leader_its_lease() {
         assert!(member.replica.is_leased());
         member.finish(core);
     }
-    until(|| member.context.role() == Role::Leading).await;
+    until(|| member.context.role() == PipelineRole::Leading).await;
     assert!(
         member.replica.is_leased(),
         "the leader serves without a lease"
@@ -468,7 +468,7 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
         }
     };
     let moved = async {
-        while member.context.role() != Role::Leading {
+        while member.context.role() != PipelineRole::Leading {
             tokio::task::yield_now().await;
         }
         listens(9888, true).await;
@@ -496,7 +496,7 @@ async fn only_voter(dir: &std::path::Path) -> (Arc<QuorumPeer>, SyncThread) {
     let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
     member.begin(inbox, NoListeners);
     let leads = async {
-        while member.context.role() != Role::Leading {
+        while member.context.role() != PipelineRole::Leading {
             tokio::task::yield_now().await;
         }
     };
@@ -624,7 +624,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
     member.begin(inbox, NoListeners);
     for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
         let leader = loop {
-            if member.context.role() == Role::Leading
+            if member.context.role() == PipelineRole::Leading
                 && let Ok(leader) = TcpStream::connect((host.as_str(), 9888)).await
             {
                 break leader;
@@ -767,7 +767,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     let turn = || tokio::time::sleep(Duration::from_millis(1));
     while !matches!(
         member.core.lock().role,
-        role::Role::Following {
+        role::DriverRole::Following {
             dialing: Some(_),
             ..
         }
@@ -792,7 +792,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     assert_eq!(&said, b"test", "it joins while it has its old clients");
     drop(end);
     accept(&follower.listener, &member).await;
-    assert_eq!(member.context.role(), Role::Looking);
+    assert_eq!(member.context.role(), PipelineRole::Looking);
     applying.join().unwrap();
     member.leave();
     follower.disk.stop();
@@ -801,7 +801,10 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
 /// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
 #[tokio::test]
 async fn fuzzy_snapshot_is_not_served_read_only() {
-    for (is_completed, role) in [(false, Role::Looking), (true, Role::ReadOnly)] {
+    for (is_completed, role) in [
+        (false, PipelineRole::Looking),
+        (true, PipelineRole::ReadOnly),
+    ] {
         let mut follower = Follower::connected("participant", "").await;
         let member = follower.member.clone();
         let begin = Zxid::new(EPOCH, 0).0;
@@ -819,13 +822,13 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
             follower
                 .say(&[QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1))])
                 .await;
-            while member.context.role() != Role::Learner {
+            while member.context.role() != PipelineRole::Learner {
                 tokio::task::yield_now().await;
             }
         }
         let link = member.links.all()[0].id;
         member.input(Input::Down(link));
-        while member.context.role() != Role::Looking {
+        while member.context.role() != PipelineRole::Looking {
             tokio::task::yield_now().await;
         }
         member.serve_read_only();

@@ -21,7 +21,7 @@ async fn sync_enabled_false_applies_only_to_observers() {
         let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
         learner.say(&[up_to_date]).await;
         let member = learner.member.clone();
-        while member.context.role() != Role::Learner {
+        while member.context.role() != PipelineRole::Learner {
             tokio::task::yield_now().await;
         }
         member.disk_is_ready().await;
@@ -45,7 +45,7 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     let mut rest = Vec::new();
     let leaves = observer.leader.read_to_end(&mut rest);
     tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
-    assert_eq!(observer.member.context.role(), Role::Looking);
+    assert_eq!(observer.member.context.role(), PipelineRole::Looking);
     observer.member.leave();
     observer.disk.stop();
 }

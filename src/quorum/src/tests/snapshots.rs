@@ -108,12 +108,12 @@ async fn read_only_mode_waits_for_the_old_tree() {
         .write(|epochs| epochs.note_committed(Zxid::new(EPOCH, 2)));
     member.begin_read_only();
     member.serve_read_only();
-    assert_eq!(member.context.role(), Role::Looking);
+    assert_eq!(member.context.role(), PipelineRole::Looking);
 
     drop(release);
     until(|| member.core.lock().peer.has_tree()).await;
     member.begin_read_only();
-    until(|| member.context.role() == Role::ReadOnly).await;
+    until(|| member.context.role() == PipelineRole::ReadOnly).await;
     assert_eq!(root_data(&member), b"proposed");
     stop(&member, follower.disk);
 }
@@ -131,7 +131,7 @@ async fn follower_continues_its_own_tree_if_the_snapshot_is_older_than_its_log()
     assert_eq!(root_data(&member), b"committed");
     let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, Zxid(-1));
     follower.say(&[up_to_date]).await;
-    until(|| member.context.role() == Role::Learner).await;
+    until(|| member.context.role() == PipelineRole::Learner).await;
     assert_eq!(root_data(&member), b"proposed");
     stop(&member, follower.disk);
 }

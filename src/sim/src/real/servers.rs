@@ -7,7 +7,7 @@ use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
 use checkpoint::{AfterSnapshot, Checkpoints};
 use config::{Config, SystemProperties};
-use context::Role;
+use context::PipelineRole;
 use datatree::auth::digest::{self, Algorithm};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
@@ -52,24 +52,24 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    fn role(&self) -> Role {
+    fn role(&self) -> PipelineRole {
         self.pipeline
-            .map_or(Role::Looking, |pipeline| pipeline.context().role())
+            .map_or(PipelineRole::Looking, |pipeline| pipeline.context().role())
     }
 
     pub(crate) fn serves(&self) -> bool {
         matches!(
             self.role(),
-            Role::Standalone | Role::Leading | Role::Learner
+            PipelineRole::Standalone | PipelineRole::Leading | PipelineRole::Learner
         )
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
-        self.role() == Role::ReadOnly
+        self.role() == PipelineRole::ReadOnly
     }
 
     pub(crate) fn leads(&self) -> bool {
-        self.role() == Role::Leading
+        self.role() == PipelineRole::Leading
     }
 }
 

@@ -7,7 +7,7 @@ use base::ids::Zxid;
 
 use super::log_file::{HEADER_BYTES, LogEntry, LogFile, Tail};
 use super::{JavaError, logs};
-use crate::snapshot::Limits;
+use crate::snapshot::SnapshotLimits;
 
 /// Iterates over the transactions in a directory's log files.
 pub struct LogFiles {
@@ -23,7 +23,7 @@ pub struct LogFiles {
 
 /// Returns the zxid before the first logged transaction, and a reader over all logs in the
 /// directory.
-pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(Zxid, LogFiles), JavaError> {
+pub fn all_logs(log_dir: &Path, limits: SnapshotLimits) -> Result<(Zxid, LogFiles), JavaError> {
     let Some((first, path)) = logs(log_dir)?.into_iter().next() else {
         let dir = log_dir.join(super::VERSION_DIR);
         return Err(JavaError::Nothing { dir });
@@ -39,7 +39,11 @@ pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(Zxid, LogFiles), Java
 }
 
 /// The transactions after `zxid` in the logs of a directory.
-pub fn logs_after(log_dir: &Path, zxid: Zxid, limits: Limits) -> Result<LogFiles, JavaError> {
+pub fn logs_after(
+    log_dir: &Path,
+    zxid: Zxid,
+    limits: SnapshotLimits,
+) -> Result<LogFiles, JavaError> {
     let all = logs(log_dir)?;
     let first = all.iter().rposition(|(first, _)| first.previous() <= zxid);
     let needed = all.into_iter().skip(first.unwrap_or(0));

@@ -8,12 +8,12 @@ use base::ids::Zxid;
 use datatree::tree::Tree;
 
 use super::{JavaError, io};
-use crate::snapshot::{Limits, Snapshot, SnapshotError, SnapshotReader};
+use crate::snapshot::{Snapshot, SnapshotError, SnapshotLimits, SnapshotReader};
 
 pub fn read_snapshot(
     path: &Path,
     zxid: Zxid,
-    limits: Limits,
+    limits: SnapshotLimits,
     into: Tree,
 ) -> Result<Snapshot, JavaError> {
     let wrong = |error| JavaError::Snapshot {

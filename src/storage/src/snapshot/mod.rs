@@ -29,7 +29,7 @@ use base::ids::{SessionId, Zxid};
 use datatree::ops::put;
 use jute::{Buffer, Text};
 use proto::{Acl, StatPersisted};
-pub use reader::{Limits, Snapshot, SnapshotError, SnapshotReader};
+pub use reader::{Snapshot, SnapshotError, SnapshotLimits, SnapshotReader};
 use serde::{Deserialize, Serialize};
 pub use state::StateWriter;
 pub use writer::SnapshotWriter;

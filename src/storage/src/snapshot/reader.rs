@@ -23,7 +23,7 @@ use super::{
 
 /// Size limits for one item.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct SnapshotLimits {
     /// The maximum length of a string or buffer: `jute.maxbuffer` plus its extra size.
     pub field_bytes_max: usize,
 }
@@ -67,7 +67,7 @@ pub struct Snapshot {
 pub struct SnapshotReader {
     stage: Stage,
     is_file: bool,
-    limits: Limits,
+    limits: SnapshotLimits,
     tree: Tree,
     /// Maps Java's ACL keys to this tree's ACL ids.
     keys: HashMap<i64, u32, RandomState>,
@@ -85,16 +85,16 @@ pub struct SnapshotReader {
 
 impl SnapshotReader {
     /// Reads the stream that follows a SNAP packet. `into` is a [`Tree::bare`].
-    pub fn packet(into: Tree, limits: Limits) -> SnapshotReader {
+    pub fn packet(into: Tree, limits: SnapshotLimits) -> SnapshotReader {
         Self::new(into, limits, Stage::SessionCount)
     }
 
     /// Reads the content of a snapshot file.
-    pub fn file(into: Tree, limits: Limits) -> SnapshotReader {
+    pub fn file(into: Tree, limits: SnapshotLimits) -> SnapshotReader {
         Self::new(into, limits, Stage::Header)
     }
 
-    fn new(tree: Tree, limits: Limits, stage: Stage) -> SnapshotReader {
+    fn new(tree: Tree, limits: SnapshotLimits, stage: Stage) -> SnapshotReader {
         let mut numbers = HashMap::default();
         numbers.insert(tree.open_acl(), acl::OPEN);
         SnapshotReader {

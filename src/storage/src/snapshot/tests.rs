@@ -24,7 +24,7 @@ use crate::StateVisitor;
 const GOLDEN: &str = include_str!("../../../../compat-tests/protocol/golden/files.txt");
 const GOLDEN_ZXID: Zxid = Zxid(0x5_0000_0017);
 
-const LIMITS: Limits = Limits {
+const LIMITS: SnapshotLimits = SnapshotLimits {
     field_bytes_max: 1 << 20,
 };
 

@@ -20,7 +20,7 @@ pub use entry::{
 };
 pub use files::read;
 
-use crate::metrics::Tally;
+use crate::metrics::LabeledCounters;
 
 /// Memory limit for entries waiting to be written. While the disk is stalled or full, further
 /// entries are dropped.
@@ -31,9 +31,9 @@ pub const NAMES_BYTES_MAX: usize = 2 << 10;
 pub struct ClientLog {
     waiting: Mutex<Waiting>,
     /// Counts how the connections of sessions have ended.
-    pub disconnects: Tally<ConnectionState>,
+    pub disconnects: LabeledCounters<ConnectionState>,
     /// Counts the expired sessions, by the end of their last connection to this server.
-    pub(crate) expiries: Tally<ConnectionState>,
+    pub(crate) expiries: LabeledCounters<ConnectionState>,
 }
 
 impl Default for ClientLog {
@@ -42,8 +42,8 @@ impl Default for ClientLog {
         ends.retain(|state| *state != ConnectionState::Open);
         ClientLog {
             waiting: Mutex::default(),
-            disconnects: Tally::new(&ends),
-            expiries: Tally::new(&ends),
+            disconnects: LabeledCounters::new(&ends),
+            expiries: LabeledCounters::new(&ends),
         }
     }
 }

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_log::{self, ClientLog, ClientLogEntry, Outage};
 use crate::line_file::LineFile;
-use crate::metrics::Tally;
+use crate::metrics::LabeledCounters;
 use crate::prometheus::Exposition;
 
 /// Each kind has its own limit, so that a flapping alarm cannot displace a pause or an election.
@@ -50,8 +50,8 @@ pub struct EventRecord {
 pub struct Events {
     records: Mutex<Records>,
     pauses: Mutex<PauseDetector>,
-    counts: Tally<EventKind>,
-    outage_ms: Tally<EventKind>,
+    counts: LabeledCounters<EventKind>,
+    outage_ms: LabeledCounters<EventKind>,
     /// The events of clients, which only operators may read.
     pub client_log: ClientLog,
 }
@@ -93,8 +93,12 @@ impl Default for Events {
         Events {
             records: Mutex::default(),
             pauses: Rank::AboveLeaves.mutex(PauseDetector::default()),
-            counts: Tally::new(EventKind::ALL),
-            outage_ms: Tally::new(&[EventKind::Pause, EventKind::DiskStall, EventKind::NoLeader]),
+            counts: LabeledCounters::new(EventKind::ALL),
+            outage_ms: LabeledCounters::new(&[
+                EventKind::Pause,
+                EventKind::DiskStall,
+                EventKind::NoLeader,
+            ]),
             client_log: ClientLog::default(),
         }
     }

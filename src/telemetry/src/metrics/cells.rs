@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use base::java_text;
 
 use super::slot::{Cells, Slot};
-use super::{Sink, Value};
+use super::{MetricSink, Value};
 
 /// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale
 /// values that an owner wrote back.
@@ -152,7 +152,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
+    pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         let totals = self.totals();
         sink(&format!("avg_{name}"), Value::Float(totals.average()));
         sink(&format!("min_{name}"), Value::Int(totals.min));

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::cells::{RESET_PASSES, Summary, Totals};
 use super::slot::{Cells, Slot};
-use super::{Sink, Value};
+use super::{MetricSink, Value};
 
 /// Each value below 2^`EXACT_BITS` has its own bucket. Above that, each power of two gets half as
 /// many buckets.
@@ -98,7 +98,7 @@ impl DetailedSummary {
         }
     }
 
-    pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
+    pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         self.summary.dump(name, sink);
         let names = ["p50", "p95", "p99", "p999"];
         let values = self.percentiles([0.5, 0.95, 0.99, 0.999]);

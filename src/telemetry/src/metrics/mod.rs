@@ -24,7 +24,7 @@ pub use cells::{Counter, Summary, Totals};
 pub use histogram::{DetailedSummary, Recent};
 pub use sets::{CounterSet, DetailedSummarySet, SummarySet, namespace};
 pub use stages::Stages;
-pub use tally::Tally;
+pub use tally::LabeledCounters;
 pub use windows::Windows;
 
 use crate::prometheus::{DETAILED_QUANTILES, Exposition};
@@ -43,7 +43,7 @@ pub enum Value {
 }
 
 /// Receives each metric's unprefixed name and value.
-pub type Sink<'a> = dyn FnMut(&str, Value) + 'a;
+pub type MetricSink<'a> = dyn FnMut(&str, Value) + 'a;
 
 macro_rules! metrics {
     ($($kind:ident: $type:ty { $($name:ident,)* })*) => {
@@ -73,7 +73,7 @@ macro_rules! metrics {
 
 impl Metrics {
     /// Passes every value to `sink`, in the form of `mntr`.
-    pub fn dump(&self, sink: &mut Sink<'_>) {
+    pub fn dump(&self, sink: &mut MetricSink<'_>) {
         for (name, metric) in self.all() {
             match metric {
                 Metric::Counter(counter) => sink(name, Value::Int(counter.get() as i64)),

@@ -9,7 +9,7 @@ use super::cells::Summary;
 use super::histogram::DetailedSummary;
 use super::keyed::Keyed;
 use super::windows::Windows;
-use super::{Sink, Value};
+use super::{MetricSink, Value};
 use crate::prometheus::{DETAILED_QUANTILES, Exposition, Kind};
 
 /// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
@@ -42,7 +42,7 @@ impl CounterSet {
         }
     }
 
-    pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
+    pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         for (key, counter) in self.iter() {
             sink(
                 &format!("{key}_{name}"),
@@ -86,7 +86,7 @@ impl SummarySet {
         }
     }
 
-    pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
+    pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         for (key, summary) in self.iter() {
             summary.dump(&format!("{key}_{name}"), sink);
         }
@@ -122,7 +122,7 @@ impl DetailedSummarySet {
     }
 
     /// As in Java, a key appears only after its first recorded value.
-    pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
+    pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         let recorded = self.iter().filter(|(_, s)| s.totals().count > 0);
         for (key, summary) in recorded {
             summary.dump(&format!("{key}_{name}"), sink);

@@ -8,12 +8,12 @@ use crate::prometheus::{Exposition, Kind};
 
 /// One counter for each value of a label. All exist from the start, so that Prometheus sees the
 /// first increase too.
-pub struct Tally<L>(Vec<(L, AtomicU64)>);
+pub struct LabeledCounters<L>(Vec<(L, AtomicU64)>);
 
-impl<L: Copy + PartialEq + Display> Tally<L> {
+impl<L: Copy + PartialEq + Display> LabeledCounters<L> {
     pub(crate) fn new(values: &[L]) -> Self {
         let counters = values.iter().map(|value| (*value, AtomicU64::new(0)));
-        Tally(counters.collect())
+        LabeledCounters(counters.collect())
     }
 
     /// Ignores a value that has no counter.

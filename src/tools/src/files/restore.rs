@@ -9,7 +9,7 @@ use config::{Config, Purpose};
 use datatree::tree::Tree;
 use server::storage_config;
 use storage::java::{self, LogFiles};
-use storage::snapshot::Limits;
+use storage::snapshot::SnapshotLimits;
 use storage::{Storage, StorageConfig, StorageError};
 
 use super::backup;
@@ -311,7 +311,7 @@ impl Plan {
         &self,
         dir: &Path,
         target: Target,
-        limits: Limits,
+        limits: SnapshotLimits,
         bare: Tree,
     ) -> Result<(Tree, Summary)> {
         let _progress = Progress::new("reading the backup", 0);

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use crate::diagnoses::ensemble::survey::{Member, Survey};
 use crate::report::self_check::{Check, Fault};
-use crate::report::{Mode, Report, Role, ServerState};
+use crate::report::{Mode, Report, ReportedRole, ServerState};
 use crate::status::Status;
 use crate::status::self_check::{Progress, SelfCheckState};
 
@@ -218,7 +218,7 @@ impl Checker {
             }
         }
 
-        if self.status.role() == Some(Role::Observer) {
+        if self.status.role() == Some(ReportedRole::Observer) {
             // Nobody probes an observer's own port, which the voters with higher ids dial, or
             // `observerMasterPort`.
             let has_masters = self.status.config.ensemble.observer_master_port.is_some();
@@ -268,7 +268,8 @@ impl Checker {
     fn accepts_probes(&self, voter: ServerId) -> bool {
         let reports = self.reports.values();
         let mut reports = reports.filter_map(|report| report.member.self_check.as_ref());
-        let knows_best = self.reports.is_empty() || self.status.role() != Some(Role::Observer);
+        let knows_best =
+            self.reports.is_empty() || self.status.role() != Some(ReportedRole::Observer);
         let has_offered_here = knows_best && self.member.probe_offers().contains(&voter);
         has_offered_here || reports.any(|report| report.offers.contains(&voter))
     }

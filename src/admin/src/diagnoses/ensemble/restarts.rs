@@ -356,7 +356,7 @@ mod tests {
     use super::*;
     use crate::diagnoses::ensemble::verdict::Health;
     use crate::report::self_check::Probe;
-    use crate::report::{Role, ServerState};
+    use crate::report::{ReportedRole, ServerState};
 
     /// Server 1 leads, and no check has found anything.
     fn ensemble(voters: i64) -> Survey {
@@ -372,9 +372,9 @@ mod tests {
             let mut report = Report {
                 state: ServerState::Serving,
                 role: Some(if id == 1 {
-                    Role::Leader
+                    ReportedRole::Leader
                 } else {
-                    Role::Follower
+                    ReportedRole::Follower
                 }),
                 ..Report::default()
             };

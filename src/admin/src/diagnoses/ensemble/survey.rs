@@ -13,7 +13,7 @@ use proto::membership::Membership;
 
 use super::directory::Directory;
 use super::{Address, in_parallel};
-use crate::report::{RelayedReport, Report, Role, ServerState};
+use crate::report::{RelayedReport, Report, ReportedRole, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -145,7 +145,7 @@ impl Member {
         self.report.as_ref().ok()
     }
 
-    pub fn role(&self) -> Option<Role> {
+    pub fn role(&self) -> Option<ReportedRole> {
         self.reported()?.role
     }
 
@@ -236,7 +236,7 @@ impl Survey {
 
     pub fn leader(&self) -> Option<&Member> {
         self.serving()
-            .filter(|member| member.role() == Some(Role::Leader))
+            .filter(|member| member.role() == Some(ReportedRole::Leader))
             .max_by_key(|member| member.reported().map(|report| report.epoch))
     }
 
@@ -262,7 +262,9 @@ impl Survey {
                 let report = probe.report(&address);
                 let is_java_member = report.as_ref().is_ok_and(|report| {
                     report.member.id.is_none()
-                        && report.role.is_some_and(|role| role != Role::Standalone)
+                        && report
+                            .role
+                            .is_some_and(|role| role != ReportedRole::Standalone)
                 });
                 let is_unknown = is_java_member
                     && given.contains(&address)
@@ -323,7 +325,7 @@ impl Survey {
             let why = match report {
                 _ if addresses.any(|known| known == address) => return None,
                 Err(why) => why.to_string(),
-                Ok(report) if report.role == Some(Role::Standalone) => {
+                Ok(report) if report.role == Some(ReportedRole::Standalone) => {
                     "the server is standalone".to_owned()
                 }
                 Ok(report) => {
@@ -361,7 +363,7 @@ impl Survey {
             if let Ok(report) = &member.report
                 && report.is_in_quorum()
             {
-                member.is_stale = report.role == Some(Role::Leader)
+                member.is_stale = report.role == Some(ReportedRole::Leader)
                     || report.epoch.is_some_and(|own| Some(own) != epoch);
                 member.lag = zxid.zip(report.zxid).map(|(leader, own)| lag(leader, own));
             }
@@ -426,7 +428,9 @@ fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Me
         .and_then(|location| responses.get(&location.address))
     {
         None => Err(NoReport::UnknownAddress),
-        Some(Ok(report)) if report.role == Some(Role::Standalone) => Err(NoReport::Standalone),
+        Some(Ok(report)) if report.role == Some(ReportedRole::Standalone) => {
+            Err(NoReport::Standalone)
+        }
         Some(Ok(report)) => match report.member.id {
             Some(other) if other != id => Err(NoReport::OtherServer(other)),
             _ => Ok(report.clone()),

@@ -9,7 +9,7 @@ use telemetry::metrics::recent_latency::INTERVALS;
 use zab::quorum::Quorum;
 
 use super::survey::{Member, Survey};
-use crate::report::{Alarm, Role, ServerState};
+use crate::report::{Alarm, ReportedRole, ServerState};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -220,8 +220,9 @@ impl Survey {
     }
 
     fn judge_without_membership(&self) -> (Health, String) {
-        let is_standalone =
-            |member: &Member| member.is_in_quorum() && member.role() == Some(Role::Standalone);
+        let is_standalone = |member: &Member| {
+            member.is_in_quorum() && member.role() == Some(ReportedRole::Standalone)
+        };
         let (health, summary) = if self.serving().next().is_none() {
             (Health::Unavailable, "No server is known to serve.")
         } else if self.members.iter().all(is_standalone) {
@@ -336,9 +337,9 @@ mod tests {
                     _ => ServerState::Serving,
                 },
                 role: Some(match letter {
-                    'L' | 'y' => Role::Leader,
-                    'O' => Role::Observer,
-                    _ => Role::Follower,
+                    'L' | 'y' => ReportedRole::Leader,
+                    'O' => ReportedRole::Observer,
+                    _ => ReportedRole::Follower,
                 }),
                 epoch: Some(Epoch(if "xy".contains(letter) { 1 } else { 2 })),
                 zxid: Some(Zxid(if letter == 'b' { 4 } else { 5 })),

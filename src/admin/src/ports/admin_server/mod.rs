@@ -40,7 +40,7 @@ use self::commands::{Action, Command, Reply};
 use crate::common::pools::in_pool;
 use crate::ports::error::OpenError;
 use crate::ports::json;
-use crate::report::Role;
+use crate::report::ReportedRole;
 use crate::status::Status;
 
 const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \
@@ -166,7 +166,7 @@ impl AdminServer {
             None if context.alarms.is_raised(AlarmKind::Synchronising) => "synchronising",
             None => "not serving",
             Some(_) if !context.serves_clients() => "leads, and serves no clients",
-            Some(Role::ReadOnly) => "read-only",
+            Some(ReportedRole::ReadOnly) => "read-only",
             Some(_) if self.status.connections.drain.is_on() => "drained",
             Some(_) if context.alarms.is_raised(AlarmKind::NotAMember) => "not a member",
             Some(_) => return Response::new(StatusCode::OK, TEXT, "ready\n"),

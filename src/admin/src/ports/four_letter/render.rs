@@ -17,14 +17,14 @@ use telemetry::process;
 use crate::common::other_members::ReportRelay;
 use crate::ports::gauges;
 use crate::ports::listings::{self, Buckets};
-use crate::report::{LONG_NODES, Role};
+use crate::report::{LONG_NODES, ReportedRole};
 use crate::status::Status;
 use crate::status::self_check::PAUSE_FOR_COMMANDS;
 
 /// Executes a whitelisted command.
 pub(super) fn reply(
     status: &Status,
-    role: Option<Role>,
+    role: Option<ReportedRole>,
     command: Command,
     argument: &[u8],
     out: &mut String,
@@ -58,17 +58,17 @@ pub(super) fn reply(
             write!(out, "{mask}")
         }),
         Isro if !serves => out.write_str("null"),
-        Isro if role == Some(Role::ReadOnly) => out.write_str("ro"),
+        Isro if role == Some(ReportedRole::ReadOnly) => out.write_str("ro"),
         Isro => out.write_str("rw"),
         // These also work on a leader that serves no clients. The responses are ClickHouse
         // Keeper's.
-        Rqld if matches!(role, Some(Role::Leader | Role::Follower)) => {
+        Rqld if matches!(role, Some(ReportedRole::Leader | ReportedRole::Follower)) => {
             hand_over(Some(status.server_id()));
             out.write_str("Sent leadership request to leader.")
         }
         Rqld => out.write_str("Failed to send leadership request to leader."),
         Ydld => {
-            if role == Some(Role::Leader) {
+            if role == Some(ReportedRole::Leader) {
                 hand_over(None);
             }
             out.write_str("Sent yield leadership request to leader.")
@@ -134,9 +134,14 @@ fn environment(out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-fn server(status: &Status, role: Option<Role>, has_clients: bool, out: &mut String) -> fmt::Result {
+fn server(
+    status: &Status,
+    role: Option<ReportedRole>,
+    has_clients: bool,
+    out: &mut String,
+) -> fmt::Result {
     writeln!(out, "Zookeeper version: {}", version::FULL)?;
-    if role == Some(Role::ReadOnly) {
+    if role == Some(ReportedRole::ReadOnly) {
         out.write_str("READ-ONLY mode; serving only read-only clients\n")?;
     }
     if has_clients {
@@ -208,7 +213,7 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     write!(out, ",maxlat={}", stats.max_latency)
 }
 
-fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result {
+fn config(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
     let config = &status.config;
     let [plain_port, secure_port] = status.client_ports();
     let [data_dir, log_dir] = status.directory_names();
@@ -255,7 +260,7 @@ fn config(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result 
 /// The rest of `conf` on a member.
 pub(super) fn ensemble(
     status: &Status,
-    role: Option<Role>,
+    role: Option<ReportedRole>,
     members: &Membership,
     out: &mut String,
 ) -> fmt::Result {
@@ -274,7 +279,7 @@ pub(super) fn ensemble(
     writeln!(out, "quorumPort={}", ports(|at| at.quorum_port))?;
     writeln!(out, "peerType={}", u8::from(is_observer))?;
 
-    if role == Some(Role::ReadOnly) {
+    if role == Some(ReportedRole::ReadOnly) {
         return Ok(());
     }
     // The trailing space is required: an external tool matches on it.
@@ -357,7 +362,7 @@ pub(super) fn watches(
     out.write_char('\n')
 }
 
-fn monitor(status: &Status, role: Option<Role>, out: &mut String) -> fmt::Result {
+fn monitor(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
     let summary = status.summary(role);
     writeln!(out, "zk_version\t{}", version::FULL)?;
     writeln!(out, "zk_server_state\t{}", summary.mode_name())?;

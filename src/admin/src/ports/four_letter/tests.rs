@@ -10,7 +10,7 @@ use pipeline::testing::{Rig, Shorthand, Wire, create, request, settings};
 use proto::OpCode;
 
 use super::*;
-use crate::report::{Report, Role};
+use crate::report::{Report, ReportedRole};
 use crate::testing::status_of;
 
 struct Server {
@@ -40,7 +40,7 @@ impl Server {
             .respond(command, argument, ([127, 0, 0, 1], 1).into())
     }
 
-    fn ask_as(&self, role: Option<Role>, word: &str) -> String {
+    fn ask_as(&self, role: Option<ReportedRole>, word: &str) -> String {
         let mut text = String::new();
         let command = Command::parse(word).unwrap();
         render::reply(&self.status, role, command, &[], &mut text).unwrap();
@@ -131,7 +131,7 @@ fn responses_while_not_serving() {
             _ => "This ZooKeeper instance is not currently serving requests\n",
         };
         // A leader may leave clients to the other members.
-        for role in [None, Some(Role::Leader)] {
+        for role in [None, Some(ReportedRole::Leader)] {
             assert_eq!(server.ask_as(role, word), expected, "{word}");
         }
     }
@@ -169,12 +169,12 @@ fn srvr_and_stat() {
     assert_eq!(format!("Clients:\n{}", server.ask("cons")), clients);
     let warning = "READ-ONLY mode; serving only read-only clients\n";
     assert_eq!(
-        server.ask_as(Some(Role::ReadOnly), "srvr"),
+        server.ask_as(Some(ReportedRole::ReadOnly), "srvr"),
         text(warning, "read-only")
     );
     let end =
         "Zxid: 0x100000000\nMode: leader\nNode count: 5\nProposal sizes last/min/max: 36/32/158\n";
-    let text = leader().ask_as(Some(Role::Leader), "srvr");
+    let text = leader().ask_as(Some(ReportedRole::Leader), "srvr");
     assert!(text.ends_with(end), "{text}");
 }
 
@@ -247,7 +247,7 @@ fn conf_and_dirs() {
     let mut text = String::new();
     render::ensemble(
         &server.status,
-        Some(Role::Leader),
+        Some(ReportedRole::Leader),
         &members.parse().unwrap(),
         &mut text,
     )
@@ -314,7 +314,7 @@ fn short_responses() {
     let id = server.session();
     assert_eq!(server.ask("ruok"), "imok");
     assert_eq!(server.ask("isro"), "rw");
-    assert_eq!(server.ask_as(Some(Role::ReadOnly), "isro"), "ro");
+    assert_eq!(server.ask_as(Some(ReportedRole::ReadOnly), "isro"), "ro");
     assert_eq!(server.ask("wchc"), format!("{id}\n\t/e2\n\n"));
     assert_eq!(server.ask("wchp"), format!("/e2\n\t{id}\n\n"));
     // With two transactions each, the sessions reach the first recorded digest.
@@ -363,7 +363,7 @@ fn mntr() {
     let stats = &leader.rig.pipeline.context().stats;
     stats.metrics.fsynctime.record(3);
     stats.latency_ms.record_many(33, 0, 18, 8);
-    let text = leader.ask_as(Some(Role::Leader), "mntr");
+    let text = leader.ask_as(Some(ReportedRole::Leader), "mntr");
     let version = version::FULL;
     assert!(text.starts_with(&format!("zk_version\t{version}\nzk_server_state\tleader\n")));
     for line in [

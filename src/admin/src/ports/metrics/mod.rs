@@ -27,7 +27,7 @@ use telemetry::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use crate::common::pools::in_pool;
 use crate::ports::error::OpenError;
 use crate::ports::gauges::gauges;
-use crate::report::{Role, Summary};
+use crate::report::{ReportedRole, Summary};
 use crate::status::Status;
 
 const IDLE: Duration = Duration::from_secs(30);
@@ -106,13 +106,18 @@ fn text(status: &Status, windows: &Mutex<Windows>, wanted: Vec<String>) -> Strin
 }
 
 /// Metrics that Java does not have.
-fn expose_own(status: &Status, role: Option<Role>, summary: &Summary, out: &mut Exposition) {
+fn expose_own(
+    status: &Status,
+    role: Option<ReportedRole>,
+    summary: &Summary,
+    out: &mut Exposition,
+) {
     out.family("server_state", Kind::Gauge);
-    for &one in Role::ALL {
+    for &one in ReportedRole::ALL {
         let value = f64::from(role == Some(one));
         out.sample("server_state", &[("state", one.name())], value);
     }
-    let leads = matches!(role, Some(Role::Leader | Role::Standalone));
+    let leads = matches!(role, Some(ReportedRole::Leader | ReportedRole::Standalone));
     out.gauge("is_leader", f64::from(leads));
 
     let labels = [

@@ -333,7 +333,7 @@ mod reconfig {
     use base::ids::ServerId;
     use proto::client::ReconfigRequest;
     use proto::membership::Membership;
-    use proto::membership::change::Limits;
+    use proto::membership::change::MembershipLimits;
     use proto::txn::SetDataTxn;
     use zab::quorum::is_quorum;
 
@@ -370,7 +370,7 @@ mod reconfig {
                 digest: Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".to_owned()),
                 x509: None,
             });
-            let limits = Limits {
+            let limits = MembershipLimits {
                 standalone_enabled: true,
                 multiple_addresses: false,
             };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use context::Role;
+use context::PipelineRole;
 use pipeline::Pipeline;
 use tokio::sync::oneshot;
 
@@ -78,12 +78,16 @@ impl Machine {
     pub(super) fn serving(&self) -> Option<&'static Pipeline> {
         let pipeline = self.server.as_ref()?.pipeline?;
         let role = pipeline.context().role();
-        matches!(role, Role::Standalone | Role::Leading | Role::Learner).then_some(pipeline)
+        matches!(
+            role,
+            PipelineRole::Standalone | PipelineRole::Leading | PipelineRole::Learner
+        )
+        .then_some(pipeline)
     }
 
     pub(super) fn leads(&self) -> bool {
         let pipeline = self.serving();
-        pipeline.is_some_and(|pipeline| pipeline.context().role() == Role::Leading)
+        pipeline.is_some_and(|pipeline| pipeline.context().role() == PipelineRole::Leading)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use admin::report::{Report, Role};
+use admin::report::{Report, ReportedRole};
 use base::ids::{Epoch, ServerId, SessionId, parse_hex};
 use nix::sys::signal::Signal;
 use proto::four_letter::Command;
@@ -215,7 +215,7 @@ impl Ensemble {
         for member in self.running() {
             let report = member.report().await.filter(Report::is_in_quorum)?;
             epochs.insert(report.epoch?);
-            if report.role == Some(Role::Leader) {
+            if report.role == Some(ReportedRole::Leader) {
                 leader = Some(member.id);
                 membership = report.member.membership;
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::report::Role;
+use admin::report::ReportedRole;
 use base::ids::SessionId;
 use clap::ValueEnum;
 use client::connect_string::ConnectString;
@@ -249,7 +249,7 @@ impl Supervisor {
         ensemble.reap().await?;
         for member in &ensemble.members {
             let state = match member.report().await {
-                Some(report) => report.role.map_or(report.state.name(), Role::name),
+                Some(report) => report.role.map_or(report.state.name(), ReportedRole::name),
                 None if member.is_frozen => "frozen",
                 None => "down",
             };

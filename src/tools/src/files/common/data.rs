@@ -11,7 +11,7 @@ use config::Config;
 use datatree::tree::Tree;
 use net::resolve::resolve;
 use server::storage_config;
-use storage::snapshot::Limits;
+use storage::snapshot::SnapshotLimits;
 use storage::view::View;
 use storage::{Locks, java, quarantine};
 
@@ -20,7 +20,7 @@ use crate::common::progress::Progress;
 use crate::files::common::owner::as_root;
 
 /// For another server's files, whose own limit is unknown.
-pub(crate) const FOREIGN_LIMITS: Limits = Limits {
+pub(crate) const FOREIGN_LIMITS: SnapshotLimits = SnapshotLimits {
     field_bytes_max: 1 << 30,
 };
 

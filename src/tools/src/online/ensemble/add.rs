@@ -322,7 +322,7 @@ fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     ensemble.retry(|ensemble| {
         let report = ensemble.report(id);
         let follows_as_voter = ensemble.survey.serves(id)
-            && report.is_some_and(|report| report.role != Some(report::Role::Observer));
+            && report.is_some_and(|report| report.role != Some(report::ReportedRole::Observer));
         if follows_as_voter {
             Ok(())
         } else {

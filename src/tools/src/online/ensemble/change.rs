@@ -13,7 +13,7 @@ use proto::membership::{Membership, ServerLine};
 use serde_json::{Value, json};
 use zab::quorum::Quorum;
 
-use super::report::{Report, Role, ServerState};
+use super::report::{Report, ReportedRole, ServerState};
 use super::survey::{Member, Survey};
 use super::{enable_reconfig, move_leader};
 use crate::common::error::{Failure, Result, bail};
@@ -37,7 +37,7 @@ pub(super) struct Ensemble<'a> {
 impl<'a> Ensemble<'a> {
     pub(super) fn find(remote: &'a Remote) -> Result<Ensemble<'a>> {
         let survey = Survey::take(remote);
-        let is_standalone = |report: &Report| report.role == Some(Role::Standalone);
+        let is_standalone = |report: &Report| report.role == Some(ReportedRole::Standalone);
         if survey.reports().any(is_standalone) {
             bail!("the server is standalone: see `ferrokeeper help install set-up-an-ensemble`");
         }

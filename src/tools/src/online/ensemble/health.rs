@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::rebalance::Spread;
-use super::report::{Report, Role, ServerState};
+use super::report::{Report, ReportedRole, ServerState};
 use super::survey::{Member, Survey};
 use crate::common::error::{Error, FAILED, Result};
 use crate::common::progress::Progress;
@@ -280,8 +280,8 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     })
 }
 
-fn role(member: &Member, report: &Report) -> Option<Role> {
-    let configured = (!member.is_voter).then_some(Role::Observer);
+fn role(member: &Member, report: &Report) -> Option<ReportedRole> {
+    let configured = (!member.is_voter).then_some(ReportedRole::Observer);
     report.role.or(configured)
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use admin::diagnoses::ensemble::survey::{Given, NoReport, Probe};
 use admin::report::RelayedReport;
-pub(crate) use admin::report::{Report, Role, ServerState};
+pub(crate) use admin::report::{Report, ReportedRole, ServerState};
 use base::ids::ServerId;
 use proto::four_letter::Command;
 use proto::membership::Membership;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use admin::diagnoses::ensemble::in_parallel;
 use admin::diagnoses::ensemble::survey::{AskError, Member, Survey};
-use admin::report::Role;
+use admin::report::ReportedRole;
 use base::ids::SessionId;
 use clap::Args;
 use client::Client;
@@ -160,7 +160,7 @@ impl Kill<'_> {
 
 /// The leader, or the standalone server.
 fn leader(survey: &Survey) -> Result<&Member, Failure> {
-    let is_standalone = |member: &&Member| member.role() == Some(Role::Standalone);
+    let is_standalone = |member: &&Member| member.role() == Some(ReportedRole::Standalone);
     let standalone = || survey.members.iter().find(is_standalone);
     let Some(leader) = survey.leader().or_else(standalone) else {
         let why = "no leader responds: `ferrokeeper ensemble` shows why";

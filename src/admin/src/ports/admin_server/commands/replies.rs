@@ -17,7 +17,7 @@ use telemetry::process;
 use crate::ports::gauges;
 use crate::ports::json::merged;
 use crate::ports::listings::{self, Buckets, SessionStats};
-use crate::report::Role;
+use crate::report::ReportedRole;
 use crate::status::Status;
 
 /// Arguments by name. If a name is repeated, the first value wins.
@@ -140,7 +140,7 @@ pub(super) fn config_file(status: &Status) -> Value {
 }
 
 pub(super) fn is_read_only(status: &Status) -> Value {
-    json!({ "read_only": status.role() == Some(Role::ReadOnly) })
+    json!({ "read_only": status.role() == Some(ReportedRole::ReadOnly) })
 }
 
 pub(super) fn last_snapshot(status: &Status) -> Value {
@@ -165,7 +165,7 @@ pub(super) fn monitor(status: &Status) -> Value {
     let role = status.role();
     let mut out = json!({
         "version": version::FULL,
-        "server_state": role.map_or(LOOKING, Role::name),
+        "server_state": role.map_or(LOOKING, ReportedRole::name),
     });
     if let Some(peer) = status.peer() {
         out["peer_state"] = peer.peer_state().into();
@@ -199,7 +199,7 @@ pub(super) fn server_stats(status: &Status) -> Value {
 
     let mut out = json!({
         "version": summary.version,
-        "read_only": role == Some(Role::ReadOnly),
+        "read_only": role == Some(ReportedRole::ReadOnly),
         "server_stats": {
             "packets_sent": stats.sent.get(),
             "packets_received": summary.received,
@@ -214,7 +214,7 @@ pub(super) fn server_stats(status: &Status) -> Value {
             "non_mtlsremote_conn_count": stats.non_mtls_remote.load(Relaxed),
             "non_mtlslocal_conn_count": stats.non_mtls_local.load(Relaxed),
             "avg_latency": latency_ms.average(),
-            "server_state": role.map_or("", Role::name),
+            "server_state": role.map_or("", ReportedRole::name),
             "max_latency": latency_ms.max,
             "min_latency": latency_ms.min,
             "provider_null": false,

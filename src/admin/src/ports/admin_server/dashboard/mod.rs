@@ -34,7 +34,7 @@ use super::auth;
 use super::response::{error, json};
 use crate::diagnoses::query::{Inquiry, NoResponse, Period, Query, sourced};
 use crate::diagnoses::{clients, events, lock, sessions, slow};
-use crate::report::Role;
+use crate::report::ReportedRole;
 use crate::status::Status;
 
 const DATA_BYTES_MAX: usize = 64 << 10;
@@ -198,7 +198,7 @@ fn overview(asked: &ViewRequest, poll: &members::Poll) -> Value {
     let mut out = json!({
         "version": summary.version,
         "implementation": format!("Ferrokeeper {}", report.version),
-        "state": role.map_or("not serving", Role::name),
+        "state": role.map_or("not serving", ReportedRole::name),
         "serving": role.is_some(),
         "zxid": summary.zxid.to_string(),
         "unix_ms": WallTime::now(),
